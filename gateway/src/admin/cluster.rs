@@ -1,4 +1,4 @@
-//! The members of the cluster: as Alloy's API has them, and all that is known.
+//! Cluster membership, in Alloy's API format and in Corten's more detailed one.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(super) async fn standing(State(app): State<Arc<App>>) -> Response {
     match app.services().tier().standing() {
         Some(standing) => Json(standing).into_response(),
         None => {
-            let text = "this node is in no cluster (--cluster.enabled)\n";
+            let text = "this node is not part of a cluster (--cluster.enabled)\n";
             (StatusCode::NOT_FOUND, text).into_response()
         }
     }

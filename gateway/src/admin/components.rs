@@ -1,4 +1,4 @@
-//! The components as JSON, in the form of Alloy's web API.
+//! Components as JSON, in the format of Alloy's web API.
 
 use std::sync::Arc;
 
@@ -94,12 +94,12 @@ impl From<NodeDetail> for Component {
     }
 }
 
-/// Components outside of modules.
+/// Lists the components that are not in a module.
 pub(super) async fn list(State(app): State<Arc<App>>) -> Response {
     in_module(app.engine().view().await, "", "")
 }
 
-/// Components in the module of an id.
+/// Lists the components of one module.
 pub(super) async fn of_module(State(app): State<Arc<App>>, Path(path): Path<String>) -> Response {
     match module_in(&path) {
         Some(module) => in_module(app.engine().view().await, "", module),
@@ -111,12 +111,12 @@ pub(super) async fn detail(State(app): State<Arc<App>>, Path(id): Path<String>) 
     of_id(app.engine().detail(&id).await)
 }
 
-/// Components that a server told the gateway to run, outside of modules.
+/// Lists the top-level components of the remote configuration.
 pub(super) async fn remote(State(app): State<Arc<App>>) -> Response {
     in_module(app.remote().view().await, REMOTE, REMOTE)
 }
 
-/// Components in a module of what a server told the gateway to run.
+/// Lists the components of one module of the remote configuration.
 pub(super) async fn of_remote_module(
     State(app): State<Arc<App>>,
     Path(path): Path<String>,
@@ -131,7 +131,7 @@ pub(super) async fn remote_detail(State(app): State<Arc<App>>, Path(id): Path<St
     of_id(app.remote().detail(&id).await)
 }
 
-/// All components, in all detail.
+/// Returns all components with their arguments, exports and debug information.
 pub(super) async fn everything(app: &App) -> Json {
     let mut all = Vec::new();
     for engine in [app.engine(), app.remote()] {
@@ -142,20 +142,21 @@ pub(super) async fn everything(app: &App) -> Json {
     serde_json::to_value(all).unwrap_or_default()
 }
 
-/// The id in `{id}/components`.
+/// Extracts the ID from `{id}/components`.
 fn module_in(path: &str) -> Option<&str> {
     path.strip_suffix("/components")
         .filter(|module| !module.is_empty())
 }
 
-/// Components in a module of a graph whose own id is this.
+/// Lists the components of `module` in the graph with the ID `graph`.
 fn in_module(views: Vec<NodeView>, graph: &str, module: &str) -> Response {
     let known = |view: &NodeView| view.modules.iter().any(|id| **id == *module);
     if module != graph && !views.iter().any(known) {
-        // So says Alloy, and its interface expects this code.
+        // Alloy returns this status and message, and its UI depends on them.
         return (StatusCode::INTERNAL_SERVER_ERROR, "module not found\n").into_response();
     }
-    // Configuration blocks and imports are nodes to us, but no components to the API's users.
+    // Configuration blocks and imports are graph nodes, but the API does not list them as
+    // components.
     let shown = |view: &NodeView| {
         matches!(view.kind, NodeKind::Component | NodeKind::Custom) && view.module_id() == module
     };

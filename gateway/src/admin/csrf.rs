@@ -1,9 +1,9 @@
-//! Keeps web pages away from the admin server: a browser on the operator's machine can reach
-//! loopback, and any page it shows can make it try.
+//! Protects the admin server from cross-site request forgery (CSRF) and DNS rebinding. Any page in
+//! an operator's browser can send requests to loopback.
 //!
-//! Browsers say where a request comes from, but not always: an image's address is fetched without
-//! Origin, and Sec-Fetch-Site is left out where the server is neither loopback nor HTTPS. So what
-//! changes something is taken by POST alone there, for which every browser sends Origin.
+//! Browsers do not always identify the origin: image requests have no `Origin`, and
+//! `Sec-Fetch-Site` is only sent to loopback and HTTPS servers. On other addresses, state changes
+//! therefore require POST, for which every browser sends `Origin`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,17 +17,17 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-/// Where a browser says how the page that made a request relates to us.
+/// The header in which a browser reports how the requesting page relates to this server.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Whether a GET may reload the configuration, as with Alloy: only where no page can make a browser
-/// send one unnoticed.
+/// Whether a GET may reload the configuration, as in Alloy. This is only safe on loopback, where
+/// browsers mark cross-site GET requests.
 pub(super) fn may_reload_by_get(listen: SocketAddr) -> bool {
     listen.ip().is_loopback()
 }
 
-/// Refuses requests that a foreign page made, and, on loopback, those for a name that is not ours:
-/// a name that an attacker points to 127.0.0.1.
+/// Refuses cross-site requests. On loopback it also refuses other host names, which indicate DNS
+/// rebinding.
 pub(super) async fn check(listen: SocketAddr, request: Request, next: Next) -> Response {
     match refusal(listen, &request) {
         None => next.run(request).await,
@@ -48,17 +48,18 @@ fn refusal(listen: SocketAddr, request: &Request) -> Option<&'static str> {
             .authority()
             .map(|authority| authority.as_str())
     });
-    // No page can write this header. A reverse proxy asks by its own name, so that Origin and Host differ.
+    // Pages cannot set this header. It takes precedence because a reverse proxy rewrites Host, so
+    // that Origin and Host differ.
     let site = text(SEC_FETCH_SITE);
     match (text(ORIGIN), host) {
         _ if site.is_some_and(|site| matches!(site, "cross-site" | "same-site")) => {
-            Some("a page of another site made this request (Sec-Fetch-Site)")
+            Some("cross-site request (Sec-Fetch-Site)")
         }
         (Some(origin), host) if site != Some("same-origin") && !same_origin(origin, host) => {
             Some("cross-origin request")
         }
         (_, Some(host)) if listen.ip().is_loopback() && !is_loopback_name(host) => {
-            Some("the Host header does not name this machine's loopback address")
+            Some("the Host header is not a loopback address or localhost")
         }
         _ => None,
     }
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_loopback_are_ours_there() {
+    fn recognises_loopback_host_names() {
         for host in [
             "localhost",
             "localhost:12345",
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_foreign_page_asks_for_is_refused() {
+    fn cross_site_requests_are_refused() {
         let (loopback, open) = ("127.0.0.1:12345", "0.0.0.0:12345");
         for (listen, name, value, refused) in [
             (loopback, "sec-fetch-site", "cross-site", true),
@@ -135,12 +136,12 @@ mod tests {
     }
 
     #[test]
-    fn a_page_behind_a_proxy_is_ours_if_the_browser_says_so() {
+    fn same_origin_requests_through_a_proxy_are_allowed() {
         for (host, site, refused) in [
             ("127.0.0.1:12345", Some("same-origin"), false),
             ("127.0.0.1:12345", Some("cross-site"), true),
             ("127.0.0.1:12345", None, true),
-            // A name that an attacker points to loopback.
+            // DNS rebinding.
             ("corten.example", Some("same-origin"), true),
         ] {
             let mut request = Request::builder()
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_get_reloads_on_loopback_alone() {
+    fn get_reloads_only_on_loopback() {
         for (listen, may) in [
             ("127.0.0.1:1", true),
             ("[::1]:1", true),
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_ours_is_not_foreign() {
+    fn origin_must_match_host() {
         assert!(same_origin(
             "http://127.0.0.1:12345",
             Some("127.0.0.1:12345")

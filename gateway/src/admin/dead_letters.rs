@@ -1,4 +1,5 @@
-//! What destinations refused for good: looked at, sent once more, or removed.
+//! Routes that list, replay and delete dead letters, the data that destinations rejected
+//! permanently.
 
 use std::sync::Arc;
 
@@ -16,19 +17,19 @@ use crate::{
     delivery::{DeadLetters, Moved, Selection},
 };
 
-/// Which letters are meant, in the query of a request.
+/// Query parameters that select dead letters.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Choice {
     component: Option<String>,
     signal: Option<String>,
     tenant: Option<String>,
-    /// Names, with commas between them.
+    /// Comma-separated IDs.
     id: Option<String>,
-    /// All that there are; without it something must be chosen to be changed.
+    /// Selects all dead letters. Replaying and deleting require either this or a filter.
     #[serde(default)]
     all: bool,
-    /// Whether the requests themselves are shown too.
+    /// Whether to include the payloads.
     #[serde(default)]
     body: bool,
 }
@@ -46,11 +47,11 @@ impl Choice {
         })
     }
 
-    /// The selection for something that cannot be undone.
-    pub(super) fn careful_selection(&self) -> Result<Selection, String> {
+    /// Returns the selection for an irreversible action, which must not be empty by accident.
+    pub(super) fn explicit_selection(&self) -> Result<Selection, String> {
         match self.selection()? {
             selection if selection == Selection::default() && !self.all => Err(
-                "choose dead letters by component, signal, tenant or id, or say all=true"
+                "select dead letters by component, signal, tenant or id, or set all=true"
                     .to_owned(),
             ),
             selection => Ok(selection),
@@ -90,14 +91,14 @@ pub(super) async fn list(
 }
 
 pub(super) async fn replay(State(app): State<Arc<App>>, Query(choice): Query<Choice>) -> Response {
-    match choice.careful_selection() {
+    match choice.explicit_selection() {
         Ok(selection) => answer(letters(&app).replay(&selection).await),
         Err(reason) => refused(&reason),
     }
 }
 
 pub(super) async fn remove(State(app): State<Arc<App>>, Query(choice): Query<Choice>) -> Response {
-    match choice.careful_selection() {
+    match choice.explicit_selection() {
         Ok(selection) => answer(letters(&app).remove(&selection).await),
         Err(reason) => refused(&reason),
     }

@@ -1,4 +1,5 @@
-//! What this node knows of a trace: who saw it, who dropped or holds it, and what destinations said.
+//! What this node knows about a trace: which components received, dropped or queued it, and how
+//! destinations responded.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,33 +13,33 @@ use crate::{
     trail::{Decision, Observation, Trace, TraceId},
 };
 
-/// Something that is known of a trace.
+/// One fact about a trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Finding {
-    /// The component that it is about, if it is about one.
+    /// The component concerned, or empty.
     pub(super) component: String,
-    pub(super) what: What,
-    /// The rest of a sentence that begins with the component.
+    pub(super) what: FindingKind,
+    /// The rest of a sentence whose subject is the component.
     pub(super) text: String,
-    /// When it was so, in seconds since 1970.
+    /// When it happened, in Unix seconds.
     pub(super) at: Option<u64>,
 }
 
-/// What has happened to the trace.
+/// The outcome for the trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum What {
-    /// Nothing: it says how much is known.
+pub(super) enum FindingKind {
+    /// No outcome: a remark on how complete the findings are.
     Remark,
-    /// It went on.
+    /// The spans were forwarded.
     Passed,
-    /// It waits.
+    /// The spans are queued, or await a decision.
     Waits,
-    /// It got no further.
+    /// The spans were dropped or rejected.
     Lost,
 }
 
-/// All that is known, in the order in which it happened as far as that can be told.
+/// Returns all findings, in chronological order where that is known.
 pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Finding> {
     let services = app.services();
     let log = services.log().clone();
@@ -56,14 +57,14 @@ pub(super) async fn of(app: &App, id: &TraceId) -> Vec<Finding> {
         Some((account.component, setback.message))
     });
     let setbacks: Vec<(String, String)> = setbacks.collect();
-    let mut findings = tell(trace, owed, dead_lettered, &views, &setbacks);
+    let mut findings = describe(trace, owed, dead_lettered, &views, &setbacks);
     for finding in &mut findings {
         finding.text = redact::text(&finding.text).into_owned();
     }
     findings
 }
 
-fn tell(
+fn describe(
     trace: Trace,
     owed: Result<Found, String>,
     dead_lettered: Result<Vec<DeadLettered>, String>,
@@ -72,31 +73,35 @@ fn tell(
 ) -> Vec<Finding> {
     let remark = |text: String| Finding {
         component: String::new(),
-        what: What::Remark,
+        what: FindingKind::Remark,
         text,
         at: None,
     };
     let mut findings = vec![remark(format!(
-        "Spans are noted since {} UTC, as long as somebody asks at least once an hour.",
+        "Spans have been tracked since {} UTC. Tracking stops after an hour without a search.",
         humantime::format_rfc3339_seconds(trace.since)
             .to_string()
             .trim_end_matches('Z')
             .replace('T', " ")
     ))];
     if trace.missed > 0 {
-        let text = format!("{} batches came too fast to be noted.", trace.missed);
+        let text = format!("{} batches arrived too fast to be tracked.", trace.missed);
         findings.push(remark(text));
     }
     let owed = owed.unwrap_or_else(|error| {
-        findings.push(remark(format!("Queues cannot be searched: {error}.")));
+        findings.push(remark(format!("Failed to search the queues: {error}.")));
         Found::default()
     });
     let dead_lettered = dead_lettered.unwrap_or_else(|error| {
-        findings.push(remark(format!("Dead letters cannot be searched: {error}.")));
+        findings.push(remark(format!(
+            "Failed to search the dead letters: {error}."
+        )));
         Vec::new()
     });
     if !owed.is_whole {
-        findings.push(remark("More is queued than was searched.".to_owned()));
+        findings.push(remark(
+            "Only part of the queued data was searched.".to_owned(),
+        ));
     }
     let decides = |id: &str| trace.decisions.iter().any(|(known, _)| **known == *id);
     let is_settled = |id: &str| {
@@ -133,30 +138,33 @@ fn observation(seen: &Observation, hands_on: bool, decides: bool, is_settled: bo
         refused,
         refusal,
     } = seen;
-    // A connector makes metrics of spans, and a sampler speaks for itself.
+    // A connector turns spans into metrics, and a sampler reports its own decision.
     let is_filter = component.contains("otelcol.processor.") && hands_on && !decides;
     let (what, text) = match (refusal, *taken, *handed_on) {
         (Some(why), ..) => (
-            What::Lost,
-            format!("has refused {}: {why}", spans(*refused)),
+            FindingKind::Lost,
+            format!("refused {}: {why}", spans(*refused)),
         ),
-        (None, 0, handed_on) => (What::Passed, format!("has brought {}", spans(handed_on))),
+        (None, 0, handed_on) => (
+            FindingKind::Passed,
+            format!("received {}", spans(handed_on)),
+        ),
         (None, taken, 0) if is_filter => (
-            What::Lost,
-            format!("took {} and handed none on", spans(taken)),
+            FindingKind::Lost,
+            format!("took {} and forwarded none", spans(taken)),
         ),
         (None, taken, handed_on) if is_filter && handed_on < taken => (
-            What::Passed,
-            format!("took {} and handed {handed_on} on", spans(taken)),
+            FindingKind::Passed,
+            format!("took {} and forwarded {handed_on}", spans(taken)),
         ),
         (None, taken, _) if !hands_on && is_settled => (
-            What::Passed,
+            FindingKind::Passed,
             format!(
-                "took {} and has none queued: its destination has them",
+                "took {} and has none queued: they were delivered",
                 spans(taken)
             ),
         ),
-        (None, taken, _) => (What::Passed, format!("took {}", spans(taken))),
+        (None, taken, _) => (FindingKind::Passed, format!("took {}", spans(taken))),
     };
     Finding {
         component: component.to_string(),
@@ -168,12 +176,12 @@ fn observation(seen: &Observation, hands_on: bool, decides: bool, is_settled: bo
 
 fn decision((component, said): &(std::sync::Arc<str>, Option<Decision>)) -> Finding {
     let (what, text) = match said {
-        Some(Decision::Waits(text)) => (What::Waits, text.clone()),
-        Some(Decision::Kept(text)) => (What::Passed, text.clone()),
-        Some(Decision::Dropped(text)) => (What::Lost, text.clone()),
+        Some(Decision::Waits(text)) => (FindingKind::Waits, text.clone()),
+        Some(Decision::Kept(text)) => (FindingKind::Passed, text.clone()),
+        Some(Decision::Dropped(text)) => (FindingKind::Lost, text.clone()),
         None => (
-            What::Remark,
-            "does not say what it has decided: it waits for its outputs".to_owned(),
+            FindingKind::Remark,
+            "did not report its decision: it is blocked by its outputs".to_owned(),
         ),
     };
     Finding {
@@ -194,7 +202,7 @@ fn waiting(owing: PendingSpans, setbacks: &[(String, String)]) -> Finding {
     };
     Finding {
         component: owing.component,
-        what: What::Waits,
+        what: FindingKind::Waits,
         text,
         at: seconds(owing.since),
     }
@@ -209,9 +217,9 @@ fn letter(letter: DeadLettered) -> Finding {
     } = letter;
     Finding {
         component,
-        what: What::Lost,
+        what: FindingKind::Lost,
         text: format!(
-            "keeps {} as a dead letter, for its destination has refused it: {words}",
+            "stored {} as a dead letter after the destination rejected it: {words}",
             spans(count as u32)
         ),
         at: seconds(at),
@@ -246,64 +254,61 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_what_each_component_did() {
+    fn describes_what_each_component_did() {
         let filter = "otelcol.processor.filter.a";
         for (seen, hands_on, decides, what, text) in [
             (
                 seen("otelcol.receiver.otlp.a", 0, 3, None),
                 true,
                 false,
-                What::Passed,
-                "has brought 3 spans",
+                FindingKind::Passed,
+                "received 3 spans",
             ),
             (
                 seen(filter, 1, 0, None),
                 true,
                 false,
-                What::Lost,
-                "took 1 span and handed none on",
+                FindingKind::Lost,
+                "took 1 span and forwarded none",
             ),
             (
                 seen(filter, 3, 2, None),
                 true,
                 false,
-                What::Passed,
-                "took 3 spans and handed 2 on",
+                FindingKind::Passed,
+                "took 3 spans and forwarded 2",
             ),
             (
                 seen(filter, 3, 0, None),
                 true,
                 true,
-                What::Passed,
+                FindingKind::Passed,
                 "took 3 spans",
             ),
             (
                 seen("otelcol.connector.spanmetrics.a", 3, 0, None),
                 true,
                 false,
-                What::Passed,
+                FindingKind::Passed,
                 "took 3 spans",
             ),
             (
                 seen("b", 0, 0, Some("full")),
                 false,
                 false,
-                What::Lost,
-                "has refused 1 span: full",
+                FindingKind::Lost,
+                "refused 1 span: full",
             ),
         ] {
             let finding = observation(&seen, hands_on, decides, false);
             assert_eq!((finding.what, &*finding.text), (what, text));
         }
         let finding = observation(&seen("b", 3, 0, None), false, false, true);
-        assert!(
-            finding.text.ends_with("its destination has them"),
-            "{finding:?}"
-        );
+        assert!(finding.text.ends_with("they were delivered"), "{finding:?}");
     }
 
     #[test]
-    fn what_waits_and_what_was_refused_is_told_with_the_reason() {
+    fn queued_and_rejected_spans_include_the_reason() {
         let trace = Trace {
             since: UNIX_EPOCH,
             missed: 2,
@@ -326,23 +331,27 @@ mod tests {
             at: UNIX_EPOCH,
         };
         let setbacks = [("b#x".to_owned(), "503".to_owned())];
-        let findings = tell(trace, Ok(owed), Ok(vec![dead_lettered]), &[], &setbacks);
+        let findings = describe(trace, Ok(owed), Ok(vec![dead_lettered]), &[], &setbacks);
         let told: Vec<_> = findings
             .iter()
             .map(|finding| (finding.what, &*finding.text))
             .collect();
         let expected = [
             (
-                What::Remark,
-                "Spans are noted since 1970-01-01 00:00:00 UTC, as long as somebody asks at least once an hour.",
+                FindingKind::Remark,
+                "Spans have been tracked since 1970-01-01 00:00:00 UTC. Tracking stops after \
+                 an hour without a search.",
             ),
-            (What::Remark, "2 batches came too fast to be noted."),
-            (What::Passed, "took 3 spans"),
-            (What::Waits, "waits"),
-            (What::Waits, "has 3 spans queued: 503"),
             (
-                What::Lost,
-                "keeps 1 span as a dead letter, for its destination has refused it: too old",
+                FindingKind::Remark,
+                "2 batches arrived too fast to be tracked.",
+            ),
+            (FindingKind::Passed, "took 3 spans"),
+            (FindingKind::Waits, "waits"),
+            (FindingKind::Waits, "has 3 spans queued: 503"),
+            (
+                FindingKind::Lost,
+                "stored 1 span as a dead letter after the destination rejected it: too old",
             ),
         ];
         assert_eq!(told, expected);

@@ -1,7 +1,7 @@
-//! How much each component hands on, again and again, in the form of Alloy's web API for its graph.
+//! Streams the rate at which each component forwards data, in the format of Alloy's graph API.
 //!
-//! Alloy counts what its components publish for live debugging. Here ports count anyway, so nothing is decoded and
-//! nobody is slowed down.
+//! Alloy counts what its components publish for live debugging. Corten's ports always count items,
+//! so this decodes nothing and does not slow the pipeline.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -17,13 +17,13 @@ use serde::{Deserialize, Serialize};
 use super::live::MARK;
 use crate::{app::App, batch::Signal, graph::NodeView};
 
-/// How long is counted unless said otherwise, in seconds, and at most: as in Alloy.
+/// The default and maximum measurement window in seconds, as in Alloy.
 const WINDOW: u64 = 5;
 const WINDOW_MAX: u64 = 60;
 
 #[derive(Deserialize)]
 pub(super) struct Parameters {
-    /// How long is counted, in seconds.
+    /// The measurement window, in seconds.
     window: Option<String>,
 }
 
@@ -38,12 +38,12 @@ struct Flow {
     targets: Vec<String>,
 }
 
-/// Outside of modules.
+/// Streams the rates of the components that are not in a module.
 pub(super) async fn outside(app: State<Arc<App>>, parameters: Query<Parameters>) -> Response {
     watch(app, String::new(), parameters).await
 }
 
-/// Inside of the module with an id.
+/// Streams the rates of the components of one module.
 pub(super) async fn inside(
     app: State<Arc<App>>,
     Path(module): Path<String>,
@@ -87,8 +87,8 @@ async fn watch(
     (kind, Body::from_stream(texts)).into_response()
 }
 
-/// What went from where to where between two looks. Items are counted where they arrive, so those of a component
-/// count for all who send to it.
+/// Computes the rates between two snapshots. Items are counted at the receiving component, so its
+/// count is attributed to every component that sends to it.
 fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration) -> Vec<Flow> {
     let taken_before = |view: &NodeView| {
         let old = before.iter().find(|old| old.id == view.id);
@@ -111,7 +111,7 @@ fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration
                 targets.map(|(target, growth)| (target.id.to_string(), growth[signal as usize]));
             let targets: Vec<(String, u64)> = targets.filter(|(_, items)| *items > 0).collect();
             let handed_on = targets.iter().map(|(_, items)| *items).max();
-            // Where data end, what came in is shown.
+            // A component without outputs shows its input rate.
             let count = handed_on.unwrap_or(match view.sends_to.is_empty() {
                 true => own[signal as usize],
                 false => 0,
@@ -129,7 +129,7 @@ fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration
     flows
 }
 
-/// Alloy's word for what flows out of a component of this name.
+/// Returns Alloy's name for the type of data that a component emits.
 fn kind(name: &str, signal: Signal) -> &'static str {
     match (name.starts_with("otelcol."), signal) {
         (true, Signal::Logs) => "otel_log",

@@ -1,8 +1,8 @@
-//! Shows the data that a component handles while they pass, in the form of Alloy's web API: texts
-//! with a mark behind each, in an answer that does not end.
+//! Live debugging: streams the data that passes through a component, in the format of Alloy's web
+//! API. The response never ends, and each message is followed by a delimiter.
 //!
-//! Who watches never holds the flow up: what comes too fast is missed, and what is too large is only
-//! counted.
+//! Subscribers never cause backpressure. They miss batches that arrive too fast, and oversized
+//! batches are only counted.
 
 use std::{
     convert::Infallible,
@@ -28,23 +28,24 @@ use tokio::{
 
 use crate::{app::App, batch::Batch, graph::Tap};
 
-/// The mark behind each text.
+/// The delimiter after each message.
 pub const MARK: &str = "|;|";
 
-/// How many may watch at once: people with a browser. Each costs the decoding of what it is shown.
-const ONLOOKERS_MAX: usize = 16;
+/// Maximum number of concurrent subscribers. Each one costs CPU time for decoding.
+const SUBSCRIBERS_MAX: usize = 16;
 
-/// Decoding for one who watches takes one part in so many of the time, so that a node under load does not notice it.
+/// Decoding for one subscriber may use one part in this many of a CPU, so that it does not affect a
+/// loaded node.
 const DECODING_PARTS: u32 = 64;
 
-/// How much decoding is done at once before that counts: some hundred batches.
+/// Decoding time allowed before throttling starts, enough for a few hundred batches.
 const DECODING_BURST: Duration = Duration::from_millis(100);
 
-static ONLOOKERS: AtomicUsize = AtomicUsize::new(0);
+static SUBSCRIBERS: AtomicUsize = AtomicUsize::new(0);
 
 #[derive(Deserialize)]
 pub(super) struct Parameters {
-    /// The share of batches to show, from 0 to 1.
+    /// The fraction of batches to show, from 0 to 1.
     #[serde(rename = "sampleProb")]
     sample: Option<String>,
 }
@@ -55,13 +56,13 @@ pub(super) async fn watch(
     Query(parameters): Query<Parameters>,
 ) -> Response {
     let Some(share) = share(parameters.sample.as_deref()) else {
-        let reason = "Invalid sample probability: sampleProb is a number from 0 to 1\n";
+        let reason = "Invalid sample probability: sampleProb must be a number from 0 to 1\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
     show(app, id, share, |batch| App::describe(batch) + MARK).await
 }
 
-/// Shows this share of what passes a component, each batch as the text that is made of it.
+/// Streams the fraction `share` of a component's batches, each formatted by `text`.
 pub(super) async fn show(
     app: Arc<App>,
     id: String,
@@ -79,7 +80,8 @@ pub(super) async fn show(
         let reason = match detail.and_then(|detail| detail.view.modules.into_iter().next()) {
             Some(module) => {
                 format!(
-                    "{id:?} is made of components: watch one of these, which begin with {module}/\n"
+                    "{id:?} is a module: watch one of its components, whose IDs start with \
+                     {module}/\n"
                 )
             }
             None => format!("no component has the ID {id:?}\n"),
@@ -88,22 +90,23 @@ pub(super) async fn show(
     };
     let Some(tap) = port.live() else {
         let reason = format!(
-            "the component {id:?} does not support live debugging: no data flow \
-                              through it\n"
+            "the component {id:?} does not support live debugging: no data flows through it\n"
         );
         return refuse(StatusCode::BAD_REQUEST, reason);
     };
-    let Some(place) = Place::take() else {
-        let reason = format!("{ONLOOKERS_MAX} others are watching, end one of them first\n");
+    let Some(place) = SubscriberSlot::take() else {
+        let reason = format!(
+            "the limit of {SUBSCRIBERS_MAX} live debugging sessions is reached; close one first\n"
+        );
         return refuse(StatusCode::SERVICE_UNAVAILABLE, reason);
     };
-    let onlooker = Onlooker {
+    let onlooker = LiveSubscriber {
         app,
         id,
         tap,
         share,
         text,
-        pace: Pace(Instant::now()),
+        pace: DecodingThrottle(Instant::now()),
         has_missed: false,
         _place: place,
     };
@@ -119,18 +122,18 @@ pub(super) fn share(parameter: Option<&str>) -> Option<f64> {
     (0.0..=1.0).contains(&share).then_some(share)
 }
 
-struct Onlooker {
+struct LiveSubscriber {
     app: Arc<App>,
     id: String,
     tap: Tap,
     share: f64,
     text: fn(&Batch) -> String,
-    pace: Pace,
+    pace: DecodingThrottle,
     has_missed: bool,
-    _place: Place,
+    _place: SubscriberSlot,
 }
 
-impl Onlooker {
+impl LiveSubscriber {
     fn texts(self) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
         stream::unfold(self, |mut onlooker| async move {
             let text = onlooker.next().await?;
@@ -138,7 +141,8 @@ impl Onlooker {
         })
     }
 
-    /// The next text; none once nothing may be watched any more, or the component is gone.
+    /// Returns the next message, or `None` once live debugging is disabled or the component is
+    /// removed.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             let live = self.app.services().live_debugging();
@@ -173,37 +177,38 @@ impl Onlooker {
     }
 }
 
-/// Until when the decoding so far is paid for.
-struct Pace(Instant);
+/// Throttles decoding. Holds the time at which the decoding done so far is within the CPU limit
+/// again.
+struct DecodingThrottle(Instant);
 
-impl Pace {
+impl DecodingThrottle {
     fn spend(&mut self, begun: Instant, took: Duration) {
         self.0 = self.0.max(begun) + took * DECODING_PARTS;
     }
 
-    /// How long the next batch has to wait, if at all.
+    /// Returns how long to wait before decoding the next batch.
     fn pause(&self, now: Instant) -> Option<Duration> {
         let ahead = self.0.saturating_duration_since(now);
         ahead.checked_sub(DECODING_BURST * DECODING_PARTS)
     }
 }
 
-/// One of the places for those who watch.
-struct Place;
+/// A subscriber slot, released on drop.
+struct SubscriberSlot;
 
-impl Place {
+impl SubscriberSlot {
     fn take() -> Option<Self> {
-        let more = |count: usize| (count < ONLOOKERS_MAX).then_some(count + 1);
-        ONLOOKERS
+        let more = |count: usize| (count < SUBSCRIBERS_MAX).then_some(count + 1);
+        SUBSCRIBERS
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
             .ok()
             .map(|_| Self)
     }
 }
 
-impl Drop for Place {
+impl Drop for SubscriberSlot {
     fn drop(&mut self) {
-        ONLOOKERS.fetch_sub(1, Ordering::Relaxed);
+        SUBSCRIBERS.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -212,9 +217,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decoding_takes_its_part_of_the_time_after_a_burst() {
+    fn decoding_is_throttled_after_a_burst() {
         let (start, each) = (Instant::now(), Duration::from_millis(1));
-        let (mut pace, mut now, mut batches) = (Pace(start), start, 0);
+        let (mut pace, mut now, mut batches) = (DecodingThrottle(start), start, 0);
         while now < start + Duration::from_secs(64) {
             let pause = pace.pause(now);
             assert!(batches > 100 || pause.is_none(), "{batches}");
@@ -227,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_a_number_from_zero_to_one() {
+    fn sample_probability_must_be_between_zero_and_one() {
         for (text, expected) in [
             (None, Some(1.0)),
             (Some(""), Some(1.0)),

@@ -1,7 +1,8 @@
-//! The admin server: probes, reload, metrics and the API, under Alloy's paths and with Alloy's words.
+//! The admin server: probes, reload, metrics and the API, with the same paths and responses as
+//! Alloy's.
 //!
-//! It is a listener of its own, on loopback unless told otherwise: who sends data has no business
-//! here.
+//! It has its own listener, on loopback by default, so that clients that send telemetry cannot
+//! reach it.
 
 mod auth;
 mod cluster;
@@ -47,21 +48,21 @@ use crate::{
     telemetry::{CLASSIC, OPEN_METRICS, classic, wants_open_metrics},
 };
 
-/// How the admin server is to be.
+/// Settings of the admin server.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
-    /// Where it listens.
+    /// The listen address.
     pub listen: SocketAddr,
-    /// What stands before the paths of pages: nothing, or it begins with a slash. Probes, metrics and the rest of
-    /// the API are where they always are.
+    /// The path prefix of the web UI: empty, or starting with a slash. Probes, metrics and Corten's
+    /// own API keep their paths.
     pub prefix: &'a str,
-    /// Whether it makes support bundles.
+    /// Whether support bundles are enabled.
     pub has_support: bool,
     /// Whether `/debug/pprof` is served.
     pub has_pprof: bool,
 }
 
-/// All routes of the admin server.
+/// Returns all routes of the admin server.
 pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
     let Options {
         listen,
@@ -79,9 +80,10 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
         prefix: prefix.to_owned(),
     });
     let routes = match prefix {
-        "" => web().merge(own()),
-        // Who has the address of the pages finds all of the API below it.
-        prefix => own().nest(prefix, web().merge(own())),
+        "" => alloy_api().merge(corten_api()),
+        // The whole API is also served under the prefix, for clients that only know the URL of the
+        // UI.
+        prefix => corten_api().nest(prefix, alloy_api().merge(corten_api())),
     };
     routes
         .merge(pages::router(app.clone(), prefix))
@@ -113,8 +115,8 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
         .with_state(app)
 }
 
-/// What Alloy does not have.
-fn own() -> Router<Arc<App>> {
+/// Routes that are specific to Corten.
+fn corten_api() -> Router<Arc<App>> {
     Router::new()
         .route("/api/v0/cluster", get(cluster::standing))
         .route("/api/v0/status", get(status::status))
@@ -127,8 +129,8 @@ fn own() -> Router<Arc<App>> {
         .route("/api/v0/queues/resume", post(pause::resume))
 }
 
-/// What Alloy's pages are made of, for tools that know it.
-fn web() -> Router<Arc<App>> {
+/// The API behind Alloy's web UI, for tools that use it.
+fn alloy_api() -> Router<Arc<App>> {
     Router::new()
         .route("/api/v0/web/components", get(components::list))
         .route("/api/v0/web/components/{*id}", get(components::detail))
@@ -148,7 +150,7 @@ fn web() -> Router<Arc<App>> {
         )
 }
 
-/// The address of the pages, for a browser on this machine.
+/// Returns the URL of the web UI for a browser on this host.
 pub fn window(app: &App, mut listen: SocketAddr, prefix: &str) -> String {
     let scheme = match app.services().gate().encryption().config() {
         Some(_) => "https",
@@ -181,7 +183,7 @@ async fn healthy(State(app): State<Arc<App>>) -> Response {
         .collect();
     problems.extend(app.log_problems());
     let gossip = app.services().tier().gossip_fault();
-    problems.extend(gossip.map(|fault| format!("the cluster's gossip: {fault}")));
+    problems.extend(gossip.map(|fault| format!("cluster gossip: {fault}")));
     if problems.is_empty() {
         return (StatusCode::OK, "All Corten components are healthy.\n").into_response();
     }
@@ -194,7 +196,7 @@ async fn reload(State(app): State<Arc<App>>) -> Response {
         Ok(()) => {
             let text = match app.readiness().await {
                 Ok(()) => "config reloaded\n".to_owned(),
-                // It was loaded, and the one before is gone: that is no failure to load.
+                // The new configuration has replaced the old one, so the reload itself succeeded.
                 Err(missing) => format!("config reloaded\n{missing}\n"),
             };
             (StatusCode::OK, text).into_response()
@@ -207,13 +209,13 @@ async fn reload(State(app): State<Arc<App>>) -> Response {
 }
 
 async fn refuse_support() -> Response {
-    let reason = "support bundles are switched off (--server.http.disable-support-bundle)\n";
+    let reason = "support bundles are disabled (--server.http.disable-support-bundle)\n";
     (StatusCode::FORBIDDEN, reason).into_response()
 }
 
 async fn refuse_get() -> Response {
-    let reason = "reload with POST: this server is not on loopback alone, and any web page can make \
-                  a browser send a GET\n";
+    let reason = "reload with POST: GET is only allowed on a loopback listener, because any web page \
+         can make a browser send one\n";
     (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "POST")], reason).into_response()
 }
 
@@ -225,17 +227,21 @@ async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
         Ok(text) => ([(CONTENT_TYPE, CLASSIC)], classic(&text)).into_response(),
         Err(_) => (
             StatusCode::INTERNAL_SERVER_ERROR,
-            "metrics cannot be encoded\n",
+            "failed to encode metrics\n",
         )
             .into_response(),
     }
 }
 
-/// What a component shows to scrapers.
+/// Serves a component's own metrics endpoint.
 async fn exhibit(State(app): State<Arc<App>>, request: Request) -> Response {
     let metrics_endpoints = app.services().metrics_endpoints();
     let Some(shown) = metrics_endpoints.look(request.uri(), request.headers()) else {
-        return (StatusCode::NOT_FOUND, "no component shows anything there\n").into_response();
+        return (
+            StatusCode::NOT_FOUND,
+            "no component exposes metrics at this path\n",
+        )
+            .into_response();
     };
     match shown.await {
         Ok(exhibit) => ([(CONTENT_TYPE, exhibit.content_type)], exhibit.body).into_response(),

@@ -1,4 +1,4 @@
-//! An operator lets nothing be sent to a destination, and lets it go on.
+//! Routes that pause and resume delivery to a destination.
 
 use std::sync::Arc;
 
@@ -14,22 +14,22 @@ use serde_json::json;
 use super::pages::owner;
 use crate::app::App;
 
-/// Who is meant, in the query of a request.
+/// Query parameters that select a destination.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Choice {
-    /// A component with all its endpoints, or one of these, as the ledger calls it: with a `#`.
+    /// A component ID, which selects all of its endpoints, or one endpoint in the ledger's notation
+    /// with `#`.
     component: String,
 }
 
-/// What is to be done with the destinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Deed {
+pub(super) enum PauseAction {
     Pause,
     Resume,
 }
 
-/// Why nothing was done.
+/// The response to a request that changed nothing.
 pub(super) struct Refusal(StatusCode, String);
 
 impl IntoResponse for Refusal {
@@ -43,7 +43,7 @@ pub(super) async fn pause(
     State(app): State<Arc<App>>,
     Query(choice): Query<Choice>,
 ) -> Result<Response, Refusal> {
-    change(&app, &choice, Deed::Pause).await?;
+    change(&app, &choice, PauseAction::Pause).await?;
     Ok(Json(json!({ "paused": choice.component })).into_response())
 }
 
@@ -52,54 +52,55 @@ pub(super) async fn resume(
     State(app): State<Arc<App>>,
     Query(choice): Query<Choice>,
 ) -> Result<Response, Refusal> {
-    change(&app, &choice, Deed::Resume).await?;
+    change(&app, &choice, PauseAction::Resume).await?;
     Ok(Json(json!({ "resumed": choice.component })).into_response())
 }
 
-/// Pauses or resumes who is meant.
-pub(super) async fn change(app: &App, choice: &Choice, deed: Deed) -> Result<(), Refusal> {
+/// Pauses or resumes the selected destination.
+pub(super) async fn change(app: &App, choice: &Choice, deed: PauseAction) -> Result<(), Refusal> {
     let (ledger, name) = (app.services().ledger().clone(), choice.component.clone());
     let known: Vec<String> = match deed {
-        Deed::Pause => destinations(app).await,
-        // Also of what the configuration has no longer.
-        Deed::Resume => ledger.halted().all().map(|halt| halt.name).collect(),
+        PauseAction::Pause => destinations(app).await,
+        // This includes destinations that were removed from the configuration.
+        PauseAction::Resume => ledger.halted().all().map(|halt| halt.name).collect(),
     };
     let is_meant = |known: &String| *known == name || owner(known) == name;
     if !known.iter().any(is_meant) {
         let names = match known.is_empty() {
-            true => "there is none".to_owned(),
-            false => format!("there are: {}", known.join(", ")),
+            true => "there are none".to_owned(),
+            false => format!("choose one of: {}", known.join(", ")),
         };
         let component = owner(&name);
         let sentence = match deed {
-            Deed::Pause => format!(
+            PauseAction::Pause => format!(
                 "unknown destination {name:?}: it has no queue, and a queue is only created when the first data arrives; {names}"
             ),
-            // A pause of all endpoints does not become one of the others.
-            Deed::Resume if known.iter().any(|known| known == component) => {
+            // One endpoint cannot be resumed while its whole component is paused.
+            PauseAction::Resume if known.iter().any(|known| known == component) => {
                 format!("{name} is paused with its whole component: resume {component}")
             }
-            Deed::Resume => format!("{name} is not paused; {names}"),
+            PauseAction::Resume => format!("{name} is not paused; {names}"),
         };
         return Err(Refusal(StatusCode::NOT_FOUND, sentence));
     }
     let component = name.clone();
     let changed = tokio::task::spawn_blocking(move || match deed {
-        Deed::Pause => ledger.halt(&name),
-        Deed::Resume => ledger.resume(&name),
+        PauseAction::Pause => ledger.halt(&name),
+        PauseAction::Resume => ledger.resume(&name),
     });
     let changed = changed.await.map_err(|error| error.to_string());
     changed
         .and_then(|changed| changed)
         .map_err(|reason| Refusal(StatusCode::SERVICE_UNAVAILABLE, reason))?;
     match deed {
-        Deed::Pause => tracing::warn!(component, "an operator has paused the delivery"),
-        Deed::Resume => tracing::info!(component, "an operator lets the delivery go on"),
+        PauseAction::Pause => tracing::warn!(component, "delivery was paused by an operator"),
+        PauseAction::Resume => tracing::info!(component, "delivery was resumed by an operator"),
     }
     Ok(())
 }
 
-/// All that can be paused: what has a queue, and does not only wait in it for its own component.
+/// Returns the destinations that can be paused: those with a queue, except components that queue
+/// data for their own processing.
 pub(super) async fn destinations(app: &App) -> Vec<String> {
     let views = app.components().await;
     let accounts = app.services().ledger().accounts().into_iter();

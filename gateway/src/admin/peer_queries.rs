@@ -1,7 +1,7 @@
-//! What members of a cluster ask each other for somebody who looks at the pages of one of them.
+//! Queries between cluster members, for pages that show data from all nodes.
 //!
-//! A question goes the way of all that members hand to each other, so only members can ask. One of an earlier
-//! version says that it takes nothing of the kind, and is named as silent.
+//! They use the same transport as forwarded data, so only members can send them. A member that does
+//! not support a query refuses it, and is listed as not responding.
 
 use std::{
     collections::BTreeMap,
@@ -20,54 +20,57 @@ use crate::{
     trail::TraceId,
 };
 
-/// Where questions are taken. No component can have this name.
+/// The name of the peer handler for queries. It is not a valid component ID.
 const HANDLER: &str = "?";
 
-/// What is asked.
+/// A query to another member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Question {
-    /// What a member has of a tenant: a [`Holding`].
+pub(super) enum PeerQuery {
+    /// Requests a member's counts for a tenant, as a [`TenantCounts`].
     Tenant(String),
-    /// What a member knows of a trace, by its id in hexadecimal digits: [`findings::Finding`]s.
+    /// Requests a member's [`findings::Finding`]s for a hexadecimal trace ID.
     Trace(String),
 }
 
-/// The trace of an id as people copy it. Those of 64 bits, which some tracers make, have zeros before them.
+/// Parses a hexadecimal trace ID. The 64-bit IDs of some tracers are padded with leading zeros.
 pub(super) fn trace_id(text: &str) -> Option<TraceId> {
     let is_id = matches!(text.len(), 16 | 32) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let number = is_id.then(|| u128::from_str_radix(text, 16).ok())??;
     (number != 0).then(|| number.to_be_bytes())
 }
 
-/// What a member has of a tenant.
+/// One member's counts for a tenant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Holding {
-    /// Items that it has taken from senders.
+pub(super) struct TenantCounts {
+    /// Items accepted from clients.
     pub(super) taken: u64,
-    /// Items that it owes to destinations.
+    /// Items queued for destinations.
     pub(super) queued: u64,
-    /// Bytes of these, as stored.
+    /// Stored size of the queued items, in bytes.
     pub(super) bytes: u64,
 }
 
-/// What was answered.
-pub(super) struct Answers<T> {
-    /// By the name of the member; of a node without a cluster the name is empty.
+/// The responses to a query.
+pub(super) struct PeerResponses<T> {
+    /// Responses by member name. A node without a cluster has an empty name.
     pub(super) given: BTreeMap<String, T>,
-    /// Members that have not answered.
+    /// Members that did not respond.
     pub(super) silent: Vec<String>,
 }
 
-/// Answers other members as long as what it returns exists.
+/// Responds to queries from other members until the returned guard is dropped.
 pub(super) fn open(app: &Arc<App>) -> Open {
     let handler = Arc::new(Handler(Arc::downgrade(app)));
     app.services().tier().open_door(HANDLER, handler)
 }
 
-/// Asks all members, this one too.
-pub(super) async fn ask<T: DeserializeOwned>(app: &App, question: &Question) -> Answers<T> {
+/// Queries all members, including this one.
+pub(super) async fn query_all<T: DeserializeOwned>(
+    app: &App,
+    question: &PeerQuery,
+) -> PeerResponses<T> {
     let standing = app.services().tier().standing();
     let peers = standing.map(|standing| standing.peers).unwrap_or_default();
     let others = peers.iter().filter(|peer| !peer.is_self);
@@ -86,10 +89,10 @@ pub(super) async fn ask<T: DeserializeOwned>(app: &App, question: &Question) -> 
             None => silent.push(name),
         }
     }
-    Answers { given, silent }
+    PeerResponses { given, silent }
 }
 
-async fn send(app: &App, member: &str, question: &Question) -> Option<String> {
+async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
     let parcel = PeerRequest {
         component: HANDLER.to_owned(),
         signal: protos::Signal::Logs,
@@ -101,17 +104,17 @@ async fn send(app: &App, member: &str, question: &Question) -> Option<String> {
     match app.services().tier().send(member, parcel).await {
         Ok(taken) => taken.message,
         Err(why) => {
-            tracing::debug!(member, "it does not answer: {why:?}");
+            tracing::debug!(member, "member did not respond to a query: {why:?}");
             None
         }
     }
 }
 
-/// This node's answer, as JSON.
-async fn answer(app: &App, question: &Question) -> String {
+/// Returns this node's response as JSON.
+async fn answer(app: &App, question: &PeerQuery) -> String {
     let answer = match question {
-        Question::Tenant(name) => serde_json::to_string(&holding(app, name)),
-        Question::Trace(id) => match trace_id(id) {
+        PeerQuery::Tenant(name) => serde_json::to_string(&holding(app, name)),
+        PeerQuery::Trace(id) => match trace_id(id) {
             Some(id) => serde_json::to_string(&findings::of(app, &id).await),
             None => return String::new(),
         },
@@ -119,14 +122,15 @@ async fn answer(app: &App, question: &Question) -> String {
     answer.unwrap_or_default()
 }
 
-fn holding(app: &App, tenant: &str) -> Holding {
-    let mut holding = Holding::default();
+fn holding(app: &App, tenant: &str) -> TenantCounts {
+    let mut holding = TenantCounts::default();
     for account in app.services().ledger().accounts() {
         if account.tenant != tenant {
             continue;
         }
         if !account.is_destination() {
-            // What a processor drops, it has accepted from another component: it brought nothing.
+            // Items that a processor drops also count as accepted by it, although they did not come
+            // from a client.
             holding.taken += account.accepted.saturating_sub(account.lost());
         }
         if let Some(owed) = &account.owed {
@@ -137,15 +141,16 @@ fn holding(app: &App, tenant: &str) -> Holding {
     holding
 }
 
-/// Takes the questions of other members.
+/// Handles queries from other members.
 struct Handler(Weak<App>);
 
 impl Handler {
     async fn read(&self, question: &Bytes) -> Result<Taken, Refusal> {
         let question = serde_json::from_slice(question)
-            .map_err(|error| Refusal::invalid("question", format!("not known here: {error}")))?;
+            .map_err(|error| Refusal::invalid("question", format!("unsupported query: {error}")))?;
         let app = self.0.upgrade();
-        let app = app.ok_or_else(|| Refusal::unavailable("stopping", "this node ends"))?;
+        let app =
+            app.ok_or_else(|| Refusal::unavailable("stopping", "this node is shutting down"))?;
         Ok(Taken {
             rejected: 0,
             message: Some(answer(&app, &question).await),
@@ -164,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trace_ids_are_known_as_people_write_them() {
+    fn parses_trace_ids() {
         let id = "4bf92f3577b34da6a3ce929d0e0e4736";
         let bytes = trace_id(id).unwrap();
         assert_eq!((bytes[0], bytes[15]), (0x4b, 0x36));

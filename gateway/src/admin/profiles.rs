@@ -1,4 +1,4 @@
-//! Profiles of this process at the paths where programs in Go have them, for `go tool pprof` and for Pyroscope.
+//! Serves profiles of this process at Go's `/debug/pprof` paths, for `go tool pprof` and Pyroscope.
 
 use std::{
     env,
@@ -28,21 +28,22 @@ use tokio::sync::Mutex;
 
 use crate::app::App;
 
-/// How long a profile is if nobody says it, as in Go, and at most: longer ones say nothing more.
+/// The default duration of a CPU profile, as in Go, and the maximum. Longer profiles add no
+/// information.
 const SECONDS: u64 = 30;
 const SECONDS_MAX: u64 = 600;
 
-/// What there is, for people.
-const INDEX: &str = "<!doctype html><html lang=\"en\"><title>Profiles of this process</title>\
-                     <h1>Profiles of this process</h1>\
-                     <p><a href=\"profile?seconds=30\">profile</a>: what it works on, for as many seconds as you say. \
-                     <code>go tool pprof</code> and Pyroscope read it.</p>\
-                     <p><a href=\"heap\">heap</a>: who holds memory, and who has asked for some since the start.</p></html>";
+/// The index page.
+const INDEX: &str = "<!doctype html><html lang=\"en\"><title>Profiles of this process</title><h1>Profiles of \
+     this process</h1><p><a href=\"profile?seconds=30\">profile</a>: CPU profile over the given \
+     number of seconds, for <code>go tool pprof</code> or Pyroscope.</p><p><a \
+     href=\"heap\">heap</a>: memory in use, and allocations since the process \
+     started.</p></html>";
 
-/// One profile is taken at a time: two would see each other's work.
+/// Allows one profile at a time, because two would measure each other.
 static BUSY: Mutex<()> = Mutex::const_new(());
 
-/// Their routes. They are not below the prefix of the pages, as metrics are not.
+/// Returns the routes. Like `/metrics`, they are not under the UI prefix.
 pub(super) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/debug/pprof/", get(index))
@@ -56,63 +57,63 @@ async fn index() -> Html<&'static str> {
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct Parameters {
     seconds: Option<String>,
 }
 
-/// Tells who takes a profile that nobody waits for it any more.
-struct Waiting(Arc<AtomicBool>);
+/// Stops the profiler when the request is dropped.
+struct CancelOnDrop(Arc<AtomicBool>);
 
-impl Drop for Waiting {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
     }
 }
 
-async fn profile(Query(wanted): Query<Wanted>) -> Response {
-    // What is no number is none, as in Go.
+async fn profile(Query(wanted): Query<Parameters>) -> Response {
+    // As in Go, an invalid number means the default.
     let seconds = wanted.seconds.and_then(|text| text.parse().ok());
     let seconds = seconds.filter(|seconds| *seconds > 0).unwrap_or(SECONDS);
     if seconds > SECONDS_MAX {
-        let text = format!("seconds: a profile takes {SECONDS_MAX} at most\n");
+        let text = format!("seconds must be at most {SECONDS_MAX}\n");
         return (StatusCode::BAD_REQUEST, text).into_response();
     }
     let Ok(busy) = BUSY.try_lock() else {
-        let text = "another profile is being taken; try again when it is there\n";
+        let text = "another profile is in progress; retry when it has finished\n";
         return (StatusCode::CONFLICT, text).into_response();
     };
     let is_wanted = Arc::new(AtomicBool::new(true));
-    let _waiting = Waiting(is_wanted.clone());
+    let _waiting = CancelOnDrop(is_wanted.clone());
     let taking = tokio::task::spawn_blocking(move || {
-        // Held until it is over, also if nobody waits for it.
+        // Held until profiling ends, even if the client disconnects.
         let _busy = busy;
         let duration = Duration::from_secs(seconds);
         App::profile(duration, || is_wanted.load(Ordering::Relaxed))
     });
     match taking.await.unwrap_or_else(|error| Err(error.to_string())) {
-        Ok(profile) => packed(&profile),
+        Ok(profile) => compressed(&profile),
         Err(why) => (StatusCode::NOT_IMPLEMENTED, format!("{why}\n")).into_response(),
     }
 }
 
-/// A profile as Go's programs send it.
-fn packed(profile: &[u8]) -> Response {
+/// Responds with a gzip-compressed profile, as Go does.
+fn compressed(profile: &[u8]) -> Response {
     let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
     match packer.write_all(profile).and_then(|()| packer.finish()) {
-        Ok(packed) => attachment(packed),
+        Ok(compressed) => attachment(compressed),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }
 
-fn attachment(packed: Vec<u8>) -> Response {
+fn attachment(compressed: Vec<u8>) -> Response {
     let headers = [
         (CONTENT_TYPE, "application/octet-stream"),
         (CONTENT_DISPOSITION, "attachment; filename=\"profile\""),
     ];
-    (headers, packed).into_response()
+    (headers, compressed).into_response()
 }
 
-/// Who holds memory and who has asked for some, by the samples that the allocator takes.
+/// Serves the allocator's samples of memory in use and of allocations.
 async fn heap() -> Response {
     let rate = env::var(PPROF_SAMPLE_RATE_ENV).ok();
     if rate
@@ -120,15 +121,16 @@ async fn heap() -> Response {
         .is_none()
     {
         let text = format!(
-            "this process takes no samples of its heap: start it with {PPROF_SAMPLE_RATE_ENV}={DEFAULT_PPROF_SAMPLE_RATE} \
-             in its environment, for one sample in so many bytes\n"
+            "heap sampling is disabled: start Corten with the environment variable \
+             {PPROF_SAMPLE_RATE_ENV}={DEFAULT_PPROF_SAMPLE_RATE}, the number of bytes between \
+             samples\n"
         );
         return (StatusCode::NOT_IMPLEMENTED, text).into_response();
     }
-    // Giving names to frames reads the program's file.
+    // Symbolization reads the executable.
     let made = tokio::task::spawn_blocking(pprof_alloc::generate_pprof).await;
     match made.unwrap_or_else(|error| Err(error.into())) {
-        Ok(packed) => attachment(packed),
+        Ok(compressed) => attachment(compressed),
         Err(why) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{why}\n")).into_response(),
     }
 }

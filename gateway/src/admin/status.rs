@@ -1,4 +1,4 @@
-//! How this node is, for programs: what the first page of the web interface says.
+//! The node's status as JSON, with the same data as the overview page.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ pub(super) async fn status(State(app): State<Arc<App>>) -> Json<Value> {
     Json(status)
 }
 
-/// What waits for a destination, all tenants together.
+/// The queued data of a destination, summed over all tenants.
 #[derive(Default)]
 struct Backlog {
     items: u64,
@@ -29,7 +29,7 @@ struct Backlog {
     speed: ledger::Speed,
     oldest: Option<SystemTime>,
     is_paused: bool,
-    /// The setback that ends last.
+    /// The failure with the latest retry time.
     setback: Option<ledger::RetryableFailure>,
 }
 
@@ -107,7 +107,7 @@ fn problem(trouble: &Trouble) -> Value {
     })
 }
 
-/// Items in a second, but for those that are queued.
+/// Rates are in items per second. `queued` is a number of items.
 fn signal(flow: &Flow) -> Value {
     json!({
         "signal": flow.signal,
@@ -132,7 +132,7 @@ fn destination(account: &Account) -> Value {
     })
 }
 
-/// Seconds since 1970.
+/// Converts a time to Unix seconds.
 fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_secs())
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_queues_of_all_tenants_are_one_to_a_destination() {
+    fn queues_are_summed_over_tenants() {
         let now = SystemTime::now();
         let account = |tenant: &str, items: u64, age: u64, again: Option<u64>| ledger::Account {
             component: "a.b.c".to_owned(),
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(queues.as_array().unwrap().len(), 1);
         assert_eq!((&queue["items"], &queue["bytes"]), (&json!(7), &json!(700)));
         assert_eq!(queue["itemsPerSecond"], 6.0);
-        assert_eq!(queue["oldestSeconds"], 40, "what is empty has no age");
+        assert_eq!(queue["oldestSeconds"], 40, "empty queues have no age");
         assert_eq!(queue["setback"]["retryInSeconds"], 4);
     }
 }

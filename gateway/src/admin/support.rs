@@ -1,5 +1,5 @@
-//! What helps somebody elsewhere to see what is wrong, in one file: what the gateway runs, how it is and what it
-//! counted, without secrets. As with Alloy it takes a while, for counters say more when they are read twice.
+//! The support bundle: a zip file with the node's components, health and metrics, without secrets.
+//! As in Alloy, metrics are sampled twice so that rates can be computed.
 
 use std::{
     fmt::Write as _,
@@ -27,19 +27,19 @@ use crate::{
     delivery::{DeadLetters, Selection},
 };
 
-/// The folder in the file.
-const FOLDER: &str = "corten-support-bundle";
+/// The directory inside the zip file.
+const DIRECTORY: &str = "corten-support-bundle";
 
-/// Time between the two readings of the counters unless said otherwise, in seconds, and at most.
+/// The default and maximum time between the two metric samples, in seconds.
 const DURATION: u64 = 5;
 const DURATION_MAX: u64 = 60;
 
-/// Made one after the other: each costs a look at everything.
+/// Allows one bundle at a time, because each inspects every component.
 static TURN: Mutex<()> = Mutex::const_new(());
 
 #[derive(Deserialize)]
 pub(super) struct Parameters {
-    /// Time between the two readings, in seconds.
+    /// Time between the two metric samples, in seconds.
     duration: Option<String>,
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn bundle(
             .filter(|seconds| (1..=DURATION_MAX).contains(seconds)),
     };
     let Some(duration) = duration.map(Duration::from_secs) else {
-        let reason = "duration is a number of seconds from 1 to 60\n";
+        let reason = "duration must be a number of seconds from 1 to 60\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
     let _turn = TURN.lock().await;
@@ -80,24 +80,24 @@ pub(super) async fn bundle(
     match pack(&files) {
         Ok(packed) => {
             let kind = (CONTENT_TYPE, "application/zip".to_owned());
-            let name = format!("attachment; filename=\"{FOLDER}.zip\"");
+            let name = format!("attachment; filename=\"{DIRECTORY}.zip\"");
             ([kind, (CONTENT_DISPOSITION, name)], packed).into_response()
         }
         Err(error) => {
-            let reason = format!("the support bundle cannot be packed: {error}\n");
+            let reason = format!("failed to create the support bundle: {error}\n");
             (StatusCode::INTERNAL_SERVER_ERROR, reason).into_response()
         }
     }
 }
 
-/// As Alloy has it.
+/// Returns build information in Alloy's format.
 fn metadata() -> String {
     let (version, system) = (env!("CARGO_PKG_VERSION"), std::env::consts::OS);
     let architecture = std::env::consts::ARCH;
     format!("build_version: {version}\nos: {system}\narchitecture: {architecture}\n")
 }
 
-/// How the program was started.
+/// Returns the command-line arguments.
 fn flags() -> String {
     std::env::args()
         .skip(1)
@@ -107,7 +107,7 @@ fn flags() -> String {
         })
 }
 
-/// What was refused, without the requests themselves.
+/// Lists the dead letters without their payloads.
 async fn dead_letters(app: &App) -> Json {
     let letters = DeadLetters::new(app.services().log().clone());
     let kept = letters
@@ -131,7 +131,7 @@ fn pretty(value: &Json) -> String {
 fn pack(files: &[(&str, String)]) -> zip::result::ZipResult<Vec<u8>> {
     let mut packer = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, text) in files {
-        packer.start_file(format!("{FOLDER}/{name}"), SimpleFileOptions::default())?;
+        packer.start_file(format!("{DIRECTORY}/{name}"), SimpleFileOptions::default())?;
         packer.write_all(text.as_bytes())?;
     }
     Ok(packer.finish()?.into_inner())
@@ -144,13 +144,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_packed_is_in_it() {
+    fn archive_contains_all_files() {
         let files = [("a.txt", "first".repeat(100)), ("b.json", "{}".to_owned())];
         let packed = pack(&files).unwrap();
         let mut archive = zip::ZipArchive::new(Cursor::new(packed)).unwrap();
         for (name, expected) in files {
             let mut text = String::new();
-            let mut file = archive.by_name(&format!("{FOLDER}/{name}")).unwrap();
+            let mut file = archive.by_name(&format!("{DIRECTORY}/{name}")).unwrap();
             file.read_to_string(&mut text).unwrap();
             assert_eq!(text, expected);
         }

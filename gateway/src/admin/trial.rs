@@ -1,97 +1,97 @@
-//! Lets a process of its own try a changed component out, so that it can take neither time nor memory from this one.
+//! Runs an edited component in a child process, so that its CPU time and memory are limited.
 
 use std::{collections::BTreeMap, process::Stdio, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use tokio::{io::AsyncWriteExt, process::Command, sync::Semaphore, time::timeout};
 
-/// How long it may take.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Timeout of a trial.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One at a time: each may take a processor.
-static PLACE: Semaphore = Semaphore::const_new(1);
+/// Allows one trial at a time, because each can use a whole CPU.
+static TRIAL_SLOT: Semaphore = Semaphore::const_new(1);
 
-/// What is tried out.
+/// The input of a trial.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Task {
-    /// The component's id in its module.
+    /// The component's ID within its module.
     pub component: String,
-    /// Its block as it runs, without references to others.
+    /// The running block, with references replaced by their values.
     pub before: String,
-    /// The same with the change.
+    /// The edited block, in the same form.
     pub after: String,
-    /// What it is given, as in a test; nothing if the change is only checked.
+    /// Input items in the syntax of `corten test`. Empty if the change is only validated.
     pub input: Vec<String>,
-    /// Whose data that is.
+    /// The tenant of the input.
     pub tenant: String,
 }
 
-/// What came of it.
+/// The result of a trial.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Answer {
-    /// What is wrong with the change.
+    /// Diagnostics for the edited block.
     pub found: Vec<Finding>,
-    /// What comes out of the component as it runs, or why nothing does.
+    /// The output of the running block, or an error.
     pub before: Option<Result<Vec<String>, String>>,
-    /// What comes out with the change.
+    /// The output of the edited block, or an error.
     pub after: Option<Result<Vec<String>, String>>,
 }
 
-/// Something that is wrong.
+/// A diagnostic.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Finding {
-    /// The line of the block.
+    /// The line within the block.
     pub line: u32,
-    /// Whether nothing can run with it.
+    /// Whether this is an error rather than a warning.
     pub is_error: bool,
-    /// What is wrong.
+    /// The message.
     pub message: String,
 }
 
-/// Tries something out, with these environment variables alone.
+/// Runs a trial with only the given environment variables.
 ///
 /// # Errors
-/// Why there is no answer.
+/// If the process fails or times out.
 pub(super) async fn attempt(
     task: &Task,
     environment: BTreeMap<String, String>,
 ) -> Result<Answer, String> {
-    let _place = PLACE.acquire().await.map_err(|error| error.to_string())?;
+    let _place = TRIAL_SLOT
+        .acquire()
+        .await
+        .map_err(|error| error.to_string())?;
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let question = serde_json::to_vec(task).map_err(|error| error.to_string())?;
     let mut process = Command::new(program)
         .arg("rehearse")
         .env_clear()
         .envs(environment)
-        // The allocator would reserve as much as it may have.
+        // Otherwise the allocator commits memory up to the process's limit.
         .env("MIMALLOC_ARENA_EAGER_COMMIT", "0")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .map_err(|error| format!("cannot start a process for it: {error}"))?;
+        .map_err(|error| format!("failed to start the trial process: {error}"))?;
     let answered = async {
         if let Some(mut input) = process.stdin.take() {
-            // Who has ended says why.
+            // If the process has already exited, its stderr has the reason.
             let _ = input.write_all(&question).await;
         }
         process.wait_with_output().await
     };
-    let output = match timeout(PATIENCE, answered).await {
+    let output = match timeout(TIMEOUT, answered).await {
         Ok(output) => output.map_err(|error| error.to_string())?,
         Err(_) => {
-            return Err(format!(
-                "it took longer than {} seconds",
-                PATIENCE.as_secs()
-            ));
+            return Err(format!("timed out after {} seconds", TIMEOUT.as_secs()));
         }
     };
     serde_json::from_slice(&output.stdout).map_err(|_| {
         let said = String::from_utf8_lossy(&output.stderr);
         match said.lines().last() {
-            Some(last) => format!("it failed: {last}"),
-            None => format!("it failed: {}", output.status),
+            Some(last) => format!("the trial process failed: {last}"),
+            None => format!("the trial process failed: {}", output.status),
         }
     })
 }

@@ -1,4 +1,4 @@
-//! What passed a component, taken apart for people.
+//! Decodes batches for display in the live view.
 
 use std::time::SystemTime;
 
@@ -7,24 +7,24 @@ use ui::{Call, Content, Line, Profile, Sample, Span};
 
 use crate::batch::{Batch, Codec, Loki, Otlp, Payload, Prometheus, Pyroscope};
 
-/// Items of a batch that are shown.
+/// Maximum number of items shown per batch.
 const SHOWN: usize = 100;
 
-/// Profiles of a batch that are shown: each is a picture.
+/// Maximum number of profiles shown per batch. Each is drawn as a flame graph.
 const PROFILES_SHOWN: usize = 5;
 
-/// Bytes of a request or a profile that are looked into.
+/// Maximum size of a request or profile that is decoded, in bytes.
 const BYTES_MAX: u64 = 8 << 20;
 
-/// Letters of a text that are shown.
-const LETTERS_MAX: usize = 4000;
+/// Maximum number of characters shown per string.
+const CHARACTERS_MAX: usize = 4000;
 
-/// How compressed profiles begin.
+/// The magic bytes of a gzip-compressed profile.
 const GZIP: &[u8] = b"\x1f\x8b";
 
 type Labels = Vec<(String, String)>;
 
-/// The batch as its item of the list shows it.
+/// Converts a batch to an entry of the live view.
 pub(super) fn decode(batch: &Batch, at: SystemTime) -> ui::Batch {
     let content = match &batch.payload {
         Payload::Otlp(otlp) => open(otlp),
@@ -92,7 +92,7 @@ fn record(resource: Resource<'_>, record: LogRecord<'_>) -> Line {
 }
 
 fn span(resource: Resource<'_>, span: protos::Span<'_>) -> Span {
-    /// The status of what failed.
+    /// The OTLP status code of a failed span.
     const ERROR: i32 = 2;
     let service = resource.attribute("service.name");
     let service = service.map(|service| service.to_text().into_owned());
@@ -121,7 +121,7 @@ fn point(resource: Resource<'_>, metric: Metric<'_>, point: DataPoint<'_>) -> Sa
     }
 }
 
-/// What a histogram or a summary holds in all: these fields have the same numbers in each.
+/// Formats the count and sum of a histogram or summary. Both use the same field numbers.
 fn sum(point: &DataPoint<'_>) -> String {
     let (mut count, mut sum) = (0, 0.0);
     for field in point.fields() {
@@ -213,7 +213,7 @@ fn profiles(profiles: &Pyroscope) -> Vec<Profile> {
                 whole: call(&measured.whole),
                 ..shown
             },
-            // It is in one of the other forms.
+            // The profile is not in pprof format.
             Err(_) => shown,
         }
     };
@@ -238,9 +238,9 @@ fn attributes<'a>(attributes: impl Iterator<Item = Attribute<'a>>) -> Labels {
     attributes.map(label).collect()
 }
 
-/// As much of a text as anybody reads.
+/// Truncates a string for display.
 fn short(text: &str) -> String {
-    match text.char_indices().nth(LETTERS_MAX) {
+    match text.char_indices().nth(CHARACTERS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn opentelemetry_is_taken_apart() {
+    fn decodes_otlp_batches() {
         let attribute =
             |key: &str, value: &str| json!([{ "key": key, "value": { "stringValue": value } }]);
         let resource = json!({ "attributes": attribute("service.name", "shop") });

@@ -1,12 +1,12 @@
-//! The members of the cluster.
+//! The cluster page.
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
 use ui::{Cluster, Holder, Member, Owned, Sought};
 
-use super::Visit;
+use super::PageRequest;
 use crate::{
-    admin::peer_queries::{self, Answers, Holding, Question, trace_id},
+    admin::peer_queries::{self, PeerQuery, PeerResponses, TenantCounts, trace_id},
     app::App,
     cluster::{Peer, RingKey, Standing},
     trail::TraceId,
@@ -14,12 +14,12 @@ use crate::{
 
 #[derive(Deserialize)]
 pub(super) struct Search {
-    /// A trace id or a tenant.
+    /// A trace ID or a tenant.
     #[serde(default)]
     q: String,
 }
 
-pub(super) async fn page(visit: Visit, Query(search): Query<Search>) -> Response {
+pub(super) async fn page(visit: PageRequest, Query(search): Query<Search>) -> Response {
     let standing = visit.app.services().tier().standing();
     let mut cluster = standing.map(cluster);
     if let Some(cluster) = &mut cluster {
@@ -39,7 +39,8 @@ fn cluster(standing: Standing) -> Cluster {
     }
 }
 
-/// Who owns what was typed. A tenant may look like a trace id.
+/// Finds the owners for a query. It is searched as both a trace ID and a tenant, because a tenant
+/// can look like a trace ID.
 async fn seek(app: &App, query: &str) -> Sought {
     let mut sought = Sought {
         query: query.to_owned(),
@@ -49,10 +50,11 @@ async fn seek(app: &App, query: &str) -> Sought {
     if query.is_empty() {
         return sought;
     }
-    let question = Question::Tenant(query.to_owned());
-    let Answers { given, silent } = peer_queries::ask::<Holding>(app, &question).await;
+    let question = PeerQuery::Tenant(query.to_owned());
+    let PeerResponses { given, silent } =
+        peer_queries::query_all::<TenantCounts>(app, &question).await;
     let holders = given.into_iter();
-    let holders = holders.filter(|(_, holding)| *holding != Holding::default());
+    let holders = holders.filter(|(_, holding)| *holding != TenantCounts::default());
     sought.holders = holders
         .map(|(node, holding)| Holder {
             node,
@@ -65,7 +67,7 @@ async fn seek(app: &App, query: &str) -> Sought {
     sought
 }
 
-/// Whose a trace is; none without a cluster.
+/// Returns the owner of a trace, or `None` without a cluster.
 pub(super) fn owned(app: &App, id: &TraceId) -> Option<Owned> {
     let ownership = app.services().tier().ownership(RingKey::of(id))?;
     Some(Owned {
@@ -74,41 +76,43 @@ pub(super) fn owned(app: &App, id: &TraceId) -> Option<Owned> {
     })
 }
 
-/// What an operator has to see to.
+/// Problems that need an operator's attention.
 fn faults(standing: &Standing) -> Vec<String> {
     let told = [
         (
             standing.superseded,
-            "Another process was started under this node's name and owns what it owned.",
+            "Another process started with this node's name and took over its data ownership.",
         ),
         (
             !standing.admitted,
-            "Too few nodes are here for clustered components to work (--cluster.wait-for-size).",
+            "The cluster has too few nodes for clustered components to run \
+             (--cluster.wait-for-size).",
         ),
         (
             standing.minority,
-            "This node sees half of the members that it knows of, or fewer: the network may be split.",
+            "This node sees at most half of the known members: the network may be partitioned.",
         ),
         (
             standing.left_out > 0,
-            "There are more members than a cluster can have; some own nothing.",
+            "The cluster exceeds the maximum number of members; some own nothing.",
         ),
     ];
     let told = told.into_iter().filter(|(is_so, _)| *is_so);
     let told = told.map(|(_, fault)| fault.to_owned());
     let conflicts = standing.conflicts.iter();
-    let conflicts = conflicts.map(|name| format!("Several living members are called {name}."));
+    let conflicts = conflicts.map(|name| format!("Several live members are named {name}."));
     let gossip = standing.gossip_fault.iter();
-    let gossip = gossip.map(|fault| format!("This node hears nothing of the others: {fault}"));
+    let gossip =
+        gossip.map(|fault| format!("This node receives no gossip from other members: {fault}"));
     told.chain(conflicts).chain(gossip).collect()
 }
 
-/// What happens while a change is rolled out, or where nodes are meant to differ.
+/// Conditions that are normal during a rollout, or if nodes differ on purpose.
 fn remarks(standing: &Standing) -> Vec<String> {
     match standing.configurations.len() {
         0 | 1 => Vec::new(),
         many => vec![format!(
-            "Members run {many} different configurations; while a change is rolled out that is as it should be."
+            "Members run {many} different configurations. This is expected during a rollout."
         )],
     }
 }

@@ -1,4 +1,4 @@
-//! One component, in all detail.
+//! The detail page of a component.
 
 use std::time::SystemTime;
 
@@ -9,7 +9,9 @@ use axum::{
 use serde::Deserialize;
 use ui::{Change, Details, Neighbour, Source};
 
-use super::{Visit, Wait, overview::destinations, owner, state, value::statements, with_remote};
+use super::{
+    PageRequest, Wait, overview::destinations, owner, state, value::statements, with_remote,
+};
 use crate::{
     admin::redact,
     app::App,
@@ -21,13 +23,13 @@ use crate::{
 
 #[derive(Deserialize)]
 pub(super) struct Search {
-    /// Words that are searched for in what the component says of itself.
+    /// Search terms for the component's debug information.
     #[serde(default)]
     q: String,
 }
 
 pub(super) async fn page(
-    visit: Visit,
+    visit: PageRequest,
     Path(id): Path<String>,
     Query(search): Query<Search>,
 ) -> Response {
@@ -98,7 +100,7 @@ fn change(health: Health) -> Change {
     }
 }
 
-/// That the destination does not answer, if it does not.
+/// Returns the longest-lasting reason why the destination receives no data, if there is one.
 fn waits(accounts: &[Account]) -> Option<Change> {
     let waits = accounts.iter().filter_map(Wait::of);
     let wait = waits.min_by_key(|wait| wait.since)?;
@@ -109,7 +111,7 @@ fn waits(accounts: &[Account]) -> Option<Change> {
     })
 }
 
-/// Components of a space, by their names in it.
+/// Looks up the components of a module by their local names.
 fn neighbours(views: &[NodeView], module: &str, names: &[String]) -> Vec<Neighbour> {
     let found = |name: &String| {
         let mut views = views.iter();

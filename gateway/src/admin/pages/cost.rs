@@ -1,20 +1,20 @@
-//! What brings most data, from samples of what destinations take.
+//! The cost page: the largest sources of data, estimated by sampling what destinations accept.
 
 use std::collections::HashMap;
 
 use axum::response::Response;
 use ui::{Cost, Part, Spender};
 
-use super::Visit;
+use super::PageRequest;
 use crate::{
     admin::redact,
     usage::{Key, Kind, Sum, rule},
 };
 
-/// Rows of a table.
+/// Maximum number of rows per table.
 const SHOWN: usize = 20;
 
-pub(super) async fn page(visit: Visit) -> Response {
+pub(super) async fn page(visit: PageRequest) -> Response {
     let totals = visit.app.usage().totals();
     let cost = Cost {
         lasted: totals.lasted,

@@ -1,4 +1,4 @@
-//! What can be watched, and what passes while somebody watches.
+//! The live debugging page, and the stream of batches behind it.
 
 use std::time::SystemTime;
 
@@ -11,33 +11,33 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 use ui::Live;
 
-use super::{Visit, batch};
+use super::{PageRequest, batch};
 use crate::{
     admin::{live, redact},
     app::App,
     graph::NodeView,
 };
 
-/// What components call the targets that they offer.
+/// The names under which components export targets.
 const TARGETS: [&str; 2] = ["targets", "output"];
 
-/// The type of these.
+/// The type of such an export.
 const TARGETS_TYPE: &str = "list(map(string))";
 
 #[derive(Deserialize)]
 pub(super) struct Search {
-    /// Words that are searched for in targets.
+    /// Search terms for targets.
     #[serde(default)]
     q: String,
 }
 
-pub(super) async fn choice(visit: Visit) -> Response {
+pub(super) async fn choice(visit: PageRequest) -> Response {
     let views = visit.app.components().await;
     draw(&visit, &views, None, String::new()).await
 }
 
 pub(super) async fn page(
-    visit: Visit,
+    visit: PageRequest,
     Path(id): Path<String>,
     Query(search): Query<Search>,
 ) -> Response {
@@ -49,7 +49,7 @@ pub(super) async fn page(
 }
 
 async fn draw(
-    visit: &Visit,
+    visit: &PageRequest,
     views: &[NodeView],
     watched: Option<&NodeView>,
     search: String,
@@ -76,7 +76,7 @@ async fn draw(
     visit.answer(live.render(&visit.frame))
 }
 
-/// The name of the targets that such a component offers, if it does.
+/// Returns the name of the export in which this type of component has its targets.
 fn export(name: &str) -> Option<&'static str> {
     let exports = (App::definition(name)?.exports)();
     let is_there = |name: &&str| {
@@ -86,7 +86,7 @@ fn export(name: &str) -> Option<&'static str> {
     TARGETS.into_iter().find(is_there)
 }
 
-/// The targets that a component offers now, if it is one that does.
+/// Returns a component's current targets, if it exports any.
 async fn targets(app: &App, view: &NodeView) -> Option<Vec<Vec<(String, String)>>> {
     let export = export(&view.name)?;
     let mut exports = app.graph_of(&view.id).detail(&view.id).await?.exports;
@@ -109,19 +109,19 @@ async fn targets(app: &App, view: &NodeView) -> Option<Vec<Vec<(String, String)>
 }
 
 #[derive(Deserialize)]
-pub(super) struct Wanted {
-    /// The share of batches to show, from 0 to 1.
+pub(super) struct Parameters {
+    /// The fraction of batches to show, from 0 to 1.
     share: Option<String>,
 }
 
-/// Batches as parts of a page, each a text of JSON in a line of its own.
+/// Streams batches as HTML fragments, one JSON string per line.
 pub(super) async fn watch(
-    visit: Visit,
+    visit: PageRequest,
     Path(id): Path<String>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<Parameters>,
 ) -> Response {
     let Some(share) = live::share(wanted.share.as_deref()) else {
-        let reason = "share is a number from 0 to 1\n";
+        let reason = "share must be a number from 0 to 1\n";
         return (StatusCode::BAD_REQUEST, reason).into_response();
     };
     let text = |passed: &crate::batch::Batch| {

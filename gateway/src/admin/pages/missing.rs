@@ -1,4 +1,5 @@
-//! Looks for a target: in what discoveries found, in what rules made of it, and with those who ask it; or for a trace.
+//! The search page for missing data. It follows a target through discovery, relabeling and
+//! scraping, or looks up a trace.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use serde::Deserialize;
 use syntax::{FromValue, Object, Value};
 use ui::{Asked, Found, Labels, Missing, Relabelled, State, Step};
 
-use super::{Visit, state, trace, value::statements};
+use super::{PageRequest, state, trace, value::statements};
 use crate::{
     admin::{peer_queries::trace_id, redact},
     app::App,
@@ -17,10 +18,10 @@ use crate::{
     relabel::{Rules, Scratch},
 };
 
-/// Targets that are shown of each kind: who has more types more of the address.
+/// Maximum number of targets shown per section. A more specific query narrows the results.
 const SHOWN_MAX: usize = 20;
 
-/// The component whose rules are for targets.
+/// The component that relabels targets.
 const RELABEL: &str = "discovery.relabel";
 
 #[derive(Deserialize)]
@@ -29,7 +30,7 @@ pub(super) struct Search {
     q: String,
 }
 
-pub(super) async fn page(visit: Visit, Query(search): Query<Search>) -> Response {
+pub(super) async fn page(visit: PageRequest, Query(search): Query<Search>) -> Response {
     let mut words = Words::new(&search.q);
     let mut page = Missing {
         query: search.q,
@@ -49,7 +50,7 @@ pub(super) async fn page(visit: Visit, Query(search): Query<Search>) -> Response
                 _ => page.found.extend(found(node, &words)),
             }
         }
-        // What is wrong comes first.
+        // Problems come first.
         page.asked
             .sort_by_key(|asked| std::cmp::Reverse(asked.state));
         page.relabelled.sort_by_key(|way| way.output.is_some());
@@ -64,10 +65,11 @@ pub(super) async fn page(visit: Visit, Query(search): Query<Search>) -> Response
     visit.answer(page.render(&visit.frame))
 }
 
-/// What is searched for: all of these, anywhere in the labels.
+/// Search terms, all of which must occur in the labels.
 struct Words {
     texts: Vec<String>,
-    /// Whether `pod-7` is not a part of `pod-70`: so it is if there is a `pod-7`, which nobody could name otherwise.
+    /// Whether terms match only whole words. This is set if there is such a match, because `pod-7`
+    /// could otherwise not be told apart from `pod-70`.
     are_whole: bool,
 }
 
@@ -91,7 +93,7 @@ impl Words {
     }
 }
 
-/// Whether a word is in a text, and neither a letter nor a digit beside it.
+/// Whether `word` occurs in `text` without an adjacent letter or digit.
 fn contains_whole(text: &str, word: &str) -> bool {
     let is_end = |letter: Option<char>| !letter.is_some_and(char::is_alphanumeric);
     text.match_indices(word).any(|(at, _)| {
@@ -99,7 +101,7 @@ fn contains_whole(text: &str, word: &str) -> bool {
     })
 }
 
-/// Whether a component has a target in which the words are as a whole.
+/// Whether a component has a target that matches the terms as whole words.
 fn has(node: &NodeValues, words: &Words) -> bool {
     let words = Words {
         texts: words.texts.clone(),
@@ -126,7 +128,7 @@ fn targets(value: Option<&Value>) -> Vec<Target> {
         .unwrap_or_default()
 }
 
-/// Targets that a component offers to others.
+/// Returns the matching targets that a component exports.
 fn found(node: &NodeValues, words: &Words) -> Vec<Found> {
     let exports = node.exports.as_object();
     let targets = targets(exports.as_ref().and_then(|exports| exports.get("targets")));
@@ -138,7 +140,7 @@ fn found(node: &NodeValues, words: &Words) -> Vec<Found> {
     found.collect()
 }
 
-/// Targets on their way through rules.
+/// Returns the matching targets with the effect of each relabeling rule.
 fn relabelled(node: &NodeValues, words: &Words) -> Vec<Relabelled> {
     let exports = node.exports.as_object();
     let rules = exports.as_ref().and_then(|exports| exports.get("rules"));
@@ -163,7 +165,7 @@ fn relabelled(node: &NodeValues, words: &Words) -> Vec<Relabelled> {
     ways.collect()
 }
 
-/// Applies rules one by one. What each of those did that did anything, and what came out.
+/// Applies the rules one at a time. Returns the steps that had an effect, and the result.
 fn walk(rules: &Rules, target: &Target, scratch: &mut Scratch) -> (Vec<Step>, Option<Target>) {
     let mut set = LabelSet::new();
     target.fill(&mut set);
@@ -188,7 +190,7 @@ fn walk(rules: &Rules, target: &Target, scratch: &mut Scratch) -> (Vec<Step>, Op
     (steps, Some(before))
 }
 
-/// The labels that are others now.
+/// Returns the labels that were added, changed or removed.
 fn changes(before: &Target, after: &Target) -> Vec<(String, Option<String>)> {
     let written = after
         .iter()
@@ -201,7 +203,7 @@ fn changes(before: &Target, after: &Target) -> Vec<(String, Option<String>)> {
         .collect()
 }
 
-/// Puts the texts of the rules beside what they did.
+/// Adds the text of its rule to each step.
 async fn explain(app: &App, ways: &mut [Relabelled]) {
     let mut known: BTreeMap<String, Vec<ui::Statement>> = BTreeMap::new();
     for way in ways {
@@ -226,7 +228,8 @@ async fn explain(app: &App, ways: &mut [Relabelled]) {
     }
 }
 
-/// Targets with those who use them. Scrapes say how it went; of others only their health is known.
+/// Returns the matching targets that a component consumes. Scrapers report a result per target;
+/// other components only have their health.
 fn asked(node: &NodeValues, words: &Words) -> Vec<Asked> {
     let shown = node.info.iter().filter(|(name, _)| *name == "target");
     let shown: Vec<Asked> = shown
@@ -253,7 +256,7 @@ fn asked(node: &NodeValues, words: &Words) -> Vec<Asked> {
         },
         last: String::new(),
         error: match is_scrape {
-            true => "left out for a reason that the component's page shows".to_owned(),
+            true => "skipped; the component's page shows the reason".to_owned(),
             false if state(node.health.state) == State::Good => String::new(),
             false => redact::text(&node.health.message).into_owned(),
         },
@@ -262,7 +265,7 @@ fn asked(node: &NodeValues, words: &Words) -> Vec<Asked> {
     asked.collect()
 }
 
-/// How the last scrape went, if it was of what is searched for.
+/// Returns the result of a target's last scrape, if the target matches.
 fn scraped(node: &NodeValues, info: &Object, words: &Words) -> Option<Asked> {
     let text = |name: &str| match info.get(name) {
         Some(Value::String(text)) => text.to_string(),
@@ -307,7 +310,7 @@ mod tests {
     use crate::relabel::{Action, Rule, Settings};
 
     #[test]
-    fn it_is_said_which_rule_did_what() {
+    fn reports_the_effect_of_each_rule() {
         let rule = |action, label: &str, regex: &str, target: &str| {
             let source_labels = match label {
                 "" => Vec::new(),
@@ -345,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_word_is_no_beginning_of_another() {
+    fn whole_words_do_not_match_prefixes() {
         for (query, pod, is_found) in [
             ("pod-7", "pod-7", true),
             ("pod=pod-7", "pod-7", true),
@@ -363,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn all_words_have_to_be_there() {
+    fn all_terms_must_match() {
         let target = Target::new([("__address__", "10.0.4.3:9090"), ("app", "Shop")]);
         for (query, is_found) in [
             ("10.0.4.3", true),

@@ -1,4 +1,5 @@
-//! The pages for people, at the paths that Alloy's have: what `ui` draws, filled with what the gateway knows.
+//! The web UI, at the same paths as Alloy's. These handlers collect the data that the `ui` crate
+//! renders.
 
 mod batch;
 mod cluster;
@@ -45,13 +46,13 @@ use crate::{
     ledger::{Account, ManualPause},
 };
 
-/// What a browser may do with a page: run and load what this server has, and nothing else. Labels and log lines are
-/// text already; this is for the day on which one is not.
+/// The Content-Security-Policy: only this server's own resources may load. Labels and log lines are
+/// escaped anyway, so this is a second line of defence.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// Headers of all pages and their files. Browsers have to go on saying where a request comes from, which the guard
-/// wants to know.
+/// Headers of all pages and assets. The referrer policy must let browsers send `Origin`, which the
+/// CSRF check needs.
 const HEADERS: [(HeaderName, HeaderValue); 4] = [
     (CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY)),
     (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
@@ -59,25 +60,25 @@ const HEADERS: [(HeaderName, HeaderValue); 4] = [
     (VARY, HeaderValue::from_static("Accept-Encoding")),
 ];
 
-/// Less is not worth packing.
-const PACKED_MIN: usize = 2048;
+/// Smaller responses are not worth compressing.
+const COMPRESSED_MIN: usize = 2048;
 
-/// What pages are made of.
+/// The state shared by all pages.
 #[derive(Clone)]
-struct Window {
+struct UiState {
     app: Arc<App>,
-    /// What stands before all paths.
+    /// The prefix of all paths.
     prefix: Arc<str>,
     node: Arc<str>,
-    /// Other members are answered as long as there are pages.
-    _desk: Arc<Open>,
+    /// Keeps the handler for queries from other members registered.
+    _peer_queries: Arc<Open>,
 }
 
-/// The pages below a prefix, which is empty or begins with a slash.
+/// Returns the routes of the pages under `prefix`, which is empty or starts with a slash.
 pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
     let node = hostname::get().unwrap_or_default();
-    let window = Window {
-        _desk: Arc::new(peer_queries::open(&app)),
+    let window = UiState {
+        _peer_queries: Arc::new(peer_queries::open(&app)),
         app,
         prefix: prefix.into(),
         node: node.to_string_lossy().into(),
@@ -120,7 +121,7 @@ async fn with_headers(request: Request, next: Next) -> Response {
     response
 }
 
-/// A file that pages refer to.
+/// Serves a script, style sheet or image.
 async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
     let Some(asset) = ui::assets().iter().find(|asset| asset.name == name) else {
         return StatusCode::NOT_FOUND.into_response();
@@ -135,21 +136,25 @@ async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
     ];
     match kept == Some(version.as_str()) {
         true => (StatusCode::NOT_MODIFIED, about).into_response(),
-        false => (about, packed(asset.kind, asset.text.to_owned(), &headers)).into_response(),
+        false => (
+            about,
+            compressed(asset.kind, asset.text.to_owned(), &headers),
+        )
+            .into_response(),
     }
 }
 
-/// Somebody who looks at a page.
-struct Visit {
+/// The context of one page request.
+struct PageRequest {
     app: Arc<App>,
     frame: Frame,
     headers: HeaderMap,
 }
 
-impl FromRequestParts<Window> for Visit {
+impl FromRequestParts<UiState> for PageRequest {
     type Rejection = Infallible;
 
-    async fn from_request_parts(parts: &mut Parts, window: &Window) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, window: &UiState) -> Result<Self, Infallible> {
         let standing = window.app.services().tier().standing();
         let member = standing.and_then(|standing| {
             let mut peers = standing.peers.into_iter();
@@ -168,44 +173,44 @@ impl FromRequestParts<Window> for Visit {
     }
 }
 
-impl Visit {
-    /// Says that there is no such page.
+impl PageRequest {
+    /// Responds with a 404 page.
     fn missing(&self, sentence: &str) -> Response {
         let page = self.frame.missing(sentence);
         (StatusCode::NOT_FOUND, self.answer(page)).into_response()
     }
 
-    /// Shows a page.
+    /// Responds with a page.
     fn answer(&self, page: String) -> Response {
         let fresh = [(CACHE_CONTROL, "no-store")];
         (
             fresh,
-            packed("text/html; charset=utf-8", page, &self.headers),
+            compressed("text/html; charset=utf-8", page, &self.headers),
         )
             .into_response()
     }
 }
 
-/// A text, packed if whoever asks can unpack it.
-fn packed(kind: &'static str, text: String, headers: &HeaderMap) -> Response {
+/// Builds a response, compressed with gzip if the client accepts it.
+fn compressed(kind: &'static str, text: String, headers: &HeaderMap) -> Response {
     let accepted = headers
         .get(ACCEPT_ENCODING)
         .and_then(|accepted| accepted.to_str().ok());
     let kind = (CONTENT_TYPE, HeaderValue::from_static(kind));
-    if text.len() >= PACKED_MIN && accepted.is_some_and(|accepted| accepted.contains("gzip")) {
+    if text.len() >= COMPRESSED_MIN && accepted.is_some_and(|accepted| accepted.contains("gzip")) {
         let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
-        if let Ok(packed) = packer
+        if let Ok(compressed) = packer
             .write_all(text.as_bytes())
             .and_then(|()| packer.finish())
         {
             let encoding = (CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-            return ([kind, encoding], packed).into_response();
+            return ([kind, encoding], compressed).into_response();
         }
     }
     ([kind], text).into_response()
 }
 
-/// How a component is, by shape and colour.
+/// Converts a health state to the state that the UI displays.
 fn state(health: HealthState) -> ui::State {
     match health {
         HealthState::Healthy => ui::State::Good,
@@ -214,7 +219,7 @@ fn state(health: HealthState) -> ui::State {
     }
 }
 
-/// Why a destination gets nothing at the moment.
+/// Why a destination currently receives no data.
 struct Wait {
     state: ui::State,
     message: String,
@@ -222,7 +227,7 @@ struct Wait {
 }
 
 impl Wait {
-    /// What the destination of an account waits for, if it does.
+    /// Returns why the account's destination receives no data, if that is the case.
     fn of(account: &Account) -> Option<Self> {
         let owed = account.owed.as_ref()?;
         if let Some(halt) = &owed.halt {
@@ -239,8 +244,8 @@ impl Wait {
     fn paused(halt: &ManualPause) -> Self {
         let ManualPause { name, since } = halt;
         let message = format!(
-            "delivery is paused; whoever may use this admin server can resume it, under Queues or with `corten queue \
-             resume {name}`"
+            "delivery is paused; resume it on the Queues page or with `corten queue resume \
+             {name}`"
         );
         Self {
             state: ui::State::Paused,
@@ -250,19 +255,19 @@ impl Wait {
     }
 }
 
-/// What a server told the gateway to run is found inside of the block that asks it.
+/// Shows the remote configuration as a module of the `remotecfg` block.
 fn with_remote(view: &mut NodeView) {
     if *view.id == *REMOTE {
         view.modules.push(REMOTE.into());
     }
 }
 
-/// The component that an account is of, without its endpoint.
+/// Returns the component ID in an account name, without the endpoint.
 pub(super) fn owner(component: &str) -> &str {
     component.split('#').next().unwrap_or_default()
 }
 
-/// The views beside each other: the inside of a module, or what is in none.
+/// Returns the components of one module, or the top-level ones if `module` is empty.
 fn beside<'a>(
     views: &'a [NodeView],
     module: &'a str,

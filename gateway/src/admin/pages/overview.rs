@@ -1,11 +1,11 @@
-//! The first page, from the ledger, the graph, the log and the cluster.
+//! The overview page, built from the ledger, the graph, the WAL and the cluster.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::response::Response;
 use ui::{Account, Flow, History, Overview, Room, State, Trouble};
 
-use super::{Visit, Wait, owner, state};
+use super::{PageRequest, Wait, owner, state};
 use crate::{
     admin::redact,
     app::App,
@@ -15,18 +15,18 @@ use crate::{
     ledger::{self, INTERVAL, ManualPause, Row, Totals},
 };
 
-/// A destination that has not answered for so long is named: a shorter pause is everyday life.
-const PAUSE_NAMED: Duration = Duration::from_secs(5);
+/// A destination is listed as a problem after failing for this long. Shorter failures are routine.
+const FAILURE_LISTED_AFTER: Duration = Duration::from_secs(5);
 
-/// Rows over which it is seen how fast the disk would fill: ten minutes.
-const LATELY: usize = 120;
+/// The number of history rows used to estimate when the disk is full: ten minutes.
+const RECENT_ROWS: usize = 120;
 
-pub(super) async fn page(visit: Visit) -> Response {
+pub(super) async fn page(visit: PageRequest) -> Response {
     let overview = overview(&visit.app).await;
     visit.answer(overview.render(&visit.frame))
 }
 
-/// What the page shows, for whoever wants to know it.
+/// Collects the data of the overview page, which the status API also returns.
 pub(in crate::admin) async fn overview(app: &App) -> Overview {
     let views = app.components().await;
     let accounts = app.services().ledger().accounts();
@@ -53,7 +53,7 @@ pub(in crate::admin) async fn overview(app: &App) -> Overview {
     }
 }
 
-/// What is not as it should be, the worst first.
+/// Returns the current problems, worst first.
 fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Trouble> {
     let of_node = |message: String| Trouble {
         state: State::Bad,
@@ -63,10 +63,11 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
     };
     let load = app.load_fault();
     let load = load.map(|fault| {
-        format!("the configuration was not loaded, the one before it goes on: {fault}")
+        format!("failed to load the configuration; the previous one is still running: {fault}")
     });
     let gossip = app.services().tier().gossip_fault();
-    let gossip = gossip.map(|fault| format!("this node hears nothing of its cluster: {fault}"));
+    let gossip =
+        gossip.map(|fault| format!("this node receives no gossip from its cluster: {fault}"));
     let mut troubles: Vec<Trouble> = load
         .into_iter()
         .chain(gossip)
@@ -82,7 +83,7 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
         message: redact::text(&view.health.message).into_owned(),
         since: Some(view.since),
     }));
-    // A destination has a queue for each signal and tenant, which mostly fail over the same.
+    // A destination has one queue per signal and tenant, and they usually fail for the same reason.
     let mut setbacks: BTreeMap<&str, (&ledger::RetryableFailure, u64)> = BTreeMap::new();
     for account in accounts {
         if let Some(owed) = &account.owed
@@ -105,7 +106,7 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
         let is_named = troubles
             .iter()
             .any(|trouble| trouble.component.as_deref() == Some(id));
-        if lasts >= PAUSE_NAMED && !is_named {
+        if lasts >= FAILURE_LISTED_AFTER && !is_named {
             let said = redact::text(&setback.message);
             troubles.push(Trouble {
                 state: State::Waiting,
@@ -128,7 +129,7 @@ async fn targets_down(app: &App) -> Vec<Trouble> {
         let message = match (count, all) {
             (1, 1) => format!("its target is down: {first}"),
             (1, _) => format!("1 of {all} targets is down: {first}"),
-            _ => format!("{count} of {all} targets are down, among them {first}"),
+            _ => format!("{count} of {all} targets are down, including {first}"),
         };
         Trouble {
             state: State::Waiting,
@@ -140,7 +141,7 @@ async fn targets_down(app: &App) -> Vec<Trouble> {
     down.into_iter().map(trouble).collect()
 }
 
-/// What an operator has paused, also where nothing has come for it yet.
+/// Returns the destinations that an operator has paused, including those without queued data.
 fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
     let trouble = |halt: ManualPause| {
         let owed = accounts.iter().filter_map(|account| account.owed.as_ref());
@@ -166,7 +167,7 @@ fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
         .collect()
 }
 
-/// The accounts of destinations, all tenants together.
+/// Returns the accounts of destinations, summed over all tenants.
 pub(super) fn destinations(views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Account> {
     let hands_on = |id: &str| views.iter().any(|view| view.hands_on && *view.id == *id);
     let mut all: BTreeMap<(&str, Signal), Account> = BTreeMap::new();
@@ -200,7 +201,7 @@ fn add(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>) {
     }
 }
 
-/// The signals that ever came, each with its rates.
+/// Returns the rates of each signal that has been received.
 fn flows(history: &[Row]) -> Vec<Flow> {
     let Some(last) = history.last() else {
         return Vec::new();
@@ -235,10 +236,10 @@ fn flows(history: &[Row]) -> Vec<Flow> {
     Signal::ALL.into_iter().filter_map(flow).collect()
 }
 
-/// How much room there is, and for how long that is enough when nothing leaves.
+/// Returns the free WAL space, and how long it would last if nothing were delivered.
 fn room(app: &App, history: &[Row]) -> Room {
     let (owed, free) = app.services().log().room();
-    let lately = &history[history.len().saturating_sub(LATELY + 1)..];
+    let lately = &history[history.len().saturating_sub(RECENT_ROWS + 1)..];
     let rate = match lately {
         [first, .., last] => {
             let seconds = INTERVAL.as_secs_f64() * (lately.len() - 1) as f64;

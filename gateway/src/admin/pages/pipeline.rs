@@ -1,4 +1,4 @@
-//! The graph of a space.
+//! The graph page.
 
 use std::collections::HashMap;
 
@@ -9,36 +9,36 @@ use axum::{
 use serde::Deserialize;
 use ui::{Node, Pipeline, State};
 
-use super::{Visit, Wait, beside, owner, state, with_remote};
+use super::{PageRequest, Wait, beside, owner, state, with_remote};
 use crate::{admin::redact, app::REMOTE, graph::NodeView, ledger::Account};
 
 #[derive(Deserialize)]
 pub(super) struct Search {
-    /// Words that are searched for.
+    /// Search terms.
     #[serde(default)]
     q: String,
 }
 
-/// What is outside of modules.
-pub(super) async fn page(visit: Visit, search: Query<Search>) -> Response {
+/// Shows the components that are not in a module.
+pub(super) async fn page(visit: PageRequest, search: Query<Search>) -> Response {
     draw(visit, String::new(), search).await
 }
 
-/// The inside of a module.
+/// Shows the components of one module.
 pub(super) async fn inside(
-    visit: Visit,
+    visit: PageRequest,
     Path(module): Path<String>,
     search: Query<Search>,
 ) -> Response {
     draw(visit, module, search).await
 }
 
-/// What a server told the gateway to run.
-pub(super) async fn remote(visit: Visit, search: Query<Search>) -> Response {
+/// Shows the remote configuration.
+pub(super) async fn remote(visit: PageRequest, search: Query<Search>) -> Response {
     draw(visit, REMOTE.to_owned(), search).await
 }
 
-async fn draw(visit: Visit, module: String, Query(search): Query<Search>) -> Response {
+async fn draw(visit: PageRequest, module: String, Query(search): Query<Search>) -> Response {
     let mut views = visit.app.components().await;
     views.iter_mut().for_each(with_remote);
     let is_known = |view: &NodeView| view.modules.iter().any(|known| **known == *module);
@@ -87,7 +87,7 @@ async fn draw(visit: Visit, module: String, Query(search): Query<Search>) -> Res
     visit.answer(pipeline.render(&visit.frame))
 }
 
-/// All that is in the modules of a component: it is as well as the worst of them.
+/// Returns all components in a component's modules. The worst of their states is shown as its own.
 fn inside_of<'a>(views: &'a [NodeView], view: &'a NodeView) -> impl Iterator<Item = &'a NodeView> {
     let is_in = |inner: &NodeView, module: &str| {
         let rest = inner.id.strip_prefix(module);
@@ -97,7 +97,7 @@ fn inside_of<'a>(views: &'a [NodeView], view: &'a NodeView) -> impl Iterator<Ite
     views.filter(move |inner| view.modules.iter().any(|module| is_in(inner, module)))
 }
 
-/// Why destinations get nothing at the moment, by component.
+/// Returns why destinations currently receive no data, by component.
 fn waits(accounts: &[Account]) -> HashMap<&str, Wait> {
     let accounts = accounts.iter();
     let waits =

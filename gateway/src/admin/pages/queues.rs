@@ -1,4 +1,4 @@
-//! Queues and dead letters, and what an operator does with the latter.
+//! The page for queues and dead letters, and its actions.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -10,33 +10,33 @@ use axum::{
 use serde::Deserialize;
 use ui::{Done, Letter, Queue, Queues, RetryableFailure};
 
-use super::Visit;
+use super::PageRequest;
 use crate::{
     admin::{
         dead_letters::Choice,
-        pause::{self, Deed, Refusal},
+        pause::{self, PauseAction, Refusal},
         redact,
     },
     delivery::{DeadLetters, Kept, Selection},
     ledger::{self, Owed},
 };
 
-/// Letters that a page shows of each destination: nobody reads more, and the list has to stay light.
+/// Maximum number of dead letters shown per destination, to keep the page small.
 const SHOWN_MAX: usize = 50;
 
 #[derive(Deserialize)]
-pub(super) struct Wanted {
-    /// Letters that were replayed just before.
+pub(super) struct Parameters {
+    /// The number of dead letters that the previous action replayed.
     replayed: Option<u64>,
-    /// Letters that were removed just before.
+    /// The number of dead letters that the previous action removed.
     removed: Option<u64>,
-    /// Whether a destination was paused just before, or resumed.
+    /// Whether the previous action paused or resumed a destination.
     paused: Option<bool>,
-    /// Whether only a part of the page is wanted, which has no letters.
+    /// Set for a partial refresh, which omits the dead letters.
     only: Option<String>,
 }
 
-impl Wanted {
+impl Parameters {
     fn done(&self) -> Option<Done> {
         let letters = self.replayed.map(Done::Replayed);
         let letters = letters.or(self.removed.map(Done::Removed));
@@ -47,7 +47,7 @@ impl Wanted {
     }
 }
 
-pub(super) async fn page(visit: Visit, Query(wanted): Query<Wanted>) -> Response {
+pub(super) async fn page(visit: PageRequest, Query(wanted): Query<Parameters>) -> Response {
     let services = visit.app.services();
     let accounts = services.ledger().accounts();
     let can_be_paused = pause::destinations(&visit.app).await;
@@ -59,7 +59,7 @@ pub(super) async fn page(visit: Visit, Query(wanted): Query<Wanted>) -> Response
     let letters = DeadLetters::new(services.log().clone());
     let (listed, kept) = match wanted.only {
         Some(_) => (Vec::new(), Vec::new()),
-        // While somebody works on them they cannot be read, and their number says enough.
+        // Dead letters cannot be listed during a replay or removal. Their count is still shown.
         None => {
             let listed = letters.list(&Selection::default()).await;
             (listed.unwrap_or_default(), letters.items())
@@ -74,7 +74,7 @@ pub(super) async fn page(visit: Visit, Query(wanted): Query<Wanted>) -> Response
     visit.answer(page.render(&visit.frame))
 }
 
-/// Puts the queues of a destination beside each other, and first what is held up and is long.
+/// Groups queues by destination, with blocked and long queues first.
 fn sort(queues: &mut [Queue]) {
     let weight = |queue: &Queue| {
         (
@@ -130,7 +130,7 @@ fn queue(account: ledger::Account) -> Option<Queue> {
     })
 }
 
-/// The newest letters of a destination.
+/// Returns the newest dead letters of a destination.
 fn newest(kept: Kept) -> impl Iterator<Item = Letter> {
     let Kept { component, letters } = kept;
     letters
@@ -150,9 +150,9 @@ fn newest(kept: Kept) -> impl Iterator<Item = Letter> {
         })
 }
 
-pub(super) async fn replay(visit: Visit, Query(choice): Query<Choice>) -> Response {
+pub(super) async fn replay(visit: PageRequest, Query(choice): Query<Choice>) -> Response {
     let letters = DeadLetters::new(visit.app.services().log().clone());
-    let selection = match choice.careful_selection() {
+    let selection = match choice.explicit_selection() {
         Ok(selection) => selection,
         Err(reason) => return (StatusCode::BAD_REQUEST, reason + "\n").into_response(),
     };
@@ -160,9 +160,9 @@ pub(super) async fn replay(visit: Visit, Query(choice): Query<Choice>) -> Respon
     back(&visit, "replayed", moved.map(|moved| moved.letters))
 }
 
-pub(super) async fn remove(visit: Visit, Query(choice): Query<Choice>) -> Response {
+pub(super) async fn remove(visit: PageRequest, Query(choice): Query<Choice>) -> Response {
     let letters = DeadLetters::new(visit.app.services().log().clone());
-    let selection = match choice.careful_selection() {
+    let selection = match choice.explicit_selection() {
         Ok(selection) => selection,
         Err(reason) => return (StatusCode::BAD_REQUEST, reason + "\n").into_response(),
     };
@@ -171,25 +171,25 @@ pub(super) async fn remove(visit: Visit, Query(choice): Query<Choice>) -> Respon
 }
 
 pub(super) async fn pause(
-    visit: Visit,
+    visit: PageRequest,
     Query(choice): Query<pause::Choice>,
 ) -> Result<Redirect, Refusal> {
-    pause::change(&visit.app, &choice, Deed::Pause).await?;
+    pause::change(&visit.app, &choice, PauseAction::Pause).await?;
     let prefix = &visit.frame.prefix;
     Ok(Redirect::to(&format!("{prefix}/queues?paused=true")))
 }
 
 pub(super) async fn resume(
-    visit: Visit,
+    visit: PageRequest,
     Query(choice): Query<pause::Choice>,
 ) -> Result<Redirect, Refusal> {
-    pause::change(&visit.app, &choice, Deed::Resume).await?;
+    pause::change(&visit.app, &choice, PauseAction::Resume).await?;
     let prefix = &visit.frame.prefix;
     Ok(Redirect::to(&format!("{prefix}/queues?paused=false")))
 }
 
-/// Shows the page again, with what was done.
-fn back(visit: &Visit, what: &str, letters: Result<u64, String>) -> Response {
+/// Redirects to the page, with the result of the action.
+fn back(visit: &PageRequest, what: &str, letters: Result<u64, String>) -> Response {
     let prefix = &visit.frame.prefix;
     match letters {
         Ok(letters) => Redirect::to(&format!("{prefix}/queues?{what}={letters}")).into_response(),

@@ -1,4 +1,4 @@
-//! Looks for a trace: on all nodes, in what they noted, decided and owe.
+//! Searches all nodes for a trace: in their tracked spans, sampling decisions and queues.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -7,8 +7,8 @@ use ui::{Finding, State, Traced};
 use super::cluster::owned;
 use crate::{
     admin::{
-        findings::{self, What},
-        peer_queries::{self, Answers, Question},
+        findings::{self, FindingKind},
+        peer_queries::{self, PeerQuery, PeerResponses},
     },
     app::App,
     trail::TraceId,
@@ -16,8 +16,8 @@ use crate::{
 
 pub(super) async fn find(app: &App, id: &TraceId) -> Traced {
     let text = format!("{:032x}", u128::from_be_bytes(*id));
-    let Answers { given, silent } =
-        peer_queries::ask::<Vec<findings::Finding>>(app, &Question::Trace(text)).await;
+    let PeerResponses { given, silent } =
+        peer_queries::query_all::<Vec<findings::Finding>>(app, &PeerQuery::Trace(text)).await;
     let me = app.services().tier().member().unwrap_or_default();
     let findings = given.into_iter().flat_map(|(node, findings)| {
         let node = match node == me {
@@ -40,10 +40,10 @@ fn shown(finding: findings::Finding, node: String) -> Finding {
         node,
         component: finding.component,
         state: match finding.what {
-            What::Remark => State::Unknown,
-            What::Passed => State::Good,
-            What::Waits => State::Waiting,
-            What::Lost => State::Bad,
+            FindingKind::Remark => State::Unknown,
+            FindingKind::Passed => State::Good,
+            FindingKind::Waits => State::Waiting,
+            FindingKind::Lost => State::Bad,
         },
         text: finding.text,
         at: finding

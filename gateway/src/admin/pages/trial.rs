@@ -1,4 +1,5 @@
-//! A component's block, changed and tried out on what has just passed it. Nothing of it is kept, and nothing is sent.
+//! "Try a change": runs an edited block on data that recently passed through the component. Nothing
+//! is saved or sent.
 
 use std::{collections::BTreeMap, num::NonZeroU64, time::Duration};
 
@@ -16,7 +17,7 @@ use tokio::{
 use ui::{Fault, Offer, Offered, Outcome, Trial};
 use url::form_urlencoded;
 
-use super::{Visit, trial_files};
+use super::{PageRequest, trial_files};
 use crate::{
     admin::{
         redact,
@@ -27,33 +28,33 @@ use crate::{
     lsp::{Candidate, candidates},
 };
 
-/// How long a page waits for data by itself, and at most, in seconds.
+/// The default and maximum time to wait for data, in seconds.
 const WAIT: u64 = 2;
 const WAIT_MAX: u64 = 60;
 
-/// Items that are taken of what passes.
+/// Maximum number of items captured.
 const ITEMS: u64 = 20;
 
-/// What stands in the place of a secret.
+/// The placeholder for secrets.
 const HIDDEN: &str = "(secret)";
 
-/// How deep values may be that are written into a block.
+/// Maximum nesting depth of values that are inlined into a block.
 const DEPTH_MAX: usize = 16;
 
 #[derive(Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct Parameters {
     /// How long to wait for data, in seconds.
     wait: Option<u64>,
 }
 
-/// The block as it runs, and the next data that the component gets.
+/// Shows the running block and the next data that the component receives.
 pub(super) async fn page(
-    visit: Visit,
+    visit: PageRequest,
     Path(id): Path<String>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<Parameters>,
 ) -> Response {
     let Some((view, block)) = block(&visit.app, &id).await else {
-        return visit.missing("No component of this ID can be tried out.");
+        return visit.missing("No component with this ID supports trying a change.");
     };
     let seconds = wanted.wait.unwrap_or(WAIT).min(WAIT_MAX);
     let captured = capture(&visit.app, &id, Duration::from_secs(seconds)).await;
@@ -71,13 +72,13 @@ pub(super) async fn page(
     visit.answer(trial.render(&visit.frame))
 }
 
-/// What the changed block makes of the data, beside what the one that runs makes of them.
-pub(super) async fn run(visit: Visit, Path(id): Path<String>, form: Bytes) -> Response {
+/// Shows the output of the edited block next to that of the running one.
+pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes) -> Response {
     let Some((view, before)) = block(&visit.app, &id).await else {
-        return visit.missing("No component of this ID can be tried out.");
+        return visit.missing("No component with this ID supports trying a change.");
     };
     let mut fields: BTreeMap<String, String> = form_urlencoded::parse(&form).into_owned().collect();
-    // Browsers end lines as forms always did.
+    // Browsers submit forms with CRLF line endings.
     let mut field = |name: &str| {
         fields
             .remove(name)
@@ -95,8 +96,8 @@ pub(super) async fn run(visit: Visit, Path(id): Path<String>, form: Bytes) -> Re
     let engine = visit.app.graph_of(&id);
     let task = Task {
         component: view.local_id().to_owned(),
-        before: alone(engine, &id, &before).await,
-        after: alone(engine, &id, &after).await,
+        before: inline_references(engine, &id, &before).await,
+        after: inline_references(engine, &id, &after).await,
         input: match is_checked_only {
             true => Vec::new(),
             false => input
@@ -107,7 +108,7 @@ pub(super) async fn run(visit: Visit, Path(id): Path<String>, form: Bytes) -> Re
         },
         tenant: tenant.trim().to_owned(),
     };
-    let allowed = same(&after, view.local_id());
+    let allowed = check_single_block(&after, view.local_id());
     let answer = match allowed.and_then(|()| trial_files::check(&task.before, &task.after)) {
         Err((line, message)) => {
             trial.faults.push(Fault {
@@ -138,20 +139,20 @@ pub(super) async fn run(visit: Visit, Path(id): Path<String>, form: Bytes) -> Re
                     after: shown(after),
                 });
         }
-        Err(why) => trial.failure = format!("Nothing was tried out: {why}."),
+        Err(why) => trial.failure = format!("The trial did not run: {why}."),
     }
     (trial.block, trial.input, trial.tenant) = (after, input, tenant);
     visit.answer(trial.render(&visit.frame))
 }
 
-/// What can be written where somebody changes the block.
-pub(super) async fn complete(visit: Visit, Path(id): Path<String>, form: Bytes) -> Response {
+/// Returns completions at the cursor position in the edited block.
+pub(super) async fn complete(visit: PageRequest, Path(id): Path<String>, form: Bytes) -> Response {
     let fields: BTreeMap<String, String> = form_urlencoded::parse(&form).into_owned().collect();
     let field = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
     let beside = visit.app.graph_of(&id).beside_block(&id).await;
     let beside = beside.into_iter().map(|block| block.text).collect();
     let found = candidates(field("before"), field("behind"), beside);
-    // Between two words people mostly want to write a new one without being asked.
+    // Between words, completions are only shown for values or on request.
     let is_wanted = found.replaces.0 > 0 || found.is_value || !field("asked").is_empty();
     let all = found.all.into_iter().filter(|_| is_wanted);
     let offered = Offered {
@@ -178,7 +179,7 @@ fn shown(outcome: Result<Vec<String>, String>) -> Result<Vec<String>, String> {
     }
 }
 
-/// A component that can be tried out, with its block in canonical form and without secrets.
+/// Returns a component that supports trials, with its block formatted and redacted.
 async fn block(app: &App, id: &str) -> Option<(NodeView, String)> {
     let engine = app.graph_of(id);
     let views = engine.view().await;
@@ -192,7 +193,8 @@ async fn block(app: &App, id: &str) -> Option<(NodeView, String)> {
     Some((view, text))
 }
 
-/// The next data that a component gets, and whose they are; none if they may not be seen.
+/// Captures the next data that a component receives, with its tenant. Returns `None` if live
+/// debugging is disabled.
 async fn capture(app: &App, id: &str, wait: Duration) -> Option<(String, String)> {
     if !app.services().live_debugging().is_allowed() {
         return None;
@@ -214,12 +216,12 @@ async fn capture(app: &App, id: &str, wait: Duration) -> Option<(String, String)
     }
 }
 
-/// Whether a text is a block for this component, and nothing else.
-fn same(text: &str, id: &str) -> Result<(), (u32, String)> {
+/// Checks that `text` contains exactly one block, that of the component `id`.
+fn check_single_block(text: &str, id: &str) -> Result<(), (u32, String)> {
     let source = SourceFile::new("block", text);
     let (file, found) = syntax::parse(&source);
     if found.has_errors() {
-        // It is said better with everything else that is wrong.
+        // The trial reports syntax errors together with all other diagnostics.
         return Ok(());
     }
     let is_it =
@@ -235,14 +237,15 @@ fn same(text: &str, id: &str) -> Result<(), (u32, String)> {
             let line = other.map_or(1, |other| source.line_of(other.span().start));
             Err((
                 line,
-                format!("only {id} can be changed here, and stands here once"),
+                format!("only {id} can be changed here, and it must appear exactly once"),
             ))
         }
     }
 }
 
-/// A block with what it refers to written into it, each in its line. What is not there stays, and is found to be wrong.
-async fn alone(engine: &Engine, id: &str, block: &str) -> String {
+/// Replaces the references in a block with their values, and keeps line numbers. Unresolved
+/// references stay, and are reported as errors later.
+async fn inline_references(engine: &Engine, id: &str, block: &str) -> String {
     let source = SourceFile::new("block", block);
     let (file, _) = syntax::parse(&source);
     let mut written = block.to_owned();
@@ -268,7 +271,7 @@ async fn alone(engine: &Engine, id: &str, block: &str) -> String {
     written
 }
 
-/// A value as it is written, with nothing secret in it. None if it cannot be.
+/// Formats a value as a literal with secrets hidden. Returns `None` if it has no literal form.
 fn literal(value: &Value, depth: usize) -> Option<String> {
     let text = |text: &str| Value::from(text).to_string();
     if depth > DEPTH_MAX {
@@ -308,7 +311,8 @@ fn literal(value: &Value, depth: usize) -> Option<String> {
     }
 }
 
-/// The environment variables that these blocks ask for. They have their values if the component's page shows them.
+/// Returns the environment variables that the blocks read. A variable only has its real value if
+/// the component's page already shows that value.
 async fn environment(engine: &Engine, id: &str, blocks: &[&str]) -> BTreeMap<String, String> {
     let mut arguments = engine.detail(id).await.map(|detail| detail.arguments);
     if let Some(arguments) = &mut arguments {

@@ -1,11 +1,11 @@
-//! Arguments and exports for a page, out of the form that they have in Alloy's web API.
+//! Converts arguments and exports from the format of Alloy's web API for display.
 
 use serde_json::Value as Json;
 use ui::{Statement, Value};
 
 use crate::admin::redact;
 
-/// The statements of a body.
+/// Converts a block body, with secrets hidden.
 pub(super) fn statements(mut body: Json) -> Vec<Statement> {
     redact::json(&mut body);
     body.as_array()
@@ -42,7 +42,7 @@ fn value(json: &Json) -> Value {
             Value::Object(items().map(field).collect())
         }
         ("capsule" | "function", Json::String(text)) => Value::Opaque(text.clone()),
-        // `15`, and not `15.0`.
+        // Show `15` instead of `15.0`.
         ("number", _) => Value::Plain(shown.as_f64().unwrap_or_default().to_string()),
         _ => Value::Plain(shown.to_string()),
     }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_form_of_the_api_is_read() {
+    fn converts_the_api_format() {
         let body = json!([
             { "name": "limit", "type": "attr", "value": { "type": "number", "value": 15.0 } },
             { "name": "auth", "type": "block", "label": "x", "body": [
