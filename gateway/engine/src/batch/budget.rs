@@ -130,12 +130,12 @@ impl MemoryBudget {
     }
 }
 
-/// The wish did not fit into what is left of the budget.
+/// A reservation did not fit into the available memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exhausted {
-    /// Bytes asked for.
+    /// Bytes requested.
     pub wanted: u64,
-    /// Bytes that were free.
+    /// Bytes that were available.
     pub free: u64,
 }
 
@@ -151,7 +151,7 @@ impl std::fmt::Display for Exhausted {
 
 impl std::error::Error for Exhausted {}
 
-/// A share of the budget, given back when dropped.
+/// Reserved memory, released on drop.
 #[derive(Debug)]
 pub struct Reservation {
     budget: MemoryBudget,
@@ -160,10 +160,10 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// Takes more bytes into the same reservation.
+    /// Reserves `bytes` more.
     ///
     /// # Errors
-    /// If they are not free; the reservation stays as it was.
+    /// If they are not available. The reservation is unchanged in that case.
     pub fn grow(&mut self, bytes: u64) -> Result<(), Exhausted> {
         match &self.tenant {
             Some(tenant) if bytes > 0 => self.budget.charge_tenant(tenant, self.bytes, bytes)?,
@@ -173,7 +173,7 @@ impl Reservation {
         Ok(())
     }
 
-    /// Gives all but this many bytes back.
+    /// Releases all but `bytes`.
     pub fn shrink_to(&mut self, bytes: u64) {
         let surplus = self.bytes.saturating_sub(bytes);
         if surplus > 0 {
@@ -182,7 +182,7 @@ impl Reservation {
         }
     }
 
-    /// Bytes held.
+    /// The number of bytes reserved.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_reserved_comes_back() {
+    fn dropping_a_reservation_releases_it() {
         let budget = MemoryBudget::new(100);
         let mut first = budget.reserve(60).unwrap();
         assert_eq!(

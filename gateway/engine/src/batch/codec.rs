@@ -1,8 +1,8 @@
-//! How a body is compressed, by the names that HTTP and gRPC have for it.
+//! Compression formats, and their names in HTTP and gRPC.
 //!
-//! A body that came compressed is stored and sent in the very frame in which it came, so a codec
-//! here says exactly what the bytes are. Hence two kinds of snappy: HTTP's `snappy` is the block
-//! format and gRPC's `snappy` the framed one, and neither side reads the other's.
+//! A compressed body is stored and forwarded without recompression, so a codec identifies the exact
+//! format. That is why there are two Snappy variants: `snappy` means the block format in HTTP and
+//! the framed format in gRPC, and the two are incompatible.
 
 mod compress;
 mod inflate;
@@ -26,10 +26,10 @@ pub enum Codec {
     Gzip,
     /// RFC 8878, one frame or several.
     Zstd,
-    /// RFC 1950, which HTTP calls `deflate` and OpenTelemetry also `zlib`. RFC 1951 is read, too: it is
-    /// what Loki and its clients call so.
+    /// zlib (RFC 1950), which HTTP calls `deflate` and OpenTelemetry also `zlib`. Raw deflate (RFC
+    /// 1951) is accepted too, because Loki and its clients send it under this name.
     Deflate,
-    /// Snappy's block format: the whole body at once, its length in front.
+    /// Snappy's block format: one block, prefixed with its uncompressed length.
     Snappy,
     /// Snappy's framing format: a stream of checksummed blocks.
     SnappyFramed,
@@ -37,19 +37,19 @@ pub enum Codec {
     Lz4,
 }
 
-/// A body that was decompressed.
+/// A decompressed body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inflated {
-    /// The plain bytes.
+    /// The uncompressed bytes.
     pub bytes: Bytes,
-    /// Whether every receiver that knows the codec reads the compressed body. Some read only the first of
-    /// several members or frames, and most no deflate without zlib's header, so such a body must not be
-    /// passed on as it is.
+    /// Whether every receiver that supports the codec can read the compressed body. Some read only
+    /// the first of several members or frames, and most reject raw deflate, so such bodies must be
+    /// recompressed.
     pub is_usual: bool,
 }
 
 impl Codec {
-    /// Every codec, in the order in which a server offers them.
+    /// All codecs, in the order in which a server advertises them.
     pub const ALL: [Self; 7] = [
         Self::Identity,
         Self::Gzip,
@@ -60,7 +60,7 @@ impl Codec {
         Self::Lz4,
     ];
 
-    /// The codec that an HTTP `Content-Encoding` names; none if it names no single one of ours.
+    /// Parses an HTTP `Content-Encoding`. Returns `None` unless it is exactly one supported codec.
     pub fn from_content_encoding(name: &str) -> Option<Self> {
         match name.trim().to_ascii_lowercase().as_str() {
             "" | "identity" => Some(Self::Identity),
@@ -74,7 +74,7 @@ impl Codec {
         }
     }
 
-    /// The codec that a gRPC `grpc-encoding` names.
+    /// Parses a `grpc-encoding` value.
     pub fn from_grpc_encoding(name: &str) -> Option<Self> {
         match name {
             "" | "identity" => Some(Self::Identity),
@@ -87,7 +87,7 @@ impl Codec {
         }
     }
 
-    /// The `Content-Encoding` of a body in this codec; none where the header is left out.
+    /// The `Content-Encoding` value for this codec, or `None` if the header is omitted.
     pub fn content_encoding(self) -> Option<&'static str> {
         match self {
             Self::Identity => None,
@@ -95,7 +95,7 @@ impl Codec {
         }
     }
 
-    /// The `grpc-encoding` of a message in this codec; none where gRPC has no name for it.
+    /// The `grpc-encoding` value for this codec, or `None` if gRPC has no name for it.
     pub fn grpc_encoding(self) -> Option<&'static str> {
         match self {
             Self::Snappy => None,
@@ -104,7 +104,7 @@ impl Codec {
         }
     }
 
-    /// A name of its own for each codec: that of HTTP, under which the log keeps it.
+    /// The codec's unique name. It is the HTTP name, and is also used in the WAL.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Identity => "identity",
@@ -117,8 +117,8 @@ impl Codec {
         }
     }
 
-    /// What the bytes really are: OpenTelemetry Collectors up to 2025 sent framed snappy to HTTP
-    /// servers under the name of the block format.
+    /// Detects the actual format. Until 2025, OpenTelemetry Collectors sent framed Snappy over HTTP
+    /// under the name of the block format.
     #[must_use]
     pub fn recognise(self, bytes: &[u8]) -> Self {
         match self {
@@ -127,23 +127,23 @@ impl Codec {
         }
     }
 
-    /// Compresses at the level that suits a gateway: fast before small.
+    /// Compresses at the default level, which favours speed over size.
     pub fn compress(self, plain: &[u8]) -> Bytes {
         compress::compress(self, plain, None)
     }
 
-    /// Compresses at a level of the codec's own scale; one outside of it is brought to its ends,
-    /// and codecs without levels have only one.
+    /// Compresses at a codec-specific level. The level is clamped to the codec's range, and ignored
+    /// by codecs without levels.
     pub fn compress_at(self, plain: &[u8], level: i32) -> Bytes {
         compress::compress(self, plain, Some(level))
     }
 
-    /// Several compressed bodies as one, without a look at what is in them; none if that takes more than
-    /// putting them behind each other.
+    /// Joins compressed bodies without decompressing them. Returns `None` if the codec does not
+    /// allow that.
     pub fn join<'b>(self, bodies: impl Iterator<Item = &'b Bytes> + Clone) -> Option<Bytes> {
         match self {
             Self::Snappy => compress::join_snappy(bodies),
-            // Gzip and zstd could, but receivers exist that read only the first of several members.
+            // Concatenation is valid gzip and zstd, but some receivers read only the first member.
             _ => None,
         }
     }
@@ -151,17 +151,16 @@ impl Codec {
     /// Decompresses to at most `limit` bytes.
     ///
     /// # Errors
-    /// If the body is broken, or would become larger than the limit.
+    /// If the body is corrupt or exceeds the limit.
     pub fn decompress(self, body: &Bytes, limit: u64) -> Result<Bytes, CodecError> {
         self.inflate(body, limit, &mut |_| Ok(()))
             .map(|inflated| inflated.bytes)
     }
 
-    /// Decompresses to at most `limit` bytes, asking `admit` for every byte of memory before it is
-    /// taken.
+    /// Decompresses to at most `limit` bytes, and calls `admit` before each allocation.
     ///
     /// # Errors
-    /// As [`Codec::decompress`], or if `admit` refuses.
+    /// As [`Codec::decompress`], or if `admit` fails.
     pub fn inflate(
         self,
         body: &Bytes,
@@ -189,7 +188,7 @@ impl FromStr for Codec {
     }
 }
 
-/// No codec has this name.
+/// The error for an unknown codec name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownCodec;
 
@@ -207,19 +206,19 @@ impl std::error::Error for UnknownCodec {}
 /// Why a body could not be decompressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CodecError {
-    /// It would become larger than this many bytes.
+    /// The uncompressed body exceeds the limit.
     TooLarge {
-        /// The bound that was met.
+        /// The limit, in bytes.
         limit: u64,
     },
-    /// It is not what it says it is.
+    /// The body is not valid in the declared format.
     Corrupt {
-        /// What it says it is.
+        /// The declared format.
         codec: Codec,
-        /// What is wrong with it.
+        /// The cause.
         reason: &'static str,
     },
-    /// There is no memory for it now.
+    /// Not enough memory is available.
     Exhausted(Exhausted),
 }
 
@@ -250,7 +249,7 @@ impl std::error::Error for CodecError {}
 mod tests {
     use super::*;
 
-    /// Text that compresses like telemetry does: much alike, never the same twice.
+    /// Returns text that compresses like telemetry: repetitive, but without identical lines.
     fn sample(length: usize) -> Vec<u8> {
         let lines = (0_u32..).map(|n| format!("{n} level=info msg=\"request {}\"\n", n * 7919));
         let mut text = Vec::with_capacity(length + 64);
@@ -271,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_compressed_comes_back() {
+    fn compression_round_trips() {
         for codec in Codec::ALL {
             for length in [0, 1, 100, 65_536, 300_000] {
                 let plain = sample(length);
@@ -284,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn snappy_blocks_are_joined_as_they_are() {
+    fn snappy_blocks_are_joined_without_recompression() {
         let pieces = [sample(70_000), Vec::new(), sample(10), sample(300)];
         let packed = pieces.each_ref().map(|piece| Codec::Snappy.compress(piece));
         let joined = Codec::Snappy.join(packed.iter()).unwrap();
@@ -296,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_those_of_the_codec() {
+    fn levels_are_applied_and_clamped() {
         let plain = sample(100_000);
         for codec in [Codec::Gzip, Codec::Zstd, Codec::Deflate] {
             let (fast, small) = (codec.compress_at(&plain, 1), codec.compress_at(&plain, 9));
@@ -310,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_met_to_the_byte() {
+    fn limit_is_exact() {
         let plain = sample(200_000);
         for codec in Codec::ALL {
             let packed = codec.compress(&plain);
@@ -325,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn bombs_are_defused_before_they_take_memory() {
+    fn compression_bombs_stay_within_the_limit() {
         let zeros = vec![0; 64 << 20];
         for codec in compressing() {
             let bomb = codec.compress(&zeros);
@@ -342,9 +341,9 @@ mod tests {
         }
     }
 
-    /// A storm of one stack trace shrinks hundreds of times. Memory is asked for as it comes out.
+    /// A flood of identical stack traces compresses by a factor of several hundred.
     #[test]
-    fn a_body_may_shrink_as_far_as_it_can() {
+    fn high_compression_ratios_are_accepted() {
         for codec in compressing() {
             let packed = codec.compress_at(&vec![b'x'; 8 << 20], 9);
             let plain = codec.decompress(&packed, 8 << 20);
@@ -353,10 +352,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_body_says_of_its_length_takes_no_memory() {
+    fn declared_length_does_not_reserve_memory() {
         let gzip = Codec::Gzip.compress(b"short");
         let gzip = [&gzip[..gzip.len() - 4], &[0xff; 4]].concat();
-        // A frame of one byte that says to have 2^30, and a block of three that says so.
+        // A zstd frame and a Snappy block that each declare 2^30 bytes and contain almost none.
         let zstd = b"\x28\xb5\x2f\xfd\xa0\x00\x00\x00\x40\x09\x00\x00x".to_vec();
         let snappy = b"\x80\x80\x80\x80\x04\x00x".to_vec();
         for (codec, body) in [
@@ -374,9 +373,9 @@ mod tests {
         }
     }
 
-    /// As Go's `flate` writes it, and with it what pushes to Loki.
+    /// Go's `flate` package writes this format, so Loki clients send it.
     #[test]
-    fn deflate_is_read_without_zlib_s_header() {
+    fn raw_deflate_is_accepted() {
         let plain = sample(70_000);
         let zlib = Codec::Deflate.compress(&plain);
         let raw = zlib.slice(2..zlib.len() - 4);
@@ -387,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_asked_for_before_it_is_taken() {
+    fn memory_is_reserved_before_allocation() {
         for codec in compressing() {
             let packed = codec.compress(&sample(300_000));
             let none = Exhausted { wanted: 1, free: 0 };
@@ -397,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_and_damaged_bodies_are_refused_at_every_byte() {
+    fn truncated_and_corrupt_bodies_are_rejected() {
         let plain = sample(3_000);
         for codec in compressing() {
             let packed = codec.compress(&plain);
@@ -416,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_behind_the_end_are_refused() {
+    fn trailing_bytes_are_rejected() {
         for codec in compressing() {
             let mut packed = codec.compress(&sample(3_000)).to_vec();
             packed.extend_from_slice(b"GARBAGE");
@@ -426,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn members_one_behind_the_other_are_read_and_noted() {
+    fn concatenated_members_are_read_and_flagged() {
         let (first, second) = (sample(70_000), sample(90_000));
         for codec in [Codec::Gzip, Codec::Zstd, Codec::Lz4] {
             let packed = [codec.compress(&first), codec.compress(&second)].concat();
@@ -441,9 +440,9 @@ mod tests {
         }
     }
 
-    /// The Collector's encoder has a window of 16 or 32 MiB at its better levels.
+    /// The Collector's encoder uses a window of 16 or 32 MiB at its higher levels.
     #[test]
-    fn zstd_windows_are_read_up_to_a_size() {
+    fn zstd_window_size_is_limited() {
         // Magic number, no content size, the window, one raw block of a byte.
         let frame = |window: u8| {
             let frame = [&b"\x28\xb5\x2f\xfd\x00"[..], &[window], b"\x09\x00\x00x"].concat();
@@ -461,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn names_lead_to_codecs_and_back() {
+    fn codec_names_round_trip() {
         for codec in Codec::ALL {
             assert_eq!(codec.as_str().parse(), Ok(codec));
             assert_eq!(Codec::from_content_encoding(codec.as_str()), Some(codec));
@@ -479,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn framed_snappy_is_told_from_blocks() {
+    fn framed_snappy_is_detected() {
         let framed = Codec::SnappyFramed.compress(b"abc");
         assert_eq!(Codec::Snappy.recognise(&framed), Codec::SnappyFramed);
         let block = Codec::Snappy.compress(b"abc");

@@ -1,57 +1,61 @@
-//! The hop: how one component hands a batch to the next.
+//! How one component passes a batch to the next.
 //!
-//! A hop does not write. It returns what the destinations want written (`Staged`), and the source
-//! at the head of the pipeline commits all of it in one atomic group before it answers its client.
-//! So a fan-out is all or nothing: a client that must retry leaves no half-delivered batch behind.
+//! A consumer does not write to the WAL. It returns the records that destinations need
+//! ([`Staged`]), and the source commits them all atomically before it responds to its client. A
+//! fan-out is therefore all or nothing, and a client that must retry leaves no partial batch
+//! behind.
 
 use std::{borrow::Cow, fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use super::{Batch, Effects, QueueKey};
 
-/// What a hop returns while it works.
+/// The future that [`Consumer::consume`] returns.
 pub type ConsumeFuture<'a> = Pin<Box<dyn Future<Output = Result<Staged, Refusal>> + Send + 'a>>;
 
-/// Something that takes batches: a processor, an exporter, a port in front of one.
+/// A processor, an exporter, or the input port of one.
 pub trait Consumer: Send + Sync + 'static {
-    /// Takes the batch through everything downstream.
+    /// Passes the batch through all downstream components.
     ///
     /// # Errors
-    /// If any destination cannot take it; nothing is written then.
+    /// If any destination refuses it. Nothing is written in that case.
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_>;
 }
 
-/// What must be durable before the client may be answered.
+/// The writes that must be durable before the client is acknowledged.
 #[derive(Debug, Default)]
 pub struct Staged {
-    /// Records, each with the queue of a destination that the batch reached.
+    /// Records, each with the queue of a destination.
     pub appends: Vec<(wal::Queue, wal::Record)>,
-    /// Whether the client waits for room where a queue is full, instead of being sent away.
+    /// Whether the client waits for space in a full queue instead of being refused.
     pub waits_for_room: bool,
-    /// Items that a component on the way refused for good while taking the others.
+    /// Items that a component rejected permanently while accepting the rest.
     pub rejected: u64,
-    /// Why, in words for the client; of several reasons, the first.
+    /// The first reason for a rejection, as a message for the client.
     pub rejection: Option<String>,
-    /// What components on the way count when it is durable.
+    /// Counters to update once the batch is durable.
     pub effects: Effects,
-    /// Those of the queues that are no destination of their own; of several words for one the last counts.
+    /// The roles of queues that are not destinations themselves. The last entry for a queue wins.
     pub roles: Vec<(wal::Queue, QueueRole)>,
-    /// By these the components on the way know that a commit for them may still come.
+    /// Guards by which components know that a commit for them is still in flight.
     pub under_way: Vec<Arc<()>>,
 }
 
-/// What a queue is that is no destination of its own.
+/// The role of a queue that is not a destination itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueRole {
-    /// One of those among which this component divides a batch: together they are one destination.
+    /// One of the queues over which this component shards a batch. Together they are one
+    /// destination.
     Share(Arc<str>),
-    /// Where a component keeps a batch for later. No operator has given it its bound, so it misses nothing.
+    /// A queue in which a component stores a batch for later processing. It has no configured
+    /// limit, so it is never skipped.
     Backlog,
-    /// The same for a part of a batch, whose other parts it does not stand for.
+    /// Like `Backlog`, but for only part of a batch, so it does not count as a destination of the
+    /// batch.
     Rest,
 }
 
 impl Staged {
-    /// Nothing to write: the batch has already arrived, or was dropped and counted.
+    /// Nothing to write: the batch was already delivered, or was dropped and counted.
     pub fn nothing() -> Self {
         Self::default()
     }
@@ -64,7 +68,7 @@ impl Staged {
         }
     }
 
-    /// Notes items that a component refused for good, and why, in words for the client.
+    /// Records permanently rejected items, with a message for the client.
     pub fn reject(&mut self, items: u64, why: impl Into<String>) {
         if items > 0 {
             self.rejected += items;
@@ -72,7 +76,7 @@ impl Staged {
         }
     }
 
-    /// Adds what another branch of a fan-out wants written.
+    /// Adds the writes of another branch of a fan-out.
     pub fn merge(&mut self, other: Self) {
         self.appends.extend(other.appends);
         self.waits_for_room |= other.waits_for_room;
@@ -83,7 +87,7 @@ impl Staged {
         self.under_way.extend(other.under_way);
     }
 
-    /// Says what all of its queues are.
+    /// Assigns `role` to all queues.
     #[must_use]
     pub fn with_role(mut self, role: &QueueRole) -> Self {
         let queues = self.appends.iter().map(|(queue, _)| queue.clone());
@@ -91,7 +95,8 @@ impl Staged {
         self
     }
 
-    /// Whether the queue of this name may be left out when it is full: another destination gets the batch.
+    /// Whether the named queue may be skipped when it is full, because another destination receives
+    /// the batch.
     pub fn may_miss(&self, full: &str) -> bool {
         let is_backlog = self.role(full) == Some(&QueueRole::Backlog);
         let names = self.appends.iter().map(|(queue, _)| queue.name());
@@ -105,7 +110,7 @@ impl Staged {
         found.map(|(_, role)| role)
     }
 
-    /// Who gets the batch by a queue. A journal is nobody's.
+    /// Returns the destination to which a queue belongs. Journals have none.
     fn destination<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         match self.role(name) {
             Some(QueueRole::Share(component)) => Some(component),
@@ -115,40 +120,40 @@ impl Staged {
     }
 }
 
-/// Why a batch was not taken.
+/// Why a batch was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Whether a later attempt can succeed.
+    /// Whether a retry can succeed.
     pub kind: RefusalKind,
-    /// A name for counting: `memory`, `queue_full`, `malformed`, ...
+    /// The value of the `reason` label: `memory`, `queue_full`, `malformed`, etc.
     pub reason: &'static str,
-    /// A sentence for a person.
+    /// The error message.
     pub message: Cow<'static, str>,
 }
 
 /// What the client should do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
-    /// The node cannot take it now: gRPC `UNAVAILABLE`, HTTP 503.
+    /// The node is temporarily unable to accept data: gRPC `UNAVAILABLE`, HTTP 503.
     Unavailable { retry_after: Duration },
     /// The client or its tenant sends too much: gRPC `RESOURCE_EXHAUSTED`, HTTP 429.
     Throttled { retry_after: Duration },
-    /// It can never succeed: gRPC `INVALID_ARGUMENT`, HTTP 400.
+    /// The request is invalid and must not be retried: gRPC `INVALID_ARGUMENT`, HTTP 400.
     Invalid,
-    /// It is too large and must be cut: gRPC `RESOURCE_EXHAUSTED` without delay, HTTP 413.
+    /// The request must be split: gRPC `RESOURCE_EXHAUSTED` without a retry delay, HTTP 413.
     TooLarge,
-    /// The sender is not who it must be: gRPC `UNAUTHENTICATED`, HTTP 401.
+    /// Credentials are missing or invalid: gRPC `UNAUTHENTICATED`, HTTP 401.
     Unauthenticated,
-    /// The sender may not do this: gRPC `PERMISSION_DENIED`, HTTP 403.
+    /// The client lacks permission: gRPC `PERMISSION_DENIED`, HTTP 403.
     Denied,
 }
 
 impl Refusal {
-    /// How long a client is told to wait when nothing better is known: long enough for a queue to
-    /// move, short enough that the client's own queue does not overflow.
+    /// The default retry delay: long enough for a queue to drain a little, and short enough that
+    /// the client's own queue does not overflow.
     pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-    /// A refusal that a later attempt can overcome.
+    /// Creates a retryable refusal.
     pub fn unavailable(reason: &'static str, message: impl Into<Cow<'static, str>>) -> Self {
         let kind = RefusalKind::Unavailable {
             retry_after: Self::RETRY_AFTER,
@@ -160,7 +165,7 @@ impl Refusal {
         }
     }
 
-    /// A refusal of what can never be taken.
+    /// Creates a permanent refusal.
     pub fn invalid(reason: &'static str, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
             kind: RefusalKind::Invalid,
@@ -169,7 +174,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the client should try again.
+    /// Whether the client should retry.
     pub fn is_retryable(&self) -> bool {
         matches!(
             self.kind,

@@ -1,5 +1,5 @@
-//! What a component counts of a batch. It happens when the batch is durable: one that is refused comes
-//! again, and would be counted once more.
+//! Counter updates that are deferred until a batch is durable. A refused batch is retried, and
+//! would otherwise be counted twice.
 
 use std::{fmt, sync::Arc};
 
@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 
 use super::{Batch, ConsumeFuture, Consumer, QueueRole, Signal, Staged, Tenant};
 
-/// What there is to count once a batch is durable. Cloning copies no action.
+/// Updates to apply once a batch is durable. Clones share their actions.
 #[derive(Clone, Default)]
 pub struct Effects {
     drops: Vec<Dropped>,
@@ -15,23 +15,23 @@ pub struct Effects {
     actions: Vec<Arc<dyn Fn() + Send + Sync>>,
 }
 
-/// Items that a component took and handed to nobody: a part of the account of every item.
+/// Items that a component accepted and did not forward. They are recorded in the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dropped {
-    /// The component's id.
+    /// The component's ID.
     pub component: Arc<str>,
-    /// Which signal they are of.
+    /// The signal of the items.
     pub signal: Signal,
-    /// Whose they are.
+    /// The tenant of the items.
     pub tenant: Tenant,
-    /// Why, as a name for counting.
+    /// The value of the `reason` label.
     pub reason: &'static str,
-    /// How many.
+    /// The number of items.
     pub items: u64,
 }
 
 impl Effects {
-    /// A component took items and hands them to nobody.
+    /// Records that a component dropped items.
     pub fn dropped(
         &mut self,
         component: &Arc<str>,
@@ -51,36 +51,36 @@ impl Effects {
         }
     }
 
-    /// Adds to a metric of the component.
+    /// Increases a counter.
     pub fn add(&mut self, counter: &Counter, more: u64) {
         if more > 0 {
             self.counts.push((counter.clone(), more));
         }
     }
 
-    /// Does something else.
+    /// Adds an arbitrary action.
     pub fn then(&mut self, action: impl Fn() + Send + Sync + 'static) {
         self.actions.push(Arc::new(action));
     }
 
-    /// Adds those of another component.
+    /// Adds the effects of another component.
     pub fn merge(&mut self, other: Self) {
         self.drops.extend(other.drops);
         self.counts.extend(other.counts);
         self.actions.extend(other.actions);
     }
 
-    /// Whether there is nothing to count.
+    /// Whether there are no effects.
     pub fn is_empty(&self) -> bool {
         self.drops.is_empty() && self.counts.is_empty() && self.actions.is_empty()
     }
 
-    /// What is counted in the very commit.
+    /// The drops, which are counted in the same commit as the batch.
     pub fn drops(&self) -> &[Dropped] {
         &self.drops
     }
 
-    /// The batch is durable: counts the rest.
+    /// Applies the counters and actions. Call this once the batch is durable.
     pub fn happen(self) {
         for (counter, more) in self.counts {
             counter.inc_by(more);
@@ -100,15 +100,15 @@ impl fmt::Debug for Effects {
     }
 }
 
-/// A consumer, with what a source has to count or to write in the commit of a batch for it. It is not asked
-/// for a batch that is empty.
+/// Wraps a consumer, and adds a source's own records and effects to the commit. The consumer is not
+/// called for an empty batch.
 #[derive(Debug)]
 pub struct With<C> {
-    /// Who takes the batch.
+    /// The consumer of the batch.
     pub consumer: C,
-    /// Records beside those of the destinations.
+    /// Records in addition to those of the destinations.
     pub appends: Vec<(wal::Queue, wal::Record)>,
-    /// What is counted.
+    /// The source's effects.
     pub effects: Effects,
 }
 

@@ -1,11 +1,12 @@
-//! What tells streams of lines and profiles apart: names with values.
+//! The label set that identifies a log stream or a profile.
 
 use std::fmt;
 
 /// The label that names the service of a stream.
 pub const SERVICE_NAME: &str = "service_name";
 
-/// Labels by which Loki finds out what the service is where that one is missing, the best first.
+/// The labels from which Loki derives the service name if `service_name` is missing, in order of
+/// precedence.
 const SERVICES: [&str; 13] = [
     "service",
     "app",
@@ -22,7 +23,7 @@ const SERVICES: [&str; 13] = [
     "k8s_job_name",
 ];
 
-/// Names and values, each name once, sorted by name.
+/// Name-value pairs with unique names, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Labels {
     pairs: Vec<(String, String)>,
@@ -35,7 +36,7 @@ impl Labels {
         Some(&self.pairs[at].1)
     }
 
-    /// Gives a label a value, in place of the one that it may have.
+    /// Sets a label, replacing any existing value.
     pub fn set(&mut self, name: impl Into<String>, value: impl Into<String>) {
         let (name, value) = (name.into(), value.into());
         match self.find(&name) {
@@ -44,14 +45,14 @@ impl Labels {
         }
     }
 
-    /// Takes a label away.
+    /// Removes a label.
     pub fn remove(&mut self, name: &str) {
         if let Ok(at) = self.find(name) {
             self.pairs.remove(at);
         }
     }
 
-    /// The label that says what the service is, with its value.
+    /// Returns the name and value of the label that identifies the service.
     pub fn service(&self) -> Option<(&'static str, &str)> {
         let mut names = [SERVICE_NAME].into_iter().chain(SERVICES);
         names.find_map(|name| {
@@ -60,14 +61,14 @@ impl Labels {
         })
     }
 
-    /// Names and values in the order of the names.
+    /// Iterates over the labels in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Whether there are none.
+    /// Whether there are no labels.
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
@@ -79,7 +80,7 @@ impl Labels {
 }
 
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Labels {
-    /// Of several values of one name, the last.
+    /// The last value for a name wins.
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
         let mut labels = Self::default();
         for (name, value) in pairs {
@@ -90,7 +91,7 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Labels {
 }
 
 impl fmt::Display for Labels {
-    /// As in a query: `{job="a", pod="b"}`.
+    /// Formats the labels as a selector: `{job="a", pod="b"}`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("{")?;
         for (number, (name, value)) in self.iter().enumerate() {
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_best_label_names_the_service() {
+    fn service_label_follows_precedence() {
         let labels = |pairs: &[(&str, &str)]| pairs.iter().copied().collect::<Labels>();
         let both = labels(&[("job", "a"), ("app", "b"), ("service_name", "")]);
         assert_eq!(both.service(), Some(("app", "b")));
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_sorted_and_each_is_there_once() {
+    fn labels_are_sorted_and_unique() {
         let mut labels: Labels = [("pod", "b"), ("job", "x"), ("pod", "c")]
             .into_iter()
             .collect();

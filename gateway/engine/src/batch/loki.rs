@@ -1,38 +1,39 @@
-//! Streams of log lines, as Loki has them: a set of labels, and lines with a time and metadata.
+//! Log streams in Loki's data model: a label set, and entries with a timestamp and structured
+//! metadata.
 
 use std::{collections::HashMap, sync::Arc};
 
 use super::Labels;
 
-/// Lines of one or more streams. Cloning copies nothing.
+/// The entries of one or more streams. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loki {
     streams: Arc<[Stream]>,
     entries: u64,
 }
 
-/// Lines under one set of labels.
+/// Entries that share a label set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stream {
-    /// What tells the stream from others.
+    /// The labels that identify the stream.
     pub labels: Labels,
-    /// Its lines, in the order in which they came.
+    /// The entries, in order of arrival.
     pub entries: Vec<Entry>,
 }
 
-/// One line.
+/// One log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// When it was written, in nanoseconds since 1970; zero is not known.
+    /// The timestamp in Unix nanoseconds, or zero if it is unknown.
     pub timestamp_nanoseconds: i64,
-    /// The line without its end.
+    /// The line, without its line ending.
     pub line: String,
-    /// Structured metadata: names and values that tell no streams apart.
+    /// Structured metadata: name-value pairs that are not part of the stream's identity.
     pub metadata: Vec<(String, String)>,
 }
 
 impl Loki {
-    /// The lines of these streams.
+    /// Creates a payload from streams.
     pub fn new(streams: Vec<Stream>) -> Self {
         let entries = streams.iter().map(|stream| stream.entries.len() as u64);
         Self {
@@ -41,12 +42,12 @@ impl Loki {
         }
     }
 
-    /// Lines by their labels, in the order in which labels come first.
+    /// Groups entries into streams, in the order in which their labels first appear.
     pub fn gather(lines: impl IntoIterator<Item = (Arc<Labels>, Entry)>) -> Self {
         let mut streams: Vec<Stream> = Vec::new();
         let mut places: HashMap<Arc<Labels>, usize> = HashMap::new();
-        // Most lines share their labels with others, which then need not be compared. They are kept, so
-        // that no others can be where they are.
+        // Most entries share an `Arc<Labels>`, so the pointer is looked up first. The `Arc` is
+        // retained so that its address cannot be reused.
         let mut known: HashMap<*const Labels, (Arc<Labels>, usize)> = HashMap::new();
         for (labels, entry) in lines {
             let (_, place) = known.entry(Arc::as_ptr(&labels)).or_insert_with(|| {
@@ -69,7 +70,7 @@ impl Loki {
         &self.streams
     }
 
-    /// Lines in all streams.
+    /// The number of entries in all streams.
     pub fn entries(&self) -> u64 {
         self.entries
     }

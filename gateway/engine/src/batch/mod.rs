@@ -1,7 +1,8 @@
-//! What flows between components: one signal of one tenant, in the form in which it came in.
+//! The unit of data between components: one signal of one tenant, in the format in which it
+//! arrived.
 //!
-//! Cloning a batch is cheap, so that fanning out costs no copy: the bytes are shared, and a
-//! component that edits its clone copies only then.
+//! Batches are cheap to clone, so a fan-out copies nothing. A component that modifies a batch makes
+//! its own copy.
 
 mod budget;
 mod codec;
@@ -35,10 +36,10 @@ pub use protos::prometheus::to_otlp::Origin;
 
 use std::{net::IpAddr, sync::Arc};
 
-/// One accepted piece of telemetry on its way from a source to its destinations.
+/// Telemetry on its way from a source to its destinations.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Who sent it, and what the pipeline has been told about its handling.
+    /// Information about the sender, and settings for downstream components.
     pub context: Context,
     /// The telemetry itself.
     pub payload: Payload,
@@ -61,42 +62,42 @@ impl Batch {
     }
 }
 
-/// What travels beside the payload.
+/// The information that accompanies a payload.
 #[derive(Clone, Debug, Default)]
 pub struct Context {
-    /// Whose data it is; batches of two tenants are never merged.
+    /// The tenant. Batches of different tenants are never merged.
     pub tenant: Tenant,
-    /// Request headers or gRPC metadata that the receiver was told to keep.
+    /// The request headers or gRPC metadata that the receiver is configured to keep.
     pub metadata: Metadata,
-    /// The address of who sent it, if it came over TCP.
+    /// The client's IP address, if the data arrived over TCP.
     pub client: Option<IpAddr>,
-    /// How the senders downstream should merge this batch with its neighbours.
+    /// How downstream exporters merge this batch with others.
     pub merging: Option<Merging>,
-    /// The share of the process's memory budget that the batch holds while it is in flight.
+    /// The memory that the batch holds in the budget while it is in flight.
     pub reservation: Option<Arc<Reservation>>,
-    /// The target that series were scraped from, and what it says of its families.
+    /// The target from which the series were scraped, with its metric metadata.
     pub origin: Option<Arc<Origin>>,
-    /// Whether it is Corten's own telemetry. Handling it makes no spans, for they would be telemetry
-    /// that is handled again, and so on for ever.
+    /// Whether this is Corten's own telemetry. Processing it creates no spans, which would cause an
+    /// endless loop.
     pub own: bool,
-    /// Whether a client sent profiles that say when they were taken. The same bytes again are then the
-    /// same profiles, from a client that did not hear the answer.
+    /// Whether these are profiles with client-supplied timestamps. Identical bytes are then a retry
+    /// of the same profiles.
     pub is_dated: bool,
 }
 
-/// The merge size and wait that `otelcol.processor.batch` asks of the senders it feeds.
+/// The batch size and timeout that `otelcol.processor.batch` sets for downstream exporters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Merging {
-    /// Items at which a request is sent without waiting longer.
+    /// The number of items at which a request is sent immediately.
     pub items: u64,
-    /// Items that a request must not exceed; 0 is no bound.
+    /// Maximum number of items per request; 0 means no limit.
     pub items_max: u64,
     /// How long the first batch of a request may wait for others, in milliseconds.
     pub wait_milliseconds: u64,
 }
 
 impl Merging {
-    /// A request for each batch.
+    /// No merging: one request per batch.
     pub const NONE: Self = Self {
         items: 1,
         items_max: 1,
@@ -104,14 +105,15 @@ impl Merging {
     };
 }
 
-/// Telemetry in its own family's form; only components whose name says so convert one to another.
+/// Telemetry in the data model of its component family. Only dedicated components convert between
+/// them.
 #[derive(Clone, Debug)]
 pub enum Payload {
     /// OpenTelemetry logs, metrics or traces.
     Otlp(Otlp),
     /// Prometheus series.
     Prometheus(Prometheus),
-    /// Loki's streams of lines.
+    /// Loki log streams.
     Loki(Loki),
     /// Profiles for Pyroscope.
     Pyroscope(Pyroscope),
@@ -130,7 +132,7 @@ impl From<Otlp> for Payload {
 }
 
 impl Payload {
-    /// Log records, data points, profiles or spans in it.
+    /// The number of log records, data points, profiles or spans.
     pub fn items(&self) -> u64 {
         match self {
             Self::Otlp(otlp) => otlp.items(),
@@ -140,18 +142,18 @@ impl Payload {
         }
     }
 
-    /// Whether there is nothing in it to hand on: no item, and no metadata of series.
+    /// Whether there is nothing to forward: no items and no metric metadata.
     pub fn is_empty(&self) -> bool {
         let has_metadata =
             matches!(self, Self::Prometheus(series) if series.written().metadata > 0);
         self.items() == 0 && !has_metadata
     }
 
-    /// The payload of a component that takes OpenTelemetry alone.
+    /// Returns the payload for a component that only accepts OTLP.
     ///
     /// # Errors
-    /// If it is of another family. A configuration cannot bring that about, for what components
-    /// export says which family they take.
+    /// If it is of another family. No configuration can cause this, because inputs are typed by
+    /// family.
     pub fn otlp(&self) -> Result<&Otlp, Refusal> {
         match self {
             Self::Otlp(otlp) => Ok(otlp),
@@ -159,7 +161,7 @@ impl Payload {
         }
     }
 
-    /// The payload of a component that takes Prometheus series alone.
+    /// Returns the payload for a component that only accepts Prometheus series.
     ///
     /// # Errors
     /// As [`Payload::otlp`].
@@ -170,7 +172,7 @@ impl Payload {
         }
     }
 
-    /// The payload of a component that takes Loki's streams alone.
+    /// Returns the payload for a component that only accepts Loki streams.
     ///
     /// # Errors
     /// As [`Payload::otlp`].
@@ -181,7 +183,7 @@ impl Payload {
         }
     }
 
-    /// The payload of a component that takes profiles alone.
+    /// Returns the payload for a component that only accepts profiles.
     ///
     /// # Errors
     /// As [`Payload::otlp`].

@@ -1,4 +1,4 @@
-//! Work on a body that would keep a thread from what many others wait for.
+//! Moves CPU-heavy work on large bodies off the async worker threads.
 
 use std::{sync::LazyLock, thread::available_parallelism};
 
@@ -7,19 +7,19 @@ use tokio::{
     task::{JoinError, spawn_blocking},
 };
 
-/// Bodies above this size are worked on by a thread that may take its time; below, handing over costs
-/// more than the work.
+/// The body size from which a blocking thread is used. For smaller bodies, the handoff costs more
+/// than the work.
 const BYTES_MIN: usize = 32 << 10;
 
-/// Room for as many works at once as there are processors: more threads would not be faster, and each keeps
-/// memory of its own.
+/// Limits offloaded work to one task per CPU. More threads would not be faster, and each retains
+/// its own buffers.
 static ROOM: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, Into::into)));
 
-/// Does work on so many bytes, on another thread if they are many.
+/// Runs `work`, on a blocking thread if `bytes` is large.
 ///
 /// # Errors
-/// If the work was not done: it panicked, or the process ends.
+/// If the work panicked or the runtime is shutting down.
 pub async fn offload<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> T + Send + 'static,
@@ -27,7 +27,7 @@ pub async fn offload<T: Send + 'static>(
     if bytes < BYTES_MIN {
         return Ok(work());
     }
-    // It is never closed, so nobody goes without.
+    // The semaphore is never closed, so this cannot fail.
     let _permit = ROOM.acquire().await;
     spawn_blocking(work).await
 }

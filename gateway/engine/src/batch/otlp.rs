@@ -1,4 +1,4 @@
-//! An OTLP request: the bytes that came in, until somebody edits it.
+//! An OTLP request, kept in its received encoding until a component modifies it.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,7 +7,7 @@ use protos::Signal;
 
 use super::{Codec, CodecError};
 
-/// An encoded `Export{Logs,Metrics,Trace}ServiceRequest` as it was, or is to be, on the wire.
+/// An encoded `Export{Logs,Metrics,Trace}ServiceRequest` in its wire format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// How `bytes` are compressed.
@@ -18,9 +18,10 @@ pub struct Frame {
     pub plain_length: u64,
 }
 
-/// A checked OTLP request of one signal.
+/// A validated OTLP request for one signal.
 ///
-/// Whoever makes one has walked the body once (`protos::check`), so that readers need not fear it.
+/// The creator must have validated the body with `protos::check`, so readers can assume that it is
+/// well formed.
 #[derive(Clone, Debug)]
 pub struct Otlp {
     signal: Signal,
@@ -30,7 +31,7 @@ pub struct Otlp {
 }
 
 impl Otlp {
-    /// A request that came compressed or not, with its uncompressed bytes if they are at hand.
+    /// Creates a request from a frame, with its uncompressed bytes if they are already available.
     pub fn new(signal: Signal, items: u64, frame: Frame, plain: Option<Bytes>) -> Self {
         let cell = OnceLock::new();
         if let Some(plain) = plain {
@@ -44,7 +45,7 @@ impl Otlp {
         }
     }
 
-    /// A request that is not compressed.
+    /// Creates an uncompressed request.
     pub fn plain(signal: Signal, items: u64, bytes: Bytes) -> Self {
         let plain_length = bytes.len() as u64;
         let frame = Frame {
@@ -55,25 +56,25 @@ impl Otlp {
         Self::new(signal, items, frame, None)
     }
 
-    /// Which of the three request messages it is.
+    /// The signal of the request.
     pub fn signal(&self) -> Signal {
         self.signal
     }
 
-    /// Log records, data points or spans in it.
+    /// The number of log records, data points or spans.
     pub fn items(&self) -> u64 {
         self.items
     }
 
-    /// The request as it came in.
+    /// The request as it was received.
     pub fn frame(&self) -> &Frame {
         &self.frame
     }
 
-    /// The uncompressed message; a compressed one is inflated at the first call only.
+    /// Returns the uncompressed message. The result of decompression is cached.
     ///
     /// # Errors
-    /// If the frame cannot be inflated, which cannot happen to a frame that was checked.
+    /// If the frame is corrupt, which cannot happen after validation.
     pub fn bytes(&self) -> Result<Bytes, CodecError> {
         if self.frame.codec == Codec::Identity {
             return Ok(self.frame.bytes.clone());

@@ -1,22 +1,22 @@
-//! Prometheus series: an encoded write request, in the one form that Corten keeps them in.
+//! Prometheus series, as an encoded remote write request.
 
 use bytes::Bytes;
 use protos::prometheus::Written;
 
 use super::{Codec, Frame};
 
-/// A request that was checked, or written by us: series with sorted labels, their samples, and what
-/// their families are. See [`protos::prometheus`]; cloning copies nothing.
+/// A request that was validated or written by Corten: series with sorted labels, their samples, and
+/// metric metadata. See [`protos::prometheus`]. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prometheus {
     body: Bytes,
     written: Written,
-    /// The same request compressed, if it is at hand.
+    /// The compressed request, if it is available.
     packed: Option<Frame>,
 }
 
 impl Prometheus {
-    /// A request, and how much is in it.
+    /// Creates a payload from a request and its counts.
     pub fn new(body: Bytes, written: Written) -> Self {
         Self {
             body,
@@ -25,7 +25,7 @@ impl Prometheus {
         }
     }
 
-    /// The same with its compressed form.
+    /// Attaches the compressed form of the request.
     #[must_use]
     pub fn packed(self, codec: Codec, bytes: Bytes) -> Self {
         let packed = Frame {
@@ -44,7 +44,7 @@ impl Prometheus {
         &self.body
     }
 
-    /// The request compressed if that form is at hand, or as it is.
+    /// Returns the compressed request if it is available, and the uncompressed one otherwise.
     pub fn frame(&self) -> Frame {
         self.packed.clone().unwrap_or_else(|| Frame {
             codec: Codec::Identity,
@@ -53,12 +53,12 @@ impl Prometheus {
         })
     }
 
-    /// How much is in it.
+    /// The counts of the request's contents.
     pub fn written(&self) -> Written {
         self.written
     }
 
-    /// Samples and histograms in it.
+    /// The number of samples and histograms.
     pub fn items(&self) -> u64 {
         self.written.items()
     }

@@ -1,4 +1,4 @@
-//! Profiles on their way to Pyroscope: what somebody measured of a process, and what process it was.
+//! Profiles for Pyroscope, with the labels of the profiled process.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Labels;
 
-/// One or more profiles. Cloning copies nothing.
+/// One or more profiles. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pyroscope {
     profiles: Arc<[Profile]>,
@@ -15,35 +15,35 @@ pub struct Pyroscope {
 /// A profile with its labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
-    /// What it is of: `service_name`, and `__name__` for its type.
+    /// The labels, including `service_name`, and `__name__` for the profile type.
     pub labels: Labels,
-    /// The profile as it came.
+    /// The profile as it was received.
     pub content: Content,
 }
 
-/// A profile in the form in which it came. Pyroscope takes each by another way.
+/// A profile in its received format. Pyroscope has a separate API for each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// In pprof's form, for the push API.
+    /// A pprof profile, for the push API.
     Pprof {
-        /// What its sender calls it; may be empty.
+        /// The ID that the client assigned. May be empty.
         id: String,
         /// The profile, compressed or not.
         bytes: Bytes,
     },
-    /// A request to `/ingest`, which has many forms and says itself which it is.
+    /// A request to `/ingest`, which supports several formats and declares its own.
     Ingest {
-        /// Its parameters but for the name, as they are in the URL.
+        /// The URL-encoded query parameters, except for `name`.
         query: String,
-        /// Its `Content-Type`.
+        /// The `Content-Type` of the request.
         content_type: String,
-        /// Its body.
+        /// The body of the request.
         body: Bytes,
     },
 }
 
 impl Pyroscope {
-    /// These profiles.
+    /// Creates a payload from profiles.
     pub fn new(profiles: Vec<Profile>) -> Self {
         Self {
             profiles: profiles.into(),

@@ -1,8 +1,8 @@
-//! How a destination's queues are named in the log.
+//! The names of a destination's queues in the WAL.
 
 use super::{Signal, Tenant};
 
-/// Whose records a queue holds, beside its destination: each signal of each tenant has its own.
+/// Identifies a queue within a destination. Each combination of signal and tenant has its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct QueueKey {
     /// The signal.
@@ -11,18 +11,18 @@ pub struct QueueKey {
     pub tenant: Tenant,
 }
 
-/// Which of the two queues of a signal and a tenant: usually there is only the first; the second lets
-/// fresh data pass a backlog in the first, and the other way round the next time.
+/// One of the two queues of a signal and tenant. Usually only the first exists. The second lets
+/// fresh data bypass a backlog in the first, and the roles swap for the next backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QueuePlace {
-    /// The one that always exists.
+    /// The queue that always exists.
     First,
-    /// The one beside it.
+    /// The additional queue.
     Second,
 }
 
 impl QueuePlace {
-    /// The other one.
+    /// Returns the other queue.
     #[must_use]
     pub fn other(self) -> Self {
         match self {
@@ -32,11 +32,11 @@ impl QueuePlace {
     }
 }
 
-/// What the names of second queues begin with; no component's name has such a beginning.
+/// The name prefix of second queues. No component ID starts with it.
 const SECOND: &str = "second-queue/";
 
 impl QueueKey {
-    /// The name of a component's queue. Neither a signal nor a tenant can have a slash.
+    /// Returns the name of a component's queue. Signals and tenants cannot contain a slash.
     pub fn queue_name(&self, component: &str, place: QueuePlace) -> String {
         let prefix = match place {
             QueuePlace::First => "",
@@ -49,7 +49,7 @@ impl QueueKey {
         )
     }
 
-    /// The component and the key in a queue's name, whichever of the two it is.
+    /// Parses the name of a first or second queue into its component and key.
     pub fn parse(name: &str) -> Option<(&str, Self)> {
         let name = name.strip_prefix(SECOND).unwrap_or(name);
         let (rest, tenant) = name.rsplit_once('/')?;
@@ -65,24 +65,25 @@ impl QueueKey {
     }
 }
 
-/// What the names of queues for dead letters begin with.
+/// The name prefix of dead-letter queues.
 const DEAD_LETTERS: &str = "dead-letters/";
 
-/// The name of the queue that holds what a component's backend refused for good.
+/// Returns the name of the queue for data that a component's backend rejected permanently.
 pub fn dead_letters_name(component: &str) -> String {
     format!("{DEAD_LETTERS}{component}")
 }
 
-/// The component whose dead letters a queue of this name holds.
+/// Returns the component of a dead-letter queue.
 pub fn dead_letters_of(name: &str) -> Option<&str> {
     name.strip_prefix(DEAD_LETTERS)
 }
 
-/// What the names of journals begin with.
+/// The name prefix of journals.
 const JOURNAL: &str = "journal/";
 
 impl QueueKey {
-    /// The name of the queue in which a component notes what it has decided about a queue of its own.
+    /// Returns the name of the queue in which a component records its decisions about one of its
+    /// own queues.
     pub fn journal_name(&self, component: &str) -> String {
         format!("{JOURNAL}{component}:{}", self.tenant)
     }
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_name_says_whose_it_is() {
+    fn queue_names_round_trip() {
         for tenant in ["", "team-a"] {
             let key = QueueKey {
                 signal: Signal::Logs,
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_letters_and_journals_are_no_queues_for_delivery() {
+    fn dead_letters_and_journals_are_not_delivery_queues() {
         for component in [
             "otelcol.exporter.otlp.y",
             "module.x/otelcol.exporter.otlp.y",

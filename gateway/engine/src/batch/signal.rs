@@ -1,8 +1,8 @@
-//! The kinds of telemetry that flow here: those of OTLP, and profiles.
+//! The telemetry signals: those of OTLP, and profiles.
 
 use std::{fmt, str::FromStr};
 
-/// A kind of telemetry. Queues, accounts and metrics are told apart by it.
+/// A type of telemetry. Queues, the ledger and metrics are partitioned by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Signal {
     /// Log records or lines.
@@ -16,7 +16,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// Every signal, in the order of their names.
+    /// All signals, in alphabetical order.
     pub const ALL: [Self; 4] = [Self::Logs, Self::Metrics, Self::Profiles, Self::Traces];
 
     /// The name in configuration, metrics, queues and paths.
@@ -29,7 +29,7 @@ impl Signal {
         }
     }
 
-    /// The request of OTLP that carries it; none for profiles.
+    /// The corresponding OTLP signal, or `None` for profiles.
     pub const fn otlp(self) -> Option<protos::Signal> {
         match self {
             Self::Logs => Some(protos::Signal::Logs),
@@ -67,7 +67,7 @@ impl FromStr for Signal {
     }
 }
 
-/// No signal has this name.
+/// The error for an unknown signal name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownSignal;
 
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_back_and_are_those_of_otlp() {
+    fn names_round_trip_and_match_otlp() {
         for signal in Signal::ALL {
             assert_eq!(signal.to_string().parse(), Ok(signal));
             if let Some(otlp) = signal.otlp() {

@@ -1,22 +1,22 @@
-//! Whose data a batch is, and which of its sender's headers go with it.
+//! The tenant of a batch, and the request headers that accompany it.
 
 use std::{fmt, sync::Arc};
 
-/// Longest tenant name accepted, in bytes: the bound of Mimir, Loki and Tempo.
+/// Maximum length of a tenant name in bytes, as in Mimir, Loki and Tempo.
 const TENANT_LENGTH_MAX: usize = 150;
 
 /// The name of a tenant, or none for single-tenant use.
 ///
-/// The accepted names are those of Grafana's backends: up to 150 of letters, digits and
-/// `!-_.*'()`, but not `.` or `..`, which could be taken for paths.
+/// The rules are those of Grafana's backends: up to 150 letters, digits and characters from
+/// `!-_.*'()`. `.` and `..` are invalid, because backends use the name as a path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Tenant(Option<Arc<str>>);
 
 impl Tenant {
-    /// Checks a name that came from outside; the empty name is no tenant.
+    /// Validates a name. The empty name means no tenant.
     ///
     /// # Errors
-    /// If the name is too long, has other characters than those allowed, or is `.` or `..`.
+    /// If the name is too long, contains an invalid character, or is `.` or `..`.
     pub fn new(name: &str) -> Result<Self, InvalidTenant> {
         if name.is_empty() {
             return Ok(Self(None));
@@ -45,7 +45,7 @@ impl Tenant {
         })
     }
 
-    /// The name, empty where there is no tenant.
+    /// The name, or an empty string if there is no tenant.
     pub fn as_str(&self) -> &str {
         self.0.as_deref().unwrap_or_default()
     }
@@ -61,7 +61,7 @@ impl fmt::Display for Tenant {
     }
 }
 
-/// Why a name cannot be a tenant. The name itself is not repeated: it may be hostile.
+/// Why a tenant name is invalid. The name is untrusted input, so it is not included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidTenant {
     /// Longer than 150 bytes.
@@ -91,12 +91,12 @@ impl fmt::Display for InvalidTenant {
 
 impl std::error::Error for InvalidTenant {}
 
-/// Headers kept with a batch: lower-case names, each with its values in order.
+/// The headers that stay with a batch, in order and with lowercase names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Metadata(Option<Arc<[(String, String)]>>);
 
 impl Metadata {
-    /// Keeps the given pairs; names are made lower-case.
+    /// Creates metadata from pairs, and lowercases the names.
     pub fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let pairs: Vec<_> = pairs
             .into_iter()
@@ -109,7 +109,7 @@ impl Metadata {
         }
     }
 
-    /// The values of a header, in the order in which they came; the name's case does not matter.
+    /// Returns the values of a header in order. The name is case-insensitive.
     pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.iter()
             .filter(move |(key, _)| key.eq_ignore_ascii_case(name))
@@ -124,12 +124,12 @@ impl Metadata {
             .map(|(name, value)| (&**name, &**value))
     }
 
-    /// Whether nothing was kept.
+    /// Whether there are no pairs.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The pairs that others have, too: what is true of all that was put together.
+    /// Returns the pairs that are also in `others`, as the metadata of merged data.
     #[must_use]
     pub fn in_common(&self, others: &Self) -> Self {
         let both = self
@@ -138,7 +138,7 @@ impl Metadata {
         Self::new(both.map(|(name, value)| (name.to_owned(), value.to_owned())))
     }
 
-    /// Only the headers named.
+    /// Returns only the named headers.
     pub fn only(&self, names: &[String]) -> Self {
         if self.is_empty() || names.is_empty() {
             return Self::default();
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_that_grafanas_backends_accept() {
+    fn names_follow_the_rules_of_grafana_backends() {
         for name in ["", "team-a", "a_b.c!*'()", &"x".repeat(150)] {
             assert_eq!(
                 Tenant::new(name).map(|tenant| tenant.as_str().to_owned()),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_is_found_whatever_the_case_of_its_name() {
+    fn metadata_names_are_case_insensitive() {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let metadata = Metadata::new([pair("X-Scope-OrgID", "a"), pair("other", "b")]);
         assert_eq!(metadata.values("x-scope-orgid").collect::<Vec<_>>(), ["a"]);

@@ -1,5 +1,5 @@
-//! What a connection is doing: requests are counted from their first byte to the last byte of
-//! their answers, so that nobody closes a connection that is still answering.
+//! Tracks the requests on a connection. A request counts from its first byte to the last byte of
+//! its response, so that a connection is not closed while it is responding.
 
 use std::{
     convert::Infallible,
@@ -25,15 +25,15 @@ use tokio::time::Instant;
 
 use super::service::{AnyBody, AnyError, AnyService};
 
-/// What a connection is doing.
+/// The request counts and activity times of one connection.
 #[derive(Debug)]
 pub struct Activity {
     pub(super) opened: Instant,
     /// Milliseconds after `opened` when the last request began or ended.
     last: AtomicU64,
-    /// The same of the last bytes from a client of gRPC.
+    /// Milliseconds after `opened` when bytes last arrived from a gRPC client.
     heard: AtomicU64,
-    /// All bytes from it.
+    /// Total bytes received from a gRPC client.
     received: AtomicU64,
     requests: AtomicU64,
     answered: AtomicU64,
@@ -60,22 +60,23 @@ impl Activity {
         }
     }
 
-    /// Requests begun and not yet answered in full.
+    /// The number of requests whose responses are not complete.
     pub fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// Requests answered in full.
+    /// The number of completed requests.
     pub fn answered(&self) -> u64 {
         self.answered.load(Ordering::Relaxed)
     }
 
-    /// Requests begun.
+    /// The number of requests started.
     pub(super) fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// The client has shown that it speaks HTTP/2, so that it may idle before its first request.
+    /// Records that the client sent the HTTP/2 preface, which allows it to be idle before its first
+    /// request.
     pub(super) fn greet(&self) {
         self.greeted.store(true, Ordering::Relaxed);
     }
@@ -88,7 +89,7 @@ impl Activity {
         is_http1
     }
 
-    /// Whether nothing was heard yet that would show an honest client.
+    /// Whether the client has sent neither a request nor the HTTP/2 preface.
     pub(super) fn is_silent(&self) -> bool {
         self.requests() == 0 && !self.greeted.load(Ordering::Relaxed)
     }
@@ -98,18 +99,18 @@ impl Activity {
         self.time(&self.last)
     }
 
-    /// Bytes have come from a client of gRPC.
+    /// Records bytes received from a gRPC client.
     pub(super) fn hear(&self, bytes: usize) {
         self.received.fetch_add(bytes as u64, Ordering::Relaxed);
         self.set_to_now(&self.heard);
     }
 
-    /// How many these were.
+    /// Total bytes received from a gRPC client.
     pub(super) fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
 
-    /// When the last of them came.
+    /// When bytes last arrived from a gRPC client.
     pub(super) fn heard(&self) -> Instant {
         self.time(&self.heard)
     }
@@ -127,7 +128,7 @@ impl Activity {
         milliseconds.store(now, Ordering::Relaxed);
     }
 
-    /// Counts a request until what is returned is dropped.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(super) fn begin(self: &Arc<Self>) -> InFlight {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.in_flight.fetch_add(1, Ordering::Relaxed);
@@ -136,7 +137,7 @@ impl Activity {
     }
 }
 
-/// A request in progress.
+/// A guard for a request in flight.
 #[derive(Debug)]
 pub struct InFlight(Arc<Activity>);
 
@@ -148,11 +149,12 @@ impl Drop for InFlight {
     }
 }
 
-/// The address from which a request came, among its extensions.
+/// The request extension with the client's IP address.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientAddress(pub IpAddr);
 
-/// A service whose requests are counted until the last byte of their answers, and hear who asks.
+/// Wraps a service to count its requests until their responses are complete, and to add the
+/// client's address to them.
 pub(super) struct Counted {
     service: Arc<dyn AnyService>,
     activity: Arc<Activity>,
@@ -206,7 +208,7 @@ impl Service<Request<Incoming>> for Counted {
     }
 }
 
-/// A body that holds its request in the count.
+/// A response body that keeps its request counted as in flight.
 pub(super) struct CountedBody {
     body: AnyBody,
     _in_flight: InFlight,

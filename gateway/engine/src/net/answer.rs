@@ -1,4 +1,4 @@
-//! Answers of receivers that speak plain HTTP.
+//! Responses of HTTP receivers.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use tokio::time::timeout;
 
 use crate::batch::{Refusal, RefusalKind};
 
-/// What becomes of a request, if that is known in time; else its client is told to come back.
+/// Waits for the outcome of a request for at most `limit`, and returns a retryable refusal after
+/// that.
 ///
 /// # Errors
-/// If it is refused, or not durable yet.
+/// If the request is refused or the time runs out.
 pub async fn within<T>(
     limit: Option<Duration>,
     submitted: impl Future<Output = Result<T, Refusal>>,
@@ -26,16 +27,16 @@ pub async fn within<T>(
     match timeout(limit, submitted).await {
         Ok(result) => result,
         Err(_) => {
-            let message = "not durable before the server's server_write_timeout";
+            let message = "the data was not written to the WAL within server_write_timeout";
             Err(Refusal::unavailable("timeout", message))
         }
     }
 }
 
-/// An answer that is there as a whole.
+/// A response with a complete body.
 pub type Answer = Response<Full<Bytes>>;
 
-/// A text.
+/// Builds a plain text response.
 pub fn plain(status: StatusCode, text: impl Into<Bytes>) -> Answer {
     let mut answer = Response::new(Full::new(text.into()));
     *answer.status_mut() = status;
@@ -44,7 +45,7 @@ pub fn plain(status: StatusCode, text: impl Into<Bytes>) -> Answer {
     answer
 }
 
-/// What clients hear that ask in another way than with POST.
+/// The 405 response for methods other than POST.
 pub fn only_post() -> Answer {
     let mut answer = plain(StatusCode::METHOD_NOT_ALLOWED, "only POST is allowed\n");
     let headers = answer.headers_mut();
@@ -52,7 +53,7 @@ pub fn only_post() -> Answer {
     answer
 }
 
-/// A refusal: with 429 and 503 what can succeed later, so that clients try again, and when.
+/// Converts a refusal to a response. Retryable refusals get 429 or 503, with `Retry-After`.
 pub fn refuse(refusal: &Refusal) -> Answer {
     let status = match refusal.kind {
         RefusalKind::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
@@ -67,12 +68,12 @@ pub fn refuse(refusal: &Refusal) -> Answer {
     answer
 }
 
-/// Says when to try again, if that can succeed.
+/// Adds `Retry-After` if the refusal is retryable.
 pub fn delay(answer: &mut Answer, refusal: &Refusal) {
     if let RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after } =
         refusal.kind
     {
-        // Whole seconds, and never 0: "at once" is what an overloaded server does not want.
+        // Round up to at least one second, because immediate retries would add to the overload.
         let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
         let headers = answer.headers_mut();
         headers.insert(RETRY_AFTER, seconds.max(1).into());

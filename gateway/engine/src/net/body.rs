@@ -1,7 +1,7 @@
-//! Reading a request's body: under a limit, against a budget, and not for ever.
+//! Reads a request body within a size limit, the memory budget and a minimum transfer rate.
 //!
-//! A body that arrives in one piece is not copied. One that trickles is given up, because a
-//! thousand senders of one byte a second would otherwise hold a thousand reservations.
+//! A body that arrives in one frame is not copied. A very slow one is aborted, because many slow
+//! clients could otherwise hold memory indefinitely.
 
 use std::{fmt, future::poll_fn, ops::Deref, pin::Pin, sync::Arc, task::Poll, time::Duration};
 
@@ -13,40 +13,40 @@ use tokio::time::{Instant, timeout_at};
 use super::{activity::Activity, large_frames::FRAME_MAX};
 use crate::batch::Exhausted;
 
-/// Silence in the middle of a body after which its sender is given up.
+/// How long a body may stall before it is aborted.
 pub const STALL: Duration = Duration::from_secs(10);
 
-/// Slowest honest sender, in bytes a second over the whole body: far below any modem, far above
-/// one byte in every `STALL`.
+/// The minimum average rate in bytes per second. It is far below any real link, and far above one
+/// byte per `STALL`.
 pub const RATE_MIN: u64 = 1024;
 
-/// Time in which the rate is not looked at.
+/// The initial period during which the rate is not enforced.
 pub const RATE_FREE: Duration = Duration::from_secs(20);
 
-/// Bytes that a connection carries for each of its bodies while one waits for a frame: enough for it to be busy, and not
-/// more than two turns of the largest frames.
+/// Limits on a body's share of its connection's traffic while it waits for a frame. The minimum
+/// shows that the connection is busy, and the maximum is two rounds of the largest frames.
 const SHARE_MIN: u64 = RATE_MIN * STALL.as_secs();
 const SHARES_MAX: u64 = 2 * FRAME_MAX as u64;
 
 /// Initial capacity of a body buffer, in bytes.
 const CAPACITY_MIN: usize = 8 * 1024;
 
-/// Asks for memory before it is taken.
+/// Reserves memory before it is allocated.
 pub type Admit<'a> = &'a mut (dyn FnMut(u64) -> Result<(), Exhausted> + Send);
 
-/// Why a body was not read to its end.
+/// Why a body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// It is, or says that it will be, larger than this many bytes.
+    /// The actual or declared length exceeds the limit.
     TooLarge {
-        /// The bound that was met.
+        /// The limit, in bytes.
         limit: u64,
     },
-    /// There is no memory for it now.
+    /// Not enough memory is available.
     Exhausted(Exhausted),
-    /// It came too slowly.
+    /// The body arrived too slowly.
     Slow,
-    /// The connection or the stream broke off.
+    /// The connection or stream was closed or reset.
     Broken,
 }
 
@@ -55,8 +55,10 @@ impl fmt::Display for Error {
         match self {
             Self::TooLarge { limit } => write!(formatter, "body is larger than {limit} bytes"),
             Self::Exhausted(exhausted) => exhausted.fmt(formatter),
-            Self::Slow => formatter.write_str("body came too slowly"),
-            Self::Broken => formatter.write_str("body broke off before its end"),
+            Self::Slow => formatter.write_str("body arrived too slowly"),
+            Self::Broken => {
+                formatter.write_str("body is incomplete: the connection or stream was closed")
+            }
         }
     }
 }
@@ -69,7 +71,7 @@ impl From<Exhausted> for Error {
     }
 }
 
-/// What a body says that it is, without parameters.
+/// Returns the `Content-Type` without its parameters.
 pub fn media_type(headers: &HeaderMap) -> &str {
     let kind = headers.get(header::CONTENT_TYPE);
     let kind = kind.and_then(|value| value.to_str().ok());
@@ -77,7 +79,7 @@ pub fn media_type(headers: &HeaderMap) -> &str {
     kind.unwrap_or_default().trim()
 }
 
-/// Takes the frames of a body as long as they come fast enough.
+/// Reads the frames of a body, and fails if they arrive too slowly.
 #[derive(Debug)]
 pub struct Pace<B> {
     body: B,
@@ -89,7 +91,7 @@ pub struct Pace<B> {
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
-    /// Starts the clock; `timeout` bounds the whole body.
+    /// Starts the timers. `timeout` limits the whole body.
     pub fn new(body: B, timeout: Option<Duration>) -> Self {
         let started = Instant::now();
         let deadline = timeout.map(|timeout| started + timeout);
@@ -103,8 +105,9 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
         }
     }
 
-    /// Starts the clock of a body on a connection with large frames. These show only when they are whole, and streams
-    /// take turns by them; so while it waits, its share of what the connection carries counts as its own.
+    /// Starts the timers for a body on a connection with large frames. A frame is only visible once
+    /// it is complete, and streams take turns, so a waiting body is credited with its share of the
+    /// connection's traffic.
     pub(super) fn sharing(body: B, connection: Arc<Activity>) -> Self {
         Self {
             connection: Some(connection),
@@ -112,7 +115,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
         }
     }
 
-    /// Starts a clock that only knows the whole body's timeout.
+    /// Enforces only the overall timeout, and no minimum rate.
     pub fn patient(body: B, timeout: Option<Duration>) -> Self {
         Self {
             strict: false,
@@ -120,17 +123,17 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
         }
     }
 
-    /// The length that the sender declared.
+    /// The length that the client declared.
     pub fn declared(&self) -> Option<u64> {
         self.body.size_hint().exact()
     }
 
-    /// The next frame, or none at the end.
+    /// Returns the next frame, or `None` at the end.
     ///
     /// # Errors
-    /// If the body breaks off or is too slow.
+    /// If the body is incomplete or too slow.
     pub async fn frame(&mut self) -> Result<Option<Frame<Bytes>>, Error> {
-        // Most frames are there already, and need no timer.
+        // Most frames are already buffered and need no timer.
         let body = &mut self.body;
         let ready = poll_fn(|context| Poll::Ready(Pin::new(&mut *body).poll_frame(context))).await;
         let frame = match ready {
@@ -144,10 +147,10 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
         Ok(frame)
     }
 
-    /// The bytes of the next frame that has any, or none at the end.
+    /// Returns the next non-empty data frame, or `None` at the end.
     ///
     /// # Errors
-    /// If the body breaks off or is too slow.
+    /// If the body is incomplete or too slow.
     pub async fn data(&mut self) -> Result<Option<Bytes>, Error> {
         while let Some(frame) = self.frame().await? {
             if let Ok(data) = frame.into_data()
@@ -179,7 +182,8 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
         }
     }
 
-    /// Bytes that its connection has carried so far; notes the most bodies that were seen on it.
+    /// Returns the total bytes received on the connection, and raises `bodies` to the number now in
+    /// flight.
     fn carried(&self, bodies: &mut u64) -> u64 {
         self.connection.as_ref().map_or(0, |connection| {
             *bodies = (*bodies).max(connection.in_flight() as u64);
@@ -187,7 +191,7 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
         })
     }
 
-    /// Until when the next frame is waited for.
+    /// Returns the deadline for the next frame.
     fn patience(&self, now: Instant) -> Option<Instant> {
         if !self.strict {
             return self.deadline;
@@ -202,10 +206,10 @@ impl<B: Body<Data = Bytes> + Unpin> Pace<B> {
     }
 }
 
-/// Reads a body to its end.
+/// Reads a whole body.
 ///
 /// # Errors
-/// If it is larger than `limit`, too slow, broken, or `admit` refuses its memory.
+/// If it exceeds `limit`, is too slow or incomplete, or if `admit` fails.
 pub async fn read<B: Body<Data = Bytes> + Unpin>(
     body: &mut Pace<B>,
     limit: u64,
@@ -337,7 +341,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bodies_are_read_whole_within_the_limit() {
+    async fn bodies_within_the_limit_are_read() {
         let (bytes, taken) = read_drip(Drip::new(&[b"abc"], Some(3)), 3).await.unwrap();
         assert_eq!((&bytes[..], taken), (&b"abc"[..], 3));
         let (bytes, taken) = read_drip(Drip::new(&[b"abc", b"", b"de"], Some(5)), 5)
@@ -352,9 +356,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_over_the_limit_is_refused_before_memory_is_taken() {
+    async fn oversized_body_is_refused_without_reserving_memory() {
         for declared in [Some(6), None] {
-            let mut admit = |_| panic!("asked for memory");
+            let mut admit = |_| panic!("reserved memory");
             let mut body = Pace::new(Drip::new(&[b"abcdef"], declared), None);
             let answer = read(&mut body, 5, &mut admit).await;
             assert_eq!(answer, Err(Error::TooLarge { limit: 5 }));
@@ -362,7 +366,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_memory_is_an_answer() {
+    async fn exhausted_memory_is_reported() {
         let none = Exhausted { wanted: 3, free: 0 };
         for declared in [Some(3), None] {
             let mut body = Pace::new(Drip::new(&[b"abc"], declared), None);
@@ -372,7 +376,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slow_senders_are_given_up() {
+    async fn slow_bodies_time_out() {
         for (milliseconds, answer) in [(1, Err(Error::Slow)), (5_000, Ok(1))] {
             let mut drip = Drip::new(&[b"x"], None);
             drip.interval = Duration::from_millis(20);
@@ -383,8 +387,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn patience_is_for_a_stall_a_rate_and_a_whole() {
-        // Seconds since the start, bytes received, timeout of the whole: until which second?
+    async fn deadline_combines_stall_rate_and_timeout() {
+        // Seconds since the start, bytes received, overall timeout, and the expected deadline.
         for (now, received, timeout, until) in [
             (0, 0, None, 10),
             (9, 0, None, 19),
@@ -409,8 +413,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_waits_for_its_turn_while_its_connection_is_busy() {
-        // Bodies on the connection, its bytes in a second, and the seconds after which one without a frame is given up.
+    async fn waiting_body_is_credited_while_its_connection_is_busy() {
+        // Bodies on the connection, its bytes per second, and the seconds until a body without
+        // frames is aborted.
         for (bodies, rate, seconds) in [
             (1, 0, 10),
             (1, 1000, 10),

@@ -1,7 +1,7 @@
-//! The HTTP client of every exporter: one attempt, one answer.
+//! The HTTP client of all exporters. It makes one attempt per request.
 //!
-//! It never follows a redirect: data and credentials go where the operator said and nowhere else.
-//! What a backend sends back is bounded in size and in time before it is looked at.
+//! It never follows redirects, so data and credentials only go to the configured endpoint.
+//! Responses are limited in size and time.
 
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 
@@ -19,17 +19,17 @@ use super::{
 };
 use crate::boxed;
 
-/// The name under which every request is sent.
+/// The `User-Agent` of all requests.
 pub const USER_AGENT: &str = concat!("Corten/", env!("CARGO_PKG_VERSION"));
 
-/// Bytes of an answer that are read: what OTLP asks of clients. An answer to an export says at most
-/// how many items were rejected and why.
+/// Maximum size of a response body, as OTLP specifies for clients. An export response only contains
+/// a count of rejected items and a message.
 pub const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes of an answer's header that are read; servers commonly allow 8 to 16 KiB in a request.
+/// Maximum size of the response headers. Servers commonly allow 8 to 16 KiB in a request.
 pub(super) const HEADER_BYTES_MAX: u32 = 64 << 10;
 
-/// How a client keeps its connections.
+/// Connection settings of a client.
 #[derive(Debug)]
 pub struct Settings {
     /// How connections are opened.
@@ -38,15 +38,15 @@ pub struct Settings {
     pub idle_per_host: usize,
     /// How long an idle connection is kept.
     pub idle_timeout: Option<Duration>,
-    /// Silence on an HTTP/2 connection after which it is pinged.
+    /// Idle time after which an HTTP/2 connection is pinged.
     pub ping_interval: Option<Duration>,
-    /// How long a ping may go unanswered before the connection is closed.
+    /// How long to wait for a ping response before closing the connection.
     pub ping_timeout: Duration,
-    /// Whether cookies are kept and sent back.
+    /// Whether cookies are stored and sent.
     pub cookies: bool,
 }
 
-/// A client for a handful of hosts. Cheap to clone.
+/// A client for a small number of hosts. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
     pool: Pool,
@@ -54,18 +54,19 @@ pub struct Client {
     jar: Option<Arc<Jar>>,
 }
 
-/// What a backend answered.
+/// A backend's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Its status.
+    /// The status code.
     pub status: StatusCode,
-    /// Its headers.
+    /// The headers.
     pub headers: HeaderMap,
-    /// Its body, cut after [`RESPONSE_BYTES_MAX`].
+    /// The body, truncated to [`RESPONSE_BYTES_MAX`].
     pub body: Bytes,
 }
 
-/// Why there is no answer: a sentence. Whether the backend took the request is not known.
+/// The error for a request without a response. The backend may or may not have processed the
+/// request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoAnswer(pub String);
 
@@ -78,7 +79,7 @@ impl fmt::Display for NoAnswer {
 impl Error for NoAnswer {}
 
 impl Client {
-    /// A client that has opened nothing yet.
+    /// Creates a client. Connections are opened on demand.
     pub fn new(mut settings: Settings) -> Self {
         let dialer = Dialer::new(std::mem::take(&mut settings.dial));
         Self {
@@ -88,10 +89,10 @@ impl Client {
         }
     }
 
-    /// Sends a request and reads the answer, all of it within `limit`.
+    /// Sends a request and reads the response, all within `limit`.
     ///
     /// # Errors
-    /// If no answer came, or not in time.
+    /// If the request fails or times out.
     #[boxed]
     pub async fn send(
         &self,
@@ -114,18 +115,18 @@ impl Client {
         Ok(answer)
     }
 
-    /// Sends a request and gives back what answers, with its body still to come. Neither time nor body are
-    /// bounded: that is up to the caller. It is sent a second time only if the first one was lost with a
-    /// connection that had been used, and nothing can come of it.
+    /// Sends a request and returns the response with its body unread. The caller must limit time
+    /// and body size. The request is only resent if it failed on a reused connection and resending
+    /// is safe.
     ///
     /// # Errors
-    /// If no answer came.
+    /// If there is no response.
     #[boxed]
     pub async fn open(
         &self,
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Body>, NoAnswer> {
-        // A name and a password in a URL are for this header, and stand in no message.
+        // Credentials in the URL move to the header, so that they do not appear in error messages.
         let (uri, account) = without_account(request.uri());
         *request.uri_mut() = uri.clone();
         let authorization = account.as_ref().map(Account::basic);
@@ -141,7 +142,7 @@ impl Client {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, authorization);
         }
-        // It is a large future, and stands inside of many others.
+        // This future is large, and is nested in many others.
         Box::pin(self.pool.send(request)).await
     }
 
@@ -150,7 +151,7 @@ impl Client {
         let (head, body) = response.into_parts();
         let body = read(body).await.map_err(|error| {
             NoAnswer(format!(
-                "the answer broke off after its header: {}",
+                "failed to read the response body: {}",
                 sentence(error)
             ))
         })?;

@@ -1,4 +1,4 @@
-//! Which certificates a server asks its clients for, and what it makes of them.
+//! How a TLS server requests and verifies client certificates.
 
 use std::sync::Arc;
 
@@ -16,29 +16,29 @@ use super::{
     trust::{Trusted, add, add_system},
 };
 
-/// A server's wishes.
+/// The client certificate policy of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// Clients are not asked.
+    /// No certificate is requested.
     Unasked,
-    /// Clients are asked, and whatever they show is believed.
+    /// A certificate is requested, but not verified.
     Unchecked {
-        /// Whether those without any are turned away.
+        /// Whether clients without a certificate are refused.
         required: bool,
-        /// The authorities that are named to clients, so that they can choose.
+        /// The CAs that are advertised to help clients choose a certificate.
         hints: Option<Pem>,
     },
-    /// Clients are asked, and what they show must be vouched for.
+    /// A certificate is requested and verified.
     Checked {
-        /// Whether those without any are turned away.
+        /// Whether clients without a certificate are refused.
         required: bool,
-        /// Who may vouch; the system's authorities where none are given.
+        /// The trusted CAs. The default is the system's.
         authorities: Option<Pem>,
     },
 }
 
 impl ClientCertificates {
-    /// What rustls asks during a handshake; none if clients are not asked.
+    /// Returns the rustls verifier, or `None` if no certificate is requested.
     pub(super) fn verifier(
         &self,
         provider: &Arc<CryptoProvider>,
@@ -67,15 +67,15 @@ impl ClientCertificates {
                 let verifier = trusted.of_clients(provider.clone(), *required);
                 let verifier = verifier.map_err(|error| {
                     let origin = authorities.as_ref().map(Pem::origin);
-                    let origin = origin.unwrap_or_else(|| "the system's authorities".to_owned());
-                    format!("cannot check clients by {origin}: {error}")
+                    let origin = origin.unwrap_or_else(|| "the system's CAs".to_owned());
+                    format!("cannot verify client certificates with {origin}: {error}")
                 })?;
                 Ok(Some(verifier))
             }
         }
     }
 
-    /// The authorities that are named, for whichever purpose.
+    /// The configured CAs, whether they are trusted or only advertised.
     pub(super) fn authorities(&self) -> Option<&Pem> {
         match self {
             Self::Unasked => None,
@@ -85,7 +85,7 @@ impl ClientCertificates {
     }
 }
 
-/// Believes every client; still checks that it holds the key of the certificate it shows.
+/// Accepts any certificate, but still verifies that the client holds its private key.
 #[derive(Debug)]
 struct AnyClient {
     signatures: Signatures,

@@ -1,21 +1,19 @@
-//! The cookies of one backend: load balancers use them to keep a client on the same instance.
+//! The cookie jar of one client. Load balancers use cookies for session affinity.
 //!
-//! A jar belongs to one client and so to one operator's choice of hosts; a cookie goes back only to
-//! the very host that set it, whatever `Domain` it asks for.
+//! A cookie is only sent back to the exact host that set it, regardless of its `Domain` attribute.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use http::{HeaderMap, HeaderValue, Uri, header};
 use tokio::time::Instant;
 
-/// Cookies kept at once. A balancer sets one or two; a backend that sets more than this is told
-/// nothing new.
+/// Maximum number of cookies. A load balancer sets one or two, and further ones are ignored.
 const COOKIES_MAX: usize = 50;
 
-/// Longest cookie kept, in bytes, as browsers do.
+/// Maximum size of a cookie in bytes, as in browsers.
 const COOKIE_BYTES_MAX: usize = 4096;
 
-/// Cookies from earlier answers.
+/// Cookies from earlier responses.
 #[derive(Debug, Default)]
 pub(super) struct Jar {
     cookies: Mutex<BTreeMap<Key, Cookie>>,
@@ -36,7 +34,7 @@ struct Cookie {
 }
 
 impl Jar {
-    /// Keeps what an answer to a request for `uri` sets, and forgets what it takes back.
+    /// Stores the cookies that a response for `uri` sets, and removes those that it expires.
     pub(super) fn keep(&self, uri: &Uri, headers: &HeaderMap) {
         for line in headers.get_all(header::SET_COOKIE) {
             if line.len() <= COOKIE_BYTES_MAX
@@ -53,7 +51,7 @@ impl Jar {
         }
     }
 
-    /// The `Cookie` header for a request to `uri`, if any cookie belongs there.
+    /// Returns the `Cookie` header for a request to `uri`, if any cookie applies.
     pub(super) fn header(&self, uri: &Uri) -> Option<HeaderValue> {
         let now = Instant::now();
         let mut cookies = self.lock();
@@ -112,7 +110,7 @@ fn parse(uri: &Uri, line: &str) -> Option<(Key, Cookie)> {
             "path" if value.starts_with('/') => key.path = value.to_owned(),
             "secure" => cookie.is_secure = true,
             "max-age" => {
-                // Beyond what a clock can hold, a cookie lives as long as the process.
+                // An expiry time that overflows the clock means that the cookie never expires.
                 let seconds = value.parse::<i64>().ok()?;
                 let age = Duration::from_secs(seconds.try_into().unwrap_or(0));
                 cookie.expires = Instant::now().checked_add(age);
@@ -151,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_goes_back_where_it_came_from_and_nowhere_else() {
+    fn cookies_are_sent_only_to_their_origin() {
         let to = "https://backend/v1/logs";
         for (line, uri, sent) in [
             ("lb=a; HttpOnly", to, Some("lb=a")),
@@ -180,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jar_does_not_grow_without_bound() {
+    fn jar_size_is_limited() {
         let lines: Vec<_> = (0..2 * COOKIES_MAX)
             .map(|number| format!("c{number}=x"))
             .collect();

@@ -1,7 +1,7 @@
-//! Holds back what a connection writes until its task has no more to do, as `TCP_CORK` does in the kernel.
+//! Buffers a connection's writes until its task is idle, like `TCP_CORK` does in the kernel.
 //!
-//! h2 writes and flushes each frame with data by itself, and Go's servers take none above 16 KiB: a request of
-//! 200 kB would be a dozen calls of the system, each of which wakes the backend.
+//! h2 writes and flushes each data frame separately, and Go servers limit frames to 16 KiB. A
+//! request of 200 kB would otherwise take a dozen system calls, each of which wakes the backend.
 
 use std::{
     io::{self, IoSlice},
@@ -15,19 +15,20 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::parts::{Parts, Registry};
 
-/// Bytes that are held back at most.
+/// Maximum number of buffered bytes.
 const HELD_MAX: usize = 512 << 10;
 
-/// Pieces of one write: those of [`HELD_MAX`] in the smallest frames, each with its header.
+/// Slices per vectored write: enough for [`HELD_MAX`] in minimum-size frames, each with its header.
 const SLICES: usize = 64;
 
-/// Bytes of a write for which a call of the system costs less than a copy.
+/// The write size from which a system call is cheaper than a copy.
 const DIRECT_MIN: usize = 64 << 10;
 
-/// Room that a connection keeps while it has nothing to write.
+/// Buffer capacity that an idle connection retains.
 const KEPT: usize = 16 << 10;
 
-/// A stream whose flush does nothing: its clone's [`release`](Self::release) sends what is held.
+/// A stream whose flush does nothing. Calling [`release`](Self::release) on a clone sends the
+/// buffered data.
 #[derive(Debug)]
 pub(super) struct Corked<S>(Arc<Mutex<Inner<S>>>);
 
@@ -36,13 +37,13 @@ struct Inner<S> {
     stream: S,
     registry: Registry,
     held: Parts,
-    /// What is held behind that.
+    /// Copied bytes that follow `held`.
     copied: BytesMut,
-    /// Whether the stream has got something since it was flushed.
+    /// Whether the stream was written to since the last flush.
     is_dirty: bool,
-    /// Whether the writer waits for the stream, which wakes only who asked last.
+    /// Whether the writer is waiting for the stream, which only wakes the most recent waker.
     is_awaited: bool,
-    /// What went wrong in a release, for the writer's next call.
+    /// An error from `release`, returned by the writer's next call.
     failure: Option<io::Error>,
 }
 
@@ -65,12 +66,13 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         })))
     }
 
-    /// Where messages are registered, so that they are held without a copy.
+    /// Returns the registry of messages that can be buffered without copying.
     pub(super) fn registry(&self) -> Registry {
         self.inner().registry.clone()
     }
 
-    /// Sends what is held. If the stream does not take all of it, the task is woken to call this again.
+    /// Sends the buffered data. If the stream does not accept all of it, the task is woken to call
+    /// this again.
     pub(super) fn release(&self, context: &mut Context<'_>) {
         let mut inner = self.inner();
         if inner.is_awaited || inner.failure.is_some() {
@@ -85,7 +87,7 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does what the writer has asked for.
+    /// Runs an operation on behalf of the writer.
     fn for_writer<T>(
         &self,
         call: impl FnOnce(&mut Inner<S>) -> Poll<io::Result<T>>,
@@ -133,14 +135,14 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
 
     fn copy(&mut self, slice: &[u8]) {
         if self.copied.capacity() - self.copied.len() < slice.len() {
-            // More room instead of a larger one, which would copy all once more.
+            // Start a new buffer, because growing this one would copy its contents again.
             self.cut();
             self.copied.reserve(KEPT.max(slice.len()));
         }
         self.copied.extend_from_slice(slice);
     }
 
-    /// Puts what was copied behind the other parts.
+    /// Moves the copied bytes to the end of `held`.
     fn cut(&mut self) {
         if !self.copied.is_empty() {
             self.held.push(self.copied.split().freeze());
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_leave_together_when_they_are_released() {
+    async fn frames_are_written_together_on_release() {
         let (near, mut far) = duplex(1 << 20);
         let mut corked = Corked::new(BufWriter::new(near));
         for frame in [&[1; 16 << 10][..], &[2; 9]] {
@@ -249,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_is_slow_gets_every_byte_in_order() {
+    async fn slow_reader_receives_all_bytes_in_order() {
         for seed in 0..20 {
             let mut random = StdRng::seed_from_u64(seed);
             let (near, mut far) = duplex(random.random_range(1000..100_000));
@@ -291,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_writer_hears_of_a_release_that_failed() {
+    async fn release_errors_reach_the_writer() {
         let mut corked = Corked::new(duplex(64).0);
         corked.write_all(b"held").await.unwrap();
         release(&corked);

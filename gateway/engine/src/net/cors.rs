@@ -1,7 +1,7 @@
-//! Cross-origin requests from browsers, by the rules of the Fetch standard.
+//! Cross-origin resource sharing (CORS), as specified by the Fetch standard.
 //!
-//! Origins are answered by name and never by `*`, because browsers that send credentials ignore
-//! the star.
+//! Responses name the origin instead of using `*`, because browsers ignore the wildcard for
+//! requests with credentials.
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, StatusCode,
@@ -21,12 +21,12 @@ const ALWAYS_ALLOWED: [&str; 4] = [
     "content-language",
 ];
 
-/// The only method that carries telemetry, and those that browsers need no permission for.
+/// POST, which carries telemetry, and the other CORS-safelisted methods.
 const METHODS: [&str; 3] = ["GET", "POST", "HEAD"];
 
 const TRUE: HeaderValue = HeaderValue::from_static("true");
 
-/// What pages of other origins may do.
+/// A CORS policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cors {
     origins: Vec<Pattern>,
@@ -36,7 +36,7 @@ pub struct Cors {
     max_age: Option<HeaderValue>,
 }
 
-/// An origin, in which one `*` stands for any text.
+/// An origin, in which one `*` matches any string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Pattern {
     head: String,
@@ -71,10 +71,10 @@ impl Pattern {
 }
 
 impl Cors {
-    /// Rules for the origins given; with none, pages of other origins may do nothing.
+    /// Creates a policy for the given origins. Without origins, no cross-origin request is allowed.
     ///
     /// # Errors
-    /// If an exposed header's name is none.
+    /// If a header name is invalid.
     pub fn new(
         origins: &[String],
         headers: &[String],
@@ -83,7 +83,7 @@ impl Cors {
     ) -> Result<Self, String> {
         for name in exposed.iter().chain(headers) {
             if name != "*" && HeaderName::from_bytes(name.as_bytes()).is_err() {
-                return Err(format!("{name:?} is not the name of a header"));
+                return Err(format!("{name:?} is not a valid header name"));
             }
         }
         // As in the Collector, a list replaces the default.
@@ -106,7 +106,8 @@ impl Cors {
         })
     }
 
-    /// The answer to a preflight, if the request is one and pages of other origins are served.
+    /// Returns the response to a preflight request, or `None` if this is not one or CORS is
+    /// disabled.
     pub fn preflight(
         &self,
         method: &Method,
@@ -148,7 +149,7 @@ impl Cors {
         Some((StatusCode::NO_CONTENT, answer))
     }
 
-    /// Adds to an answer what lets the page that asked read it.
+    /// Adds the CORS headers to a response.
     pub fn decorate(&self, request: &HeaderMap, answer: &mut HeaderMap) {
         if self.origins.is_empty() {
             return;
@@ -308,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn without_origins_nothing_is_a_preflight() {
+    fn preflights_are_ignored_without_origins() {
         let request = request("https://a.example", "POST", "");
         assert_eq!(cors(&[], &[]).preflight(&Method::OPTIONS, &request), None);
         assert_eq!(cors(&["*"], &[]).preflight(&Method::POST, &request), None);
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_name_the_origin_that_asked() {
+    fn responses_name_the_requesting_origin() {
         let mut answer = HeaderMap::new();
         let request = request("https://a.example", "POST", "");
         cors(&["*"], &[]).decorate(&request, &mut answer);

@@ -1,9 +1,9 @@
-//! Keys that clients send.
+//! Verification of API keys.
 
 use syntax::Secret;
 
-/// Whether a key is the one that is wanted; any is, if none is wanted. All of it is looked at, so that the time
-/// does not tell how much is right.
+/// Compares a client's key with the expected one in constant time. If the expected key is empty,
+/// any key is accepted.
 pub fn is_right(wanted: &Secret, sent: &[u8]) -> bool {
     let wanted = wanted.expose().as_bytes();
     let differences = wanted.iter().zip(sent).fold(0, |all, (a, b)| all | (a ^ b));
@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_key_opens() {
+    fn only_the_expected_key_is_accepted() {
         for (wanted, sent, opens) in [
             ("", "x", true),
             ("key", "key", true),

@@ -1,7 +1,7 @@
-//! Opens a connection to a backend: its address, the proxy before it, TLS, buffers, in this order.
+//! Opens connections to backends: TCP, then the proxy, TLS and buffering.
 //!
-//! The number of connections is bounded here rather than in a pool: the permit lives in the
-//! stream, so that dialling, busy and idle connections all count, and none escapes the count.
+//! The connection limit is enforced here instead of in the pool. The stream owns the permit, so
+//! connecting, busy and idle connections all count.
 
 use std::{
     fmt, io,
@@ -36,37 +36,37 @@ use super::{
 };
 use crate::boxed;
 
-/// How long an address, a proxy and a TLS handshake may take together. A backend that needs longer
-/// is as good as down, and the sender's own back-off is the better place to wait.
+/// Timeout for connecting, including the proxy and the TLS handshake. A slower backend is treated
+/// as down, and the exporter's backoff takes over.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Idle time after which the kernel asks whether the other side still exists, so that a host that
-/// vanished behind a firewall is noticed.
+/// Idle time before TCP keepalive probes start, so that a host that disappeared behind a firewall
+/// is detected.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// How long sent bytes may stay unacknowledged. Without it the kernel hopes for a quarter of an hour,
-/// and every request in that time goes into a connection to a host that is gone.
+/// How long sent bytes may remain unacknowledged. The kernel's default is about 15 minutes, during
+/// which every request would go to a dead connection.
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a dialler must know about the connections it opens.
+/// Settings for opening connections.
 #[derive(Debug, Default)]
 pub struct Settings {
-    /// TLS for `https`; without it such a destination is refused.
+    /// TLS settings. Without them, `https` destinations fail.
     pub tls: Option<Arc<ClientTls>>,
-    /// The proxies to go through.
+    /// The proxy configuration.
     pub proxy: Option<Proxy>,
-    /// Headers for the proxy when a tunnel is asked for.
+    /// Headers for the proxy's CONNECT request.
     pub proxy_headers: HeaderMap,
-    /// Whether plain HTTP goes through a tunnel of the proxy too, because it is not HTTP/1.1.
+    /// Whether unencrypted connections are tunnelled too, because they do not use HTTP/1.1.
     pub always_tunnel: bool,
-    /// The name that the server's certificate must carry, if it is not the destination's host.
+    /// The name to verify in the server's certificate, if it differs from the destination's host.
     pub server_name: Option<String>,
-    /// Connections that may exist at once to each host; 0 is no bound.
+    /// Maximum number of connections per host; 0 means no limit.
     pub connections_per_host: usize,
-    /// Bytes read from a connection at once; 0 leaves it to the protocol.
+    /// Size of the read buffer; 0 leaves buffering to the protocol.
     pub read_buffer_bytes: usize,
-    /// Bytes gathered before they are written; 0 writes at once and copies nothing.
+    /// Size of the write buffer; 0 writes directly, without copying.
     pub write_buffer_bytes: usize,
 }
 
@@ -78,7 +78,7 @@ pub struct Dialer {
     permits: Option<Arc<std::sync::Mutex<Permits>>>,
 }
 
-/// The permits of each host and port that was ever dialled: a client has a handful.
+/// One semaphore per host and port. They are never removed, because a client uses only a few.
 type Permits = std::collections::HashMap<String, Arc<Semaphore>>;
 
 impl fmt::Debug for Dialer {
@@ -90,7 +90,7 @@ impl fmt::Debug for Dialer {
     }
 }
 
-/// Why there is no connection: a sentence that names the destination.
+/// A connection error. The message names the destination.
 #[derive(Debug)]
 pub struct Error(String);
 
@@ -109,13 +109,14 @@ impl Error {
 }
 
 impl Dialer {
-    /// A dialler with these settings.
+    /// Creates a dialer.
     pub fn new(settings: Settings) -> Self {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
         connector.set_keepalive(Some(TCP_KEEPALIVE));
-        // All addresses of a name share it: one that does not answer leaves time for the others.
+        // The timeout is divided among a name's addresses, so an unresponsive one leaves time for
+        // the others.
         connector.set_connect_timeout(Some(DIAL_TIMEOUT));
         #[cfg(target_os = "linux")]
         connector.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));
@@ -127,7 +128,7 @@ impl Dialer {
         }
     }
 
-    /// The proxy that stands before this destination.
+    /// Returns the proxy for a destination.
     pub fn route(&self, destination: &Uri) -> Option<Route> {
         let proxy = self.settings.proxy.as_ref()?;
         if self.settings.always_tunnel {
@@ -137,10 +138,10 @@ impl Dialer {
         }
     }
 
-    /// Opens a connection to the destination, or to one of its addresses where it is known.
+    /// Opens a connection to the destination, at `address` if that is given.
     ///
     /// # Errors
-    /// If it cannot be reached in time or its certificate is not trusted.
+    /// If it is unreachable, times out or has an untrusted certificate.
     #[boxed]
     pub async fn dial(
         &self,
@@ -160,8 +161,8 @@ impl Dialer {
         }
     }
 
-    /// Waits until the host may have one more connection. The wait counts as part of dialling: the
-    /// pool leaves dials behind that it no longer needs, and those must come to an end.
+    /// Waits for a connection permit. The wait counts towards the dial timeout, because the pool
+    /// abandons dials that it no longer needs and those must end.
     async fn permit(&self, destination: &Uri) -> Option<OwnedSemaphorePermit> {
         let permits = self.permits.as_ref()?;
         let host = destination.authority()?.as_str().to_owned();
@@ -193,7 +194,7 @@ impl Dialer {
             (Some(route), _) => (self.tunnel(&route, destination).await?, None),
             (None, Some(address)) => {
                 let uri = format!("http://{address}/").parse();
-                let uri = uri.map_err(|_| format!("{address} is not an address to call"))?;
+                let uri = uri.map_err(|_| format!("{address} is not a valid address"))?;
                 self.reach(&uri).await?
             }
             (None, None) => self.reach(destination).await?,
@@ -218,7 +219,7 @@ impl Dialer {
         })
     }
 
-    /// With what a connection is encrypted that is opened now; none if TLS is not set up.
+    /// The TLS configuration that a new connection would use, or `None` without TLS.
     pub(super) fn encryption(&self) -> Option<Arc<ClientConfig>> {
         self.settings.tls.as_deref()?.config().ok()
     }
@@ -227,10 +228,10 @@ impl Dialer {
         self.settings
             .tls
             .as_deref()
-            .ok_or_else(|| "it wants TLS, which is not set up".to_owned())
+            .ok_or_else(|| "the URL requires TLS, but TLS is not configured".to_owned())
     }
 
-    /// A connection to a host, and the address where it was found.
+    /// Opens a TCP connection, and returns it with the peer's address.
     async fn reach(&self, destination: &Uri) -> Result<(Io, Option<SocketAddr>), String> {
         let stream = self.connector.clone().call(destination.clone()).await;
         let stream = stream.map_err(sentence)?.into_inner();
@@ -242,13 +243,15 @@ impl Dialer {
         let through = |cause: String| format!("proxy {proxy}: {cause}");
         match proxy.scheme_str() {
             Some("http" | "socks5" | "socks5h") => {
-                let place = with_port(proxy).ok_or_else(|| through("it has no host".to_owned()))?;
+                let place =
+                    with_port(proxy).ok_or_else(|| through("the URL has no host".to_owned()))?;
                 let (io, _) = self.reach(&place).await.map_err(through)?;
                 Ok(io)
             }
             Some("https") => {
                 let (io, _) = self.reach(proxy).await.map_err(through)?;
-                // What is agreed with the proxy is HTTP/1.1, whatever the destination speaks.
+                // The proxy connection always uses HTTP/1.1, regardless of the destination's
+                // protocol.
                 let mut config = (*self.tls()?.config()?).clone();
                 config.alpn_protocols.clear();
                 let host = proxy.host().unwrap_or_default();
@@ -256,18 +259,21 @@ impl Dialer {
                 Ok(io)
             }
             _ => Err(format!(
-                "proxy {proxy} speaks neither HTTP nor SOCKS 5, which is all that is supported"
+                "proxy {proxy} has an unsupported scheme: only HTTP, HTTPS and SOCKS 5 are \
+                 supported"
             )),
         }
     }
 
     async fn tunnel(&self, route: &Route, destination: &Uri) -> Result<Io, String> {
         let failed = |why: String| format!("proxy {}: {why}", route.address);
-        // The port has to be there: what opens a tunnel takes 443 otherwise.
+        // The port must be explicit, because the tunnel would default to 443.
         let destination = with_port(destination).ok_or_else(|| failed("no host".to_owned()))?;
         let mut reached = Some(TokioIo::new(self.reach_proxy(&route.address).await?));
         let reach = tower::service_fn(move |_: Uri| {
-            let reached = reached.take().ok_or("its connection is used already");
+            let reached = reached
+                .take()
+                .ok_or("the proxy connection is already in use");
             std::future::ready(reached)
         });
         if route.is_socks() {
@@ -314,30 +320,30 @@ impl Dialer {
 async fn encrypt(io: Io, host: &str, config: Arc<ClientConfig>) -> Result<(Io, bool), String> {
     let name = bare(host);
     let name = ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("{name:?} is not a name that a certificate can carry"))?;
+        .map_err(|_| format!("{name:?} is not a valid TLS server name"))?;
     let stream = TlsConnector::from(config).connect(name, io).await;
     let stream = stream.map_err(|error| format!("TLS handshake: {}", explain(&error)))?;
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     Ok((Box::new(stream), is_http2))
 }
 
-/// The words of a failed handshake, with what to try where the cause is known.
+/// Formats a handshake error, with advice if the cause is known.
 fn explain(error: &io::Error) -> String {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     let advice = match cause {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            ": no authority that is trusted has signed the server's certificate, name the one that has in \
-             ca_file"
+            ": the server certificate is signed by an unknown CA; set ca_file"
         }
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            ": the server does not speak TLS at this port"
+            ": the server does not use TLS on this port"
         }
         _ => "",
     };
     format!("{error}{advice}")
 }
 
-/// The words of an error and of what caused it: a connector's own say only "tcp connect error".
+/// Formats an error with its chain of causes. A connector's own message is only "tcp connect
+/// error".
 pub fn sentence(error: impl std::error::Error) -> String {
     let mut words = error.to_string();
     let mut cause = error.source();
@@ -350,8 +356,6 @@ pub fn sentence(error: impl std::error::Error) -> String {
     }
     words
 }
-
-// === impl Stream ===
 
 trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
@@ -368,22 +372,22 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// The address at the other end; none if it is a proxy's.
+    /// The peer's address, or `None` if the peer is a proxy.
     pub fn address(&self) -> Option<SocketAddr> {
         self.address
     }
 
-    /// With what it was encrypted, if it is.
+    /// The TLS configuration of this connection, if it is encrypted.
     pub(super) fn encryption(&self) -> Option<&Arc<ClientConfig>> {
         self.tls.as_ref()
     }
 
-    /// Whether the TLS handshake agreed on HTTP/2.
+    /// Whether ALPN negotiated HTTP/2.
     pub fn is_http2(&self) -> bool {
         self.is_http2
     }
 
-    /// Whether a proxy reads the requests and passes them on.
+    /// Whether requests go to a forwarding proxy instead of through a tunnel.
     pub fn is_proxied(&self) -> bool {
         self.is_proxied
     }

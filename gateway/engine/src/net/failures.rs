@@ -1,6 +1,8 @@
-//! When a connection is given up whose server only says that it cannot, or nothing any more: behind one name there
-//! are often several servers, and another connection may lead to one that can. And firewalls forget connections
-//! that were silent for long without telling anybody; then the system goes on sending for a quarter of an hour.
+//! Decides when to replace a connection that only returns errors or no responses.
+//!
+//! One name often resolves to several servers, so a new connection may reach a healthy one.
+//! Firewalls also drop idle connections silently, after which the kernel retransmits for about 15
+//! minutes.
 
 use std::sync::{
     Arc,
@@ -10,20 +12,20 @@ use std::sync::{
 use http::StatusCode;
 use tonic::Code;
 
-/// Answers in a row, or requests without one, after which a connection is given up: one may be chance, and each costs whoever asks a
-/// pause.
+/// Consecutive failures after which a connection is replaced. One can be chance, and each one costs
+/// the caller a backoff.
 const FAILURES_MAX: u32 = 2;
 
-/// How many answers in a row have said so.
+/// The number of consecutive failures on a connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failures(Arc<AtomicU32>);
 
-/// A request that is under way on a connection with others. If it is dropped, because nobody waits any longer, the
-/// connection has failed.
+/// A request in flight on a multiplexed connection. Dropping it without a response counts as a
+/// failure.
 pub(super) struct Attempt(Option<Failures>);
 
 impl Failures {
-    /// Counts an answer.
+    /// Records a response.
     pub(super) fn count(&self, is_failure: bool) {
         match is_failure {
             true => _ = self.0.fetch_add(1, Ordering::Relaxed),
@@ -31,19 +33,19 @@ impl Failures {
         }
     }
 
-    /// A request that is sent now.
+    /// Starts tracking a request.
     pub(super) fn attempt(&self) -> Attempt {
         Attempt(Some(self.clone()))
     }
 
-    /// Whether the connection is to be used no more.
+    /// Whether the connection must not be used again.
     pub(super) fn are_too_many(&self) -> bool {
         self.0.load(Ordering::Relaxed) >= FAILURES_MAX
     }
 }
 
 impl Attempt {
-    /// It was answered, whatever that says.
+    /// Records that a response arrived, regardless of its status.
     pub(super) fn answered(mut self) {
         self.0 = None;
     }
@@ -57,9 +59,8 @@ impl Drop for Attempt {
     }
 }
 
-/// Whether an answer may say more of the server than of the request: one of several may be broken, or not know
-/// yet, or no more, the path or the credentials that the others know. To be told to slow down is no reason to go
-/// to another.
+/// Whether a status may be specific to this server. One of several replicas can be broken, or lack
+/// a path or credentials that the others have. Throttling is not a reason to switch servers.
 pub(super) fn is_of_server(status: StatusCode) -> bool {
     status.is_server_error()
         || matches!(
@@ -74,7 +75,7 @@ pub(super) fn is_of_server(status: StatusCode) -> bool {
         )
 }
 
-/// The same for an answer of gRPC.
+/// Like [`is_of_server`], for a gRPC status.
 pub(super) fn is_of_grpc_server(code: Code) -> bool {
     matches!(
         code,

@@ -1,9 +1,9 @@
-//! The gate of the admin server: how its connections are encrypted, and who may ask for what.
+//! TLS and authentication settings of the admin server.
 //!
-//! Until the first configuration runs nobody knows what it will demand, so only probes are let
-//! through. From then on whoever holds the gate decides; when the last holder goes, it stands open.
-//! A reload makes the next holder before it lets go of the one before, so there is no moment in
-//! between without a lock.
+//! Until the first configuration is loaded, its requirements are unknown, so only probes are
+//! allowed. After that, the `http` block sets them through a [`Hold`], and they are cleared when
+//! the last hold is dropped. A reload creates the new hold before it drops the old one, so
+//! authentication stays enforced.
 
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError,
@@ -18,10 +18,10 @@ use sha2::{Digest, Sha256};
 
 use super::tls::{Encryption, ServerTls};
 
-/// What is let through before the first configuration runs: where the probes of an orchestrator go.
+/// The paths that are allowed before the first configuration is loaded.
 const PROBES: [&str; 2] = ["/-/ready", "/-/healthy"];
 
-/// The gate. Cheap to clone.
+/// The admin server's current TLS and authentication settings. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Gate {
     shared: Arc<Shared>,
@@ -31,7 +31,7 @@ pub struct Gate {
 struct Shared {
     encryption: Encryption,
     lock: ArcSwapOption<Lock>,
-    /// Whether a configuration runs.
+    /// Whether a configuration has been loaded.
     configured: AtomicBool,
     holders: Mutex<Holders>,
 }
@@ -39,28 +39,29 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Holders {
     count: usize,
-    /// Nobody changes anything any more: the process is about to end.
+    /// Set during shutdown, after which the settings no longer change.
     sealed: bool,
 }
 
-/// What the gate makes of a request.
+/// The result of checking a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may pass.
+    /// The request is allowed.
     Pass,
-    /// No configuration runs yet.
+    /// No configuration has been loaded yet.
     NotConfigured,
-    /// It does not say who sent it, or says something wrong.
+    /// Credentials are missing or invalid.
     Unauthenticated,
 }
 
 impl Gate {
-    /// How connections are encrypted, for the server behind the gate.
+    /// The TLS settings for the admin server.
     pub fn encryption(&self) -> Encryption {
         self.shared.encryption.clone()
     }
 
-    /// Takes hold of the gate; it stays as it is until the holder says otherwise.
+    /// Returns a handle for changing the settings. They stay unchanged until [`Hold::apply`] is
+    /// called.
     pub fn hold(&self) -> Hold {
         self.shared.holders().count += 1;
         Hold {
@@ -68,17 +69,17 @@ impl Gate {
         }
     }
 
-    /// A configuration runs: what it demands has been said.
+    /// Records that a configuration is loaded and has applied its settings.
     pub fn configured(&self) {
         self.shared.configured.store(true, Ordering::Relaxed);
     }
 
-    /// Leaves the gate as it is until the process ends, though its holders go.
+    /// Freezes the settings until the process exits, even if all holds are dropped.
     pub fn seal(&self) {
         self.shared.holders().sealed = true;
     }
 
-    /// Whether a request for this path, as it stands in the request, may pass.
+    /// Checks a request. `path` is the raw, percent-encoded path.
     pub fn check(&self, path: &str, headers: &HeaderMap) -> Verdict {
         if !self.shared.configured.load(Ordering::Relaxed) {
             return match PROBES.contains(&path) {
@@ -104,14 +105,14 @@ impl Gate {
     }
 }
 
-/// A right to say how the gate is.
+/// A handle for changing the settings.
 #[derive(Debug)]
 pub struct Hold {
     shared: Arc<Shared>,
 }
 
 impl Hold {
-    /// Encrypts and locks so from now on.
+    /// Applies new TLS and authentication settings.
     pub fn apply(&self, tls: Option<Arc<ServerTls>>, lock: Option<Arc<Lock>>) {
         let holders = self.shared.holders();
         if !holders.sealed {
@@ -141,7 +142,7 @@ impl Shared {
     }
 }
 
-/// A user name and a password, and the paths for which they are demanded.
+/// A user name and password, and the paths that require them.
 #[derive(Debug)]
 pub struct Lock {
     username: [u8; 32],
@@ -151,10 +152,10 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Demands them for paths that begin with one of these, or for all others where `covers_paths`
-    /// is false.
+    /// Requires the credentials for paths with one of the given prefixes, or for all other paths if
+    /// `covers_paths` is false.
     pub fn new(username: &str, password: &str, paths: Vec<String>, covers_paths: bool) -> Self {
-        // Sums, so that the time of a comparison says nothing of the length.
+        // Digests are compared, so that timing does not reveal the length.
         Self {
             username: Sha256::digest(username).into(),
             password: Sha256::digest(password).into(),
@@ -164,7 +165,7 @@ impl Lock {
     }
 
     fn covers(&self, path: &str) -> bool {
-        // Routes take what is escaped for what it stands for, so a filter must, too.
+        // Routes match percent-decoded paths, so the filter must too.
         let path = percent_decode_str(path).decode_utf8_lossy();
         let begins = self.paths.iter().any(|start| path.starts_with(start));
         begins == self.covers_paths
@@ -180,7 +181,7 @@ impl Lock {
     }
 }
 
-/// The user name and the password of a request.
+/// Extracts the basic auth user name and password.
 fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = value.split_once(' ')?;
@@ -193,7 +194,7 @@ fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     Some((username.to_owned(), password.to_owned()))
 }
 
-/// Takes the same time whatever the sums are.
+/// Compares two digests in constant time.
 fn equal(one: &[u8; 32], other: &[u8; 32]) -> bool {
     let pairs = one.iter().zip(other);
     pairs.fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn only_probes_pass_before_there_is_a_configuration() {
+    fn only_probes_pass_before_the_first_configuration() {
         let gate = Gate::default();
         let nobody = HeaderMap::new();
         assert_eq!(gate.check("/-/ready", &nobody), Verdict::Pass);
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_says_for_which_paths_a_user_is_demanded() {
+    fn filter_selects_the_protected_paths() {
         let gate = Gate::default();
         gate.configured();
         let hold = gate.hold();
@@ -246,7 +247,7 @@ mod tests {
             (&["/metrics"], false, "/metrics", false),
             (&["/metrics"], false, "/-/reload", true),
             (&[], false, "/metrics", true),
-            // As with Alloy: a filter that names no path demands nothing.
+            // As in Alloy, a filter without paths protects nothing.
             (&[], true, "/metrics", false),
         ];
         for (paths, covers, path, locked) in cases {
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_who_they_must_be_does_not_pass() {
+    fn invalid_credentials_are_refused() {
         let gate = Gate::default();
         gate.configured();
         let hold = gate.hold();
@@ -278,13 +279,13 @@ mod tests {
     }
 
     #[test]
-    fn a_reload_leaves_no_moment_without_a_lock() {
+    fn authentication_stays_enforced_during_reloads() {
         let gate = Gate::default();
         gate.configured();
         let is_locked = || gate.check("/metrics", &HeaderMap::new()) == Verdict::Unauthenticated;
         let first = gate.hold();
         first.apply(None, lock(&[], false));
-        // A configuration that turned out to be bad.
+        // A configuration that failed to load.
         drop(gate.hold());
         assert!(is_locked());
         let second = gate.hold();

@@ -1,8 +1,8 @@
 //! Unary gRPC on raw frames, for servers and clients.
 //!
-//! tonic decompresses a message and throws the frame away. Corten keeps it, to store and send it as
-//! it came, so the five bytes in front of a message and the status behind it are handled here;
-//! codes and details are tonic's types.
+//! tonic decompresses a message and discards the compressed bytes, which Corten needs in order to
+//! store and forward them unchanged. The message prefix and the trailers are therefore handled
+//! here. Status codes and details use tonic's types.
 
 use std::{
     pin::Pin,
@@ -28,10 +28,10 @@ pub const CONTENT_TYPE_GRPC: HeaderValue = HeaderValue::from_static("application
 /// The header with a call's deadline.
 pub const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
-/// The header that says how messages are compressed.
+/// The header that names the compression of messages.
 pub const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// The header that says which compressed messages a side understands.
+/// The header that lists the supported compressions.
 pub const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 
 /// An empty message with its prefix.
@@ -39,30 +39,29 @@ pub const EMPTY: Bytes = Bytes::from_static(&[0; PREFIX]);
 
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
-/// Bytes in front of each message: a flag for compression and a length of four bytes.
+/// Length of the message prefix: a compression flag and a four-byte length.
 pub const PREFIX: usize = 5;
 
-/// Longest status message sent, in bytes: headers are bounded on the other side too, and a
-/// sentence is enough.
+/// Maximum length of a status message in bytes. Clients limit the size of headers.
 const MESSAGE_MAX: usize = 1024;
 
-/// One message of a call, as it was on the wire.
+/// One message of a call, in its wire encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Whether it is compressed as `grpc-encoding` says.
+    /// Whether it is compressed with the codec in `grpc-encoding`.
     pub compressed: bool,
     /// The message without its prefix.
     pub bytes: Bytes,
 }
 
-/// Why there is no message.
+/// Why a message could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// The body could not be read, or the message's length is over the limit.
+    /// The body could not be read, or the message exceeds the size limit.
     Body(body::Error),
     /// The stream ended before the first message.
     Missing,
-    /// The framing is broken.
+    /// The framing is invalid.
     Malformed(&'static str),
 }
 
@@ -84,9 +83,7 @@ impl std::fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-// === messages ===
-
-/// Puts the prefix in front of a message.
+/// Prepends the prefix to a message.
 pub fn frame(message: &Message) -> Bytes {
     let mut framed = BytesMut::with_capacity(PREFIX + message.bytes.len());
     framed.put_u8(u8::from(message.compressed));
@@ -95,10 +92,10 @@ pub fn frame(message: &Message) -> Bytes {
     framed.freeze()
 }
 
-/// Reads the one message of a unary call, and sees that no other follows.
+/// Reads the message of a unary call, and checks that no other follows.
 ///
 /// # Errors
-/// If there is none, or more than one, or it is larger than `limit`, or `admit` refuses its memory.
+/// If there is not exactly one message, if it exceeds `limit`, or if `admit` fails.
 pub async fn read<B: Body<Data = Bytes> + Unpin>(
     body: &mut Pace<B>,
     limit: u64,
@@ -108,11 +105,11 @@ pub async fn read<B: Body<Data = Bytes> + Unpin>(
     message.ok_or(Error::Missing)
 }
 
-/// Reads the one message of a unary call from a client, which compresses with `codec` where it does; says
-/// how this one is compressed.
+/// Reads a client's request message, and returns it with its compression. `codec` is the call's
+/// `grpc-encoding`.
 ///
 /// # Errors
-/// What the client is to hear.
+/// The refusal for the client.
 pub async fn take<B: Body<Data = Bytes> + Unpin>(
     body: &mut Pace<B>,
     codec: Codec,
@@ -124,7 +121,7 @@ pub async fn take<B: Body<Data = Bytes> + Unpin>(
     match message {
         Ok(message) if !message.compressed => Ok((Codec::Identity, message.bytes)),
         Ok(_) if codec == Codec::Identity => {
-            let text = "message is compressed, and grpc-encoding does not say how";
+            let text = "message is compressed, but grpc-encoding is not set";
             Err(Refusal::invalid("malformed", text))
         }
         Ok(message) => Ok((codec, message.bytes)),
@@ -201,8 +198,7 @@ async fn finish<B: Body<Data = Bytes> + Unpin>(
     Ok((Some(message), trailers))
 }
 
-/// Reads the flag and the length in front of a message, and refuses the length before anything is
-/// read for it.
+/// Parses the compression flag and the length, and rejects an oversized message before it is read.
 fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), Error> {
     let Some((&flag, rest)) = bytes.split_first() else {
         return Err(Error::Missing);
@@ -220,9 +216,7 @@ fn parse_prefix(bytes: &[u8], limit: u64) -> Result<(bool, usize), Error> {
     }
 }
 
-// === the server's side ===
-
-/// The body of an answer: at most one message, then the status.
+/// A response body: at most one message, then the trailers.
 #[derive(Debug, Default)]
 pub struct Reply {
     pub(super) message: Option<Bytes>,
@@ -255,7 +249,8 @@ impl Body for Reply {
     }
 }
 
-/// Answers with a message that has its prefix already, so that equal answers are made once.
+/// Builds a successful response. The message already has its prefix, so that constant responses are
+/// framed only once.
 pub fn succeed(framed: Bytes) -> Response<Reply> {
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(STATUS, HeaderValue::from_static("0"));
@@ -269,26 +264,26 @@ pub fn succeed(framed: Bytes) -> Response<Reply> {
     response
 }
 
-/// Answers with a status alone.
+/// Builds a trailers-only response.
 pub fn refuse(status: Status) -> Response<Reply> {
     status.into_http()
 }
 
-/// A status that tells the client to come back after a delay: `RetryInfo` is what makes clients
-/// of OTLP retry `RESOURCE_EXHAUSTED`, and the only delay that they know.
+/// Builds a retryable status. OTLP clients take the delay only from `RetryInfo`, and retry
+/// `RESOURCE_EXHAUSTED` only if it is present.
 pub fn retry(code: Code, message: &str, delay: Duration) -> Status {
     let details = ErrorDetails::with_retry_info(Some(delay));
     Status::with_error_details(code, shorten(message), details)
 }
 
-/// A status for a request that can never succeed.
+/// Builds the status for an invalid request.
 pub fn invalid(message: &str) -> Status {
     let mut details = ErrorDetails::new();
     details.add_bad_request_violation("body", shorten(message));
     Status::with_error_details(Code::InvalidArgument, shorten(message), details)
 }
 
-/// A refusal in gRPC's words.
+/// Converts a refusal to a gRPC status.
 pub fn status(refusal: &Refusal) -> Status {
     let message = &refusal.message;
     match refusal.kind {
@@ -303,15 +298,15 @@ pub fn status(refusal: &Refusal) -> Status {
     }
 }
 
-/// Cuts a message at a character's border.
+/// Truncates a status message at a character boundary.
 pub fn shorten(message: &str) -> &str {
     &message[..message.floor_char_boundary(MESSAGE_MAX)]
 }
 
-/// The time that the caller gives a call.
+/// Parses the `grpc-timeout` header.
 ///
 /// # Errors
-/// If the header is not one to eight digits and a unit.
+/// If it is not one to eight digits followed by a unit.
 pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
     const INVALID: Error = Error::Malformed("grpc-timeout is not a number and a unit");
     let Some(value) = headers.get(TIMEOUT) else {
@@ -339,13 +334,11 @@ pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
     Ok(Some(timeout))
 }
 
-// === the client's side ===
-
-/// Reads the answer to a unary call: its message, or the status for which there is none.
+/// Reads the response to a unary call. A message larger than `limit` is returned as empty.
 ///
 /// # Errors
-/// The server's status; where there is none, the one that gRPC derives from HTTP's; and
-/// `UNAVAILABLE` where the answer breaks off. A message larger than `limit` is left empty.
+/// The server's status, or the one that gRPC derives from the HTTP status. An incomplete response
+/// is `UNAVAILABLE`.
 pub async fn answer<B: Body<Data = Bytes> + Unpin>(
     response: Response<B>,
     limit: u64,
@@ -362,15 +355,15 @@ pub async fn answer<B: Body<Data = Bytes> + Unpin>(
     if head.status != StatusCode::OK {
         return Err(from_http(head.status));
     }
-    // A server may say that it is at work long before it answers.
+    // A server may send its headers long before the message.
     let mut body = Pace::patient(body, timeout);
     let answer = match read_with_trailers(&mut body, limit, &mut |_| Ok(())).await {
-        // Whether the call succeeded stands behind the message. A success whose words are lost is
-        // one, for a second attempt would deliver the same again.
+        // The status follows the message. A success must be reported even if its message is lost,
+        // because a retry would duplicate the data.
         Err(Error::Body(body::Error::TooLarge { limit })) => {
             tracing::warn!(
                 limit,
-                "an answer is larger than is read, its message is lost"
+                "gRPC response exceeds the size limit; ignoring its message"
             );
             skip(&mut body).await
         }
@@ -380,15 +373,15 @@ pub async fn answer<B: Body<Data = Bytes> + Unpin>(
         Ok((message, trailers)) => match Status::from_header_map(&trailers) {
             Some(status) if status.code() == Code::Ok => message.ok_or_else(no_message),
             Some(status) => Err(status),
-            None => Err(Status::unavailable("answer ended without a status")),
+            None => Err(Status::unavailable("response ended without a gRPC status")),
         },
         Err(error) => Err(Status::unavailable(format!(
-            "cannot read the answer: {error}"
+            "failed to read the response: {error}"
         ))),
     }
 }
 
-/// Leaves the rest of a message unread up to the trailers, and an empty one in its place.
+/// Skips to the trailers, and returns them with an empty message.
 async fn skip<B: Body<Data = Bytes> + Unpin>(
     body: &mut Pace<B>,
 ) -> Result<(Option<Message>, HeaderMap), Error> {
@@ -406,10 +399,11 @@ async fn skip<B: Body<Data = Bytes> + Unpin>(
 }
 
 fn no_message() -> Status {
-    Status::internal("server answered success without a message")
+    Status::internal("server responded with OK but no message")
 }
 
-/// What a status of HTTP means where gRPC's is missing, as gRPC's own document has it.
+/// Maps an HTTP status to a gRPC code, as the gRPC specification defines for responses without
+/// `grpc-status`.
 fn from_http(status: StatusCode) -> Status {
     let code = match status.as_u16() {
         400 => Code::Internal,
@@ -421,7 +415,7 @@ fn from_http(status: StatusCode) -> Status {
     };
     Status::new(
         code,
-        format!("server answered HTTP {status} without a gRPC status"),
+        format!("server responded with HTTP {status} without a gRPC status"),
     )
 }
 
@@ -461,7 +455,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_is_read_however_it_is_cut() {
+    async fn message_can_be_split_at_any_byte() {
         for compressed in [false, true] {
             let message = Message {
                 compressed,
@@ -487,7 +481,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn broken_framing_is_named() {
+    async fn invalid_framing_is_reported() {
         let malformed = |what| Err(Error::Malformed(what));
         let cut = malformed("call ends in the middle of its message");
         assert_eq!(read_chunks(&[], 9).await, Err(Error::Missing));
@@ -506,10 +500,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_is_refused_before_anything_is_taken_for_it() {
+    async fn oversized_message_is_refused_without_reserving_memory() {
         let too_large = Err(Error::Body(body::Error::TooLarge { limit: 9 }));
         for chunks in [&[&b"\0\xff\xff\xff\xff"[..]][..], &[b"\0\0", b"\0\0\x0a"]] {
-            let mut admit = |_| panic!("asked for memory");
+            let mut admit = |_| panic!("reserved memory");
             let answer = read(&mut Pace::new(data(chunks), None), 9, &mut admit).await;
             assert_eq!(answer, too_large);
         }
@@ -520,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_are_read_in_all_units() {
+    fn timeouts_are_parsed_in_all_units() {
         let read = |value: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(TIMEOUT, value.parse().unwrap());
@@ -575,7 +569,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_are_a_message_or_a_status() {
+    async fn responses_yield_a_message_or_a_status() {
         let message = || Frame::data(Bytes::from_static(b"\0\0\0\0\x02ab"));
         let ok = call(vec![message(), trailers("0")], |_| {}).await;
         assert_eq!(ok, (Code::Ok, Bytes::from_static(b"ab")));
@@ -588,7 +582,7 @@ mod tests {
             Code::InvalidArgument
         );
         assert_eq!(call(vec![trailers("0")], |_| {}).await.0, Code::Internal);
-        // Larger than is read: success and failure are told apart all the same.
+        // The status of an oversized response is still read.
         let large = || {
             let prefix = Frame::data(Bytes::from_static(b"\0\0\0\x04\x01ab"));
             [prefix, Frame::data(Bytes::from(vec![0; 1023]))].into_iter()
@@ -620,7 +614,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_is_what_a_client_reads() {
+    async fn server_replies_round_trip() {
         let framed = frame(&Message {
             compressed: false,
             bytes: Bytes::from_static(b"ab"),

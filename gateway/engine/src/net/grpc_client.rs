@@ -1,7 +1,7 @@
-//! Unary gRPC calls whose message is bytes, compressed or not, exactly as they are at hand.
+//! A unary gRPC client that sends already encoded, and possibly compressed, messages.
 //!
-//! Not tonic's client: its codecs compress what they are given, and a request that came compressed
-//! shall leave in the very frame in which it came.
+//! tonic's client always applies compression itself, so it cannot forward a compressed request
+//! unchanged.
 
 use std::{
     pin::Pin,
@@ -29,17 +29,18 @@ use super::{
 };
 use crate::{batch::Codec, boxed};
 
-/// Codecs in which an answer may come. Go servers answer in the request's own codec, asked or not.
+/// The accepted response encodings. Go servers respond in the request's encoding regardless of this
+/// list.
 const CODECS: &str = "identity,gzip,zstd,snappy,deflate";
 
-/// Attempts to hand a call to a connection that turns out to be closing. Only calls of which
-/// nothing was sent are handed on, so this is no retry.
+/// Attempts to start a call on a connection that turns out to be closing. This only applies to
+/// calls of which nothing was sent, so it is not a retry.
 const HAND_OVERS: usize = 3;
 
-/// Pause between two attempts to connect of a call that waits for the backend to be ready.
+/// Backoff between connection attempts with `wait_for_ready`.
 const READY_PAUSE: Duration = Duration::from_millis(200);
 
-/// A backend that is called by gRPC. Cheap to clone.
+/// A gRPC backend. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Channel {
     shared: Arc<Shared>,
@@ -59,21 +60,20 @@ pub struct Call {
     pub path: PathAndQuery,
     /// How the message is compressed.
     pub codec: Codec,
-    /// The encoded message, in parts that are not joined in memory.
+    /// The encoded message, in parts that are sent without being joined.
     pub message: Vec<Bytes>,
-    /// Headers of the caller's own.
+    /// Additional request metadata.
     pub headers: HeaderMap,
-    /// How long it may take until the answer is here; the backend is told. `Duration::MAX` is for
-    /// ever.
+    /// The timeout, which is also sent to the backend. `Duration::MAX` means no timeout.
     pub timeout: Duration,
 }
 
-/// Why a call has no message to show for it.
+/// Why a call failed.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// What the backend said.
+    /// The backend returned an error status.
     Status(Box<Status>),
-    /// It was not reached, or said nothing.
+    /// The backend was unreachable or did not respond.
     NoAnswer(NoAnswer),
 }
 
@@ -90,10 +90,11 @@ impl Fault {
 
     fn lost(error: hyper::Error) -> Self {
         let words = sentence(error);
-        // As a frame, "HTTP/1.1 400" begins with a size of four megabytes.
+        // Parsed as a frame header, "HTTP/1.1 400" declares a length of four megabytes.
         let advice = match words.contains("frame with invalid size") {
             true => {
-                ": at this port it may speak HTTP/1.1, and gRPC at another one, for OTLP mostly 4317"
+                ": this port may serve HTTP/1.1 instead of gRPC; OTLP/gRPC usually uses port \
+                 4317"
             }
             false => "",
         };
@@ -102,9 +103,9 @@ impl Fault {
 }
 
 impl Channel {
-    /// A channel that has opened nothing yet. `authority` is what the backend is told it is called,
-    /// if that is not the destination. With `wait_for_ready` a call waits for a connection as long
-    /// as it may take, instead of failing with the first attempt.
+    /// Creates a channel that connects on demand. `authority` overrides the `:authority` header.
+    /// With `wait_for_ready`, a call waits for a connection until its timeout instead of failing
+    /// after the first attempt.
     pub fn new(
         settings: peers::Settings,
         authority: Option<Authority>,
@@ -124,10 +125,10 @@ impl Channel {
         }
     }
 
-    /// Makes the call once and gives the answer's message.
+    /// Makes one attempt at a call, and returns the response message.
     ///
     /// # Errors
-    /// The backend's status, or why there is none.
+    /// The backend's status, or the reason why there is none.
     #[boxed]
     pub async fn unary(&self, call: Call) -> Result<Bytes, Fault> {
         let limit = call.timeout;
@@ -202,7 +203,12 @@ impl Channel {
         match call.codec.grpc_encoding() {
             Some("identity") => {}
             Some(name) => _ = headers.insert(grpc::ENCODING, HeaderValue::from_static(name)),
-            None => return Err(format!("gRPC has no name for {}", call.codec)),
+            None => {
+                return Err(format!(
+                    "gRPC does not support the compression {}",
+                    call.codec
+                ));
+            }
         }
         Ok(request)
     }
@@ -219,8 +225,8 @@ fn timeout_header(limit: Duration) -> HeaderValue {
     HeaderValue::from_str(&text).expect("digits and a letter make a header value")
 }
 
-/// An answer's message, inflated. What was asked for was done; if its words cannot be read, only
-/// they are lost.
+/// Decompresses a response message. The call has succeeded, so an unreadable message is treated as
+/// empty.
 fn plain(message: grpc::Message, encoding: Option<HeaderValue>) -> Bytes {
     if !message.compressed {
         return message.bytes;
@@ -236,9 +242,7 @@ fn plain(message: grpc::Message, encoding: Option<HeaderValue>) -> Bytes {
         .unwrap_or_default()
 }
 
-// === impl Message ===
-
-/// A request's body: five bytes of prefix, then the message, in one frame.
+/// A request body: the five-byte prefix and the message, as one frame.
 #[derive(Debug)]
 pub struct Message(Parts);
 
@@ -288,7 +292,7 @@ mod tests {
     use super::*;
     use crate::net::dial;
 
-    /// A server that takes no call on its first connection, as if it had been forgotten on the way.
+    /// A server that never responds on its first connection, as if a firewall had dropped it.
     async fn listen() -> Uri {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -312,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_nobody_answers_on_is_left_for_another() {
+    async fn unresponsive_connection_is_replaced() {
         let settings = peers::Settings {
             destination: listen().await,
             dial: dial::Settings::default(),
@@ -328,13 +332,13 @@ mod tests {
             headers: HeaderMap::new(),
             timeout: Duration::from_millis(300),
         };
-        // On a busy machine the first may be over before there is a connection.
+        // On a busy host the first call can time out before it has a connection.
         for _ in 0..10 {
             if let Err(Fault::Status(status)) = channel.unary(call.clone()).await {
                 assert_eq!(status.code(), tonic::Code::FailedPrecondition);
                 return;
             }
         }
-        panic!("all calls went to the connection that was forgotten");
+        panic!("all calls went to the unresponsive connection");
     }
 }

@@ -1,7 +1,7 @@
-//! One connection of a gRPC server, on h2 itself.
+//! One connection of a gRPC server, implemented directly on h2.
 //!
-//! A unary call is a head, a message and an answer that is there as a whole. hyper's way from a stream to a service and
-//! back is made for bodies of any kind, with boxes, copies and headers that a call has no use for.
+//! A unary call is only headers, one message and a complete response. hyper's generic body handling
+//! adds allocations, copies and headers that it does not need.
 
 use std::{
     future::poll_fn,
@@ -33,29 +33,29 @@ use super::{
 
 /// The methods of a server.
 pub trait Service: Send + Sync + 'static {
-    /// The answer to a call. The future is dropped when the client gives the call up.
+    /// Handles a call. The future is dropped if the client cancels.
     fn answer(&self, call: &mut Call) -> impl Future<Output = Response<Reply>> + Send;
 }
 
-/// What a client asks.
+/// An incoming call.
 #[derive(Debug)]
 pub struct Call {
-    /// Its method and metadata.
+    /// The method and metadata.
     pub head: Parts,
-    /// Where it came from, if that has an address.
+    /// The client's IP address, if it has one.
     pub client: Option<IpAddr>,
     body: CallBody,
     connection: Arc<Activity>,
 }
 
 impl Call {
-    /// Its message, which is given up if it comes too slowly.
+    /// Returns the request body, which fails if it arrives too slowly.
     pub fn body(&mut self) -> Pace<&mut CallBody> {
         Pace::sharing(&mut self.body, self.connection.clone())
     }
 }
 
-/// The body of a call as it comes. The client may send more as this is read.
+/// The streaming body of a call. Reading it releases flow-control capacity.
 #[derive(Debug)]
 pub struct CallBody(RecvStream);
 
@@ -75,7 +75,7 @@ impl Body for CallBody {
     }
 }
 
-/// A service without its type.
+/// A type-erased service.
 pub(super) trait AnyService: Send + Sync {
     fn handle(
         self: Arc<Self>,
@@ -94,7 +94,7 @@ impl<S: Service> AnyService for S {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut answer = pin!(self.answer(&mut call));
-            // Calls that were reset do not count for the limit, so their work must end with them.
+            // Reset streams do not count towards the stream limit, so their work must be cancelled.
             let response = poll_fn(|context| match answer.as_mut().poll(context) {
                 Poll::Ready(response) => Poll::Ready(Some(response)),
                 Poll::Pending => respond.poll_reset(context).map(|_| None),
@@ -102,14 +102,15 @@ impl<S: Service> AnyService for S {
             if let Some(response) = response.await
                 && let Err(error) = send(&mut respond, response)
             {
-                tracing::debug!(%error, "a call has ended before its answer");
+                tracing::debug!(%error, "call ended before its response was sent");
             }
             drop(in_flight);
         })
     }
 }
 
-/// h2 holds what the client has no room for, and the call counts for the limit until then.
+/// h2 buffers what exceeds the client's flow-control window, and the stream counts towards the
+/// limit until it is sent.
 fn send(respond: &mut SendResponse<Bytes>, response: Response<Reply>) -> Result<(), h2::Error> {
     let (head, reply) = response.into_parts();
     let mut stream =
@@ -122,7 +123,7 @@ fn send(respond: &mut SendResponse<Bytes>, response: Response<Reply>) -> Result<
         .map_or(Ok(()), |trailers| stream.send_trailers(trailers))
 }
 
-/// Serves until the connection ends.
+/// A future that serves a connection until it closes.
 pub(super) struct Connection<'a> {
     limits: &'a Limits,
     service: Arc<dyn AnyService>,
@@ -131,7 +132,7 @@ pub(super) struct Connection<'a> {
     client: Option<IpAddr>,
     state: State,
     keepalive: Option<Keepalive>,
-    /// Whether the client is to be told to go.
+    /// Whether a GOAWAY has to be sent.
     is_shutdown_due: bool,
 }
 
@@ -172,7 +173,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Tells the client to begin no more calls; the connection ends with the last one.
+    /// Sends GOAWAY. The connection closes after its last call.
     pub(super) fn graceful_shutdown(&mut self) {
         self.is_shutdown_due = true;
     }
@@ -213,11 +214,12 @@ impl Future for Connection<'_> {
             this.executor
                 .execute(service.handle(call, respond, in_flight));
         }
-        // Behind the reading: a process that stood still finds the answer there.
+        // This comes after reading, so that a process that was suspended sees a pending ping
+        // response first.
         let keepalive = this.keepalive.as_mut();
         ready!(keepalive.map_or(Poll::Pending, |pings| pings.poll_gone(context)));
-        tracing::debug!("a client does not answer pings");
-        // It is told if that takes no waiting.
+        tracing::debug!("client did not respond to keepalive pings");
+        // Send GOAWAY only if that does not block.
         connection.abrupt_shutdown(h2::Reason::NO_ERROR);
         let _ = connection.poll_closed(context);
         Poll::Ready(Ok(()))

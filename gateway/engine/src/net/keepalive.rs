@@ -1,5 +1,6 @@
-//! A server's pings, which tell a silent client from one that is gone. As with grpc-go, whatever is heard of it counts
-//! as an answer: the real one may stand behind a large request.
+//! Server-side keepalive pings, which distinguish an idle client from a dead one. As in grpc-go,
+//! any received bytes count as a response, because the acknowledgement can be queued behind a large
+//! request.
 
 use std::{
     pin::Pin,
@@ -19,12 +20,12 @@ pub(super) struct Keepalive {
     interval: Duration,
     timeout: Duration,
     timer: Pin<Box<Sleep>>,
-    /// When the ping was sent that is not answered yet.
+    /// When the outstanding ping was sent.
     sent: Option<Instant>,
 }
 
 impl Keepalive {
-    /// Pings after a silence of `interval`, and waits `timeout` for the answer.
+    /// Pings after `interval` without traffic, and waits `timeout` for a response.
     pub(super) fn new(
         pings: PingPong,
         activity: Arc<Activity>,
@@ -41,7 +42,7 @@ impl Keepalive {
         }
     }
 
-    /// Ready when the client is gone.
+    /// Completes when the client is considered dead.
     pub(super) fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<()> {
         loop {
             if self.sent.is_some() && self.pings.poll_pong(context).is_ready() {
@@ -55,7 +56,7 @@ impl Keepalive {
             }
             let mut rest = self.interval.saturating_sub(heard.elapsed());
             if rest.is_zero() {
-                // It fails while an earlier one is not answered, which then stands for it.
+                // This fails if an earlier ping is outstanding, which then serves the same purpose.
                 let _ = self.pings.send_ping(Ping::opaque());
                 (self.sent, rest) = (Some(Instant::now()), self.timeout);
             }

@@ -1,8 +1,8 @@
-//! Which HTTP/2 frames above the usual size reach h2 in one piece.
+//! Limits how many connections may pass large HTTP/2 frames to h2 in one piece.
 //!
-//! A message that comes in one frame is not copied. But h2 shows a frame only when it is whole, and until then its
-//! memory is outside the budget. So clients may send large frames, and on all but a few connections these are cut into
-//! usual ones on their way in.
+//! A message that arrives in one frame is not copied, but h2 buffers an incomplete frame outside
+//! the memory budget. Clients may therefore send large frames, and on all but a few connections
+//! these are split into normal ones before h2 reads them.
 
 use std::{
     io,
@@ -21,37 +21,38 @@ use super::{
     reading::Reader,
 };
 
-/// Bytes of the largest frame that clients are told they may send: a batch of an SDK fits.
+/// The maximum frame size that is advertised to clients. An SDK's batch fits into it.
 pub(super) const FRAME_MAX: u32 = 1 << 20;
 
-/// Connections of a server whose large frames stay whole. h2 may keep the memory of one until its connection ends.
+/// The number of connections per server whose large frames are not split. h2 may retain a frame's
+/// buffer until the connection closes.
 pub(super) const WHOLE_CONNECTIONS: usize = 32;
 
 const TYPE_DATA: u8 = 0;
 const FLAG_END_STREAM: u8 = 1;
 const FLAG_PADDED: u8 = 8;
 
-/// What stands in front of a frame: length (3), type, flags, stream (4).
+/// A frame header: length (3 bytes), type, flags, stream ID (4 bytes).
 type Header = [u8; HEADER];
 
 pub(super) struct LargeFrames {
-    /// Bytes of the largest usual frame.
+    /// Maximum size of a normal frame.
     usual: u32,
     permits: Arc<Semaphore>,
     permit: Option<OwnedSemaphorePermit>,
-    /// Bytes until the reader gets the next header.
+    /// Bytes until the next header.
     left: usize,
-    /// What is left then of a frame that is cut.
+    /// The header for the remainder of a frame that is being split.
     rest: Option<Header>,
-    /// A header that did not come in one piece or does not come at all; how much of it is there while it is not whole,
-    /// and how much of it the reader has still to get.
+    /// A header that arrived in pieces or was synthesized. `have` is the number of bytes received
+    /// of an incomplete one, and `unread` the number still to be passed on.
     header: Header,
     have: usize,
     unread: usize,
 }
 
 impl LargeFrames {
-    /// For a connection from its first byte.
+    /// Creates the state for a new connection.
     pub(super) fn new(usual: u32, permits: Arc<Semaphore>) -> Self {
         Self {
             usual,
@@ -65,7 +66,7 @@ impl LargeFrames {
         }
     }
 
-    /// Goes through bytes that have come; how many of them the reader gets now.
+    /// Rewrites the headers in received bytes, and returns how many bytes can be passed on now.
     fn walk(&mut self, bytes: &mut [u8]) -> usize {
         let mut at = 0;
         loop {
@@ -81,7 +82,7 @@ impl LargeFrames {
         }
     }
 
-    /// The header that the reader gets for a client's.
+    /// Returns the header to pass on in place of the client's.
     fn begin(&mut self, header: Header) -> Header {
         let (length, [_, _, _, kind, flags, ..]) = (length(header), header);
         self.left = length as usize;
@@ -90,7 +91,7 @@ impl LargeFrames {
         }
         match kind == TYPE_DATA && flags & FLAG_PADDED == 0 {
             true => self.cut(header),
-            // No known client sends one. h2 ends the connection, and says that it is for a frame's size.
+            // No known client sends such a frame. h2 closes the connection with FRAME_SIZE_ERROR.
             false => with_length(header, FRAME_MAX + 1),
         }
     }
@@ -102,7 +103,7 @@ impl LargeFrames {
         self.permit.is_some()
     }
 
-    /// The header of the first piece of a frame.
+    /// Returns the header of the first part of a frame.
     fn cut(&mut self, mut header: Header) -> Header {
         let (length, first) = (length(header), length(header).min(self.usual));
         self.left = first as usize;
@@ -139,7 +140,7 @@ impl Reader for LargeFrames {
                     length => self.have += length,
                 }
             } else {
-                // Never past a place where a header may have to be put in.
+                // Do not read past a position where a header may have to be inserted.
                 let beyond = self.rest.map_or(self.usual, |_| 0);
                 let mut stream = (&mut *stream).take(self.left as u64 + u64::from(beyond));
                 ready!(Pin::new(&mut stream).poll_read(context, buffer))?;
@@ -180,7 +181,7 @@ mod tests {
         LargeFrames::new(USUAL, Arc::new(Semaphore::new(permits)))
     }
 
-    /// The lengths of the frames that a reader gets of so many bytes of data.
+    /// Reads `bytes` of payload and returns the lengths of the frames.
     async fn lengths(stream: &mut (impl AsyncRead + Unpin), mut bytes: u32) -> Vec<u32> {
         let (mut lengths, mut header) = (Vec::new(), [0; HEADER]);
         while bytes > 0 {
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_are_cut_alike_however_they_come_and_are_read() {
+    async fn splitting_is_independent_of_read_sizes() {
         for seed in 0..300 {
             let mut random = StdRng::seed_from_u64(seed);
             let permits = seed as usize % 2;
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_has_its_permit_until_it_ends() {
+    async fn connection_holds_its_permit_until_it_closes() {
         let permits = Arc::new(Semaphore::new(1));
         let large = frame(TYPE_DATA, 0, 1, &[7; 150]);
         let sent = [&[0; PREFACE][..], &large, &large].concat();
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_cut_is_too_large_without_a_permit() {
+    async fn unsplittable_frames_need_a_permit() {
         for (kind, flags) in [(TYPE_DATA, FLAG_PADDED), (1, 0), (0x42, 0)] {
             for (permits, shown) in [(0, FRAME_MAX + 1), (1, 150)] {
                 let sent = [vec![0; PREFACE], frame(kind, flags, 1, &[7; 150])].concat();

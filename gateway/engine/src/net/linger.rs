@@ -1,9 +1,9 @@
-//! Ends a connection in a way that lets its client read the last answer.
+//! Lingering close, which lets a client read the last response before the connection ends.
 //!
-//! A request that is refused by its headers, or for its size, is answered while its body still comes. If the
-//! connection were closed then, the system would answer what comes with a reset; and to many clients this is a
-//! broken network, after which they send the same again and again, instead of what they were told. So what still
-//! comes is read and thrown away, as other servers do.
+//! A request that is refused for its headers or size gets its response while the body is still
+//! arriving. Closing at that point makes the kernel send a reset, which many clients treat as a
+//! network error and retry indefinitely. The rest of the body is therefore read and discarded, as
+//! other servers do.
 
 use std::{
     io,
@@ -17,29 +17,29 @@ use tokio::{
     time::{Instant, Sleep, sleep_until},
 };
 
-/// How long a client may be silent that has more to send.
+/// Idle time after which lingering ends.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// How long ago a client was heard at most that is sending a body when it is answered. A reload, which ends idle
-/// connections, does not have to wait for others.
+/// Lingering only starts if data arrived this recently, so that a reload does not wait for idle
+/// connections.
 const JUST_NOW: Duration = Duration::from_millis(50);
 
-/// How long is listened at most, whatever comes: at 100 Mbit/s a body of 60 MB.
+/// Maximum lingering time, enough for 60 MB at 100 Mbit/s.
 const LINGER_MAX: Duration = Duration::from_secs(5);
 
-/// Bytes that are thrown away at once.
+/// Size of the discard buffer.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// A connection that is listened to for a while after its last answer.
+/// A connection that lingers after its last response.
 #[derive(Debug)]
 pub(super) struct Lingering<S> {
     stream: S,
-    /// When something came last.
+    /// When data last arrived.
     heard: Instant,
     end: Option<End>,
 }
 
-/// The time after the last answer.
+/// The deadlines for lingering.
 #[derive(Debug)]
 struct End {
     latest: Instant,
@@ -57,7 +57,7 @@ impl<S> Lingering<S> {
 }
 
 impl<S: AsyncRead + Unpin> Lingering<S> {
-    /// Reads until the client has closed, is silent, or has had its time.
+    /// Discards input until the client closes, becomes idle or runs out of time.
     fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Some(end) = &mut self.end else {
             return Poll::Ready(());
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_still_sends_is_listened_to() {
+    async fn sending_client_can_read_the_response() {
         let (mut client, server) = duplex(1024);
         let mut server = Lingering::new(server);
         client.write_all(b"head").await.unwrap();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_connection_ends_at_once() {
+    async fn idle_connection_closes_immediately() {
         let (_client, server) = duplex(1024);
         let mut server = Lingering::new(server);
         tokio::time::sleep(JUST_NOW * 2).await;

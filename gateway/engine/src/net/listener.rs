@@ -1,7 +1,8 @@
-//! Listening sockets that outlive who listens on them.
+//! Listening sockets that outlive their servers.
 //!
-//! A reload stops one server and starts another on the same address. The socket goes back to the
-//! registry in between and stays open, so the kernel queues new connections and refuses none.
+//! A reload stops one server and starts another on the same address. The socket returns to the
+//! registry in between and stays open, so the kernel queues new connections instead of refusing
+//! them.
 
 use std::{
     collections::HashMap,
@@ -31,43 +32,43 @@ use tokio_util::task::AbortOnDropHandle;
 use super::connection_metrics::{ConnectionFamilies, ConnectionMetrics};
 use crate::{boxed, telemetry::Metrics};
 
-/// Connections that the kernel holds while nobody accepts: a burst of clients that come back after
-/// a restart.
+/// The listen backlog, sized for a burst of clients that reconnect after a restart.
 const BACKLOG: u32 = 1024;
 
-/// Bytes of datagrams that the kernel holds while nobody takes them.
+/// The receive buffer size of UDP sockets.
 const DATAGRAMS_BYTES: usize = 1 << 20;
 
-/// How long a socket stays open after its server has let go of it. The next server of a reload takes
-/// it when the last request of this one has ended, which a server waits for 5 s at most; and an
-/// address that a reload takes out of the configuration must not be kept for long.
+/// How long a socket stays open without a server. It must exceed the 5 s for which the old server
+/// drains during a reload, but an address that was removed from the configuration should be freed
+/// soon.
 const KEEP_OPEN: Duration = Duration::from_secs(15);
 
-/// How long a server waits for an address that another has: a reload may give it from one component to the next,
-/// and the old one lets go of it when the requests under way have ended.
+/// How long to wait for an address that another component uses. A reload can move it between
+/// components, and the old one releases it after its requests in flight.
 const HANDOVER: Duration = Duration::from_secs(2);
 
-/// How often it is looked whether the address is free.
+/// How often to check whether the address is free.
 const LOOK: Duration = Duration::from_millis(10);
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Address {
-    /// `host:port`; an empty host is every interface.
+    /// A TCP `host:port`. An empty host or a wildcard address means all interfaces, over IPv4 and
+    /// IPv6.
     Tcp(String),
     /// Like `Tcp`, but only IPv4 is accepted, also on a wildcard address.
     Tcp4(String),
-    /// The path of a socket in the file system.
+    /// The path of a Unix socket.
     Unix(PathBuf),
-    /// `host:port` for datagrams.
+    /// A UDP `host:port`.
     Udp(String),
 }
 
 impl Address {
-    /// The address that an endpoint and a transport of Alloy's describe.
+    /// Parses Alloy's `transport` and `endpoint` arguments.
     ///
     /// # Errors
-    /// If the transport has no listener here, or the endpoint is not one of the transport's.
+    /// If the transport is not supported, or the endpoint is invalid for it.
     pub fn new(transport: &str, endpoint: &str) -> Result<Self, String> {
         match transport {
             "tcp" | "tcp4" | "tcp6" => match has_port(endpoint) {
@@ -80,8 +81,8 @@ impl Address {
             "unix" if endpoint.is_empty() => Err("endpoint is empty, expected a path".to_owned()),
             "unix" => Ok(Self::Unix(endpoint.into())),
             other => Err(format!(
-                "transport {other:?} is not supported, use \"tcp\" or \"unix\" (OTLP has no \
-                 datagrams)"
+                "transport {other:?} is not supported, use \"tcp\" or \"unix\" (OTLP does not \
+                 run over UDP)"
             )),
         }
     }
@@ -97,7 +98,7 @@ impl Address {
     }
 }
 
-/// Whether an endpoint ends with the number of a port.
+/// Whether an endpoint ends with a port number.
 pub fn has_port(endpoint: &str) -> bool {
     let port = endpoint.rsplit_once(':').map(|(_, port)| port);
     port.is_some_and(|port| u16::from_str(port).is_ok())
@@ -120,7 +121,7 @@ pub struct Listeners {
     slots: Arc<Mutex<HashMap<Address, Slot>>>,
     keep_open: Duration,
     handover: Duration,
-    /// Whether no server follows any more.
+    /// Whether the process is shutting down.
     is_closing: Arc<AtomicBool>,
     metrics: ConnectionFamilies,
 }
@@ -139,9 +140,9 @@ impl Default for Listeners {
 
 #[derive(Debug)]
 enum Slot {
-    /// A server listens on it.
+    /// In use by a server.
     Taken,
-    /// It waits for its next server, until this task closes it.
+    /// Waiting for the next server, until the task closes it.
     Idle(Socket, AbortOnDropHandle<()>),
 }
 
@@ -154,11 +155,11 @@ impl Listeners {
         }
     }
 
-    /// Gives the socket of an address to a server: one that is still open, or a new one. One that another
-    /// server has is waited for, for a moment.
+    /// Returns the socket for an address, reusing one that is still open. Waits briefly if another
+    /// server uses it.
     ///
     /// # Errors
-    /// A sentence that names the address and says what to do.
+    /// A message that names the address and the fix.
     #[boxed]
     pub async fn open(&self, address: &Address) -> Result<Listener, String> {
         let patience = Instant::now() + self.handover;
@@ -169,7 +170,7 @@ impl Listeners {
             }
         };
         let (address, registry) = (address.clone(), self.clone());
-        // Made before the socket, so that the address is free again if there will be none.
+        // Created before the socket, so that dropping it frees the address if binding fails.
         let mut listener = Listener {
             socket: kept,
             address,
@@ -187,8 +188,8 @@ impl Listeners {
         Ok(listener)
     }
 
-    /// From now on a socket is closed when its server lets go of it: the process ends, and clients are to
-    /// go elsewhere instead of waiting for an answer.
+    /// Makes sockets close as soon as their servers stop, so that during shutdown clients fail over
+    /// instead of waiting.
     pub fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
     }
@@ -198,14 +199,14 @@ impl Listeners {
             None => Ok(None),
             Some(Slot::Idle(socket, _)) => Ok(Some(socket)),
             Some(Slot::Taken) => Err(format!(
-                "cannot listen on {address}: another component of this configuration does, give \
-                 one of them another endpoint"
+                "cannot listen on {address}: another component already listens there; change \
+                 the endpoint of one of them"
             )),
         }
     }
 
-    /// Closes the sockets that wait on the port of an address under another host, as after a reload from `127.0.0.1`
-    /// to `0.0.0.0`. Whether there were some, or may be before patience ends.
+    /// Closes idle sockets with the same port and another host, as after a reload from `127.0.0.1`
+    /// to `0.0.0.0`. Returns whether binding is worth retrying.
     fn make_room(&self, wanted: &Address, patience: Instant) -> bool {
         let mut may_work = false;
         self.lock().retain(|address, slot| {
@@ -218,13 +219,13 @@ impl Listeners {
     }
 
     fn give_back(&self, address: Address, socket: Socket) {
-        // Outside of a runtime the process is ending, and the socket with it.
+        // Without a runtime the process is exiting, so the socket is closed.
         let runtime = tokio::runtime::Handle::try_current().ok();
         let Some(runtime) = runtime.filter(|_| !self.is_closing.load(Ordering::Relaxed)) else {
             return self.forget(&address);
         };
         let (registry, waiting) = (self.clone(), address.clone());
-        // Locked first: the task must find its socket there.
+        // Lock first, so that the task finds its socket in the map.
         let mut slots = self.lock();
         let closer = runtime.spawn(async move {
             sleep(registry.keep_open).await;
@@ -245,7 +246,7 @@ impl Listeners {
     }
 }
 
-/// A socket that one server listens on; dropped, it goes back to the registry.
+/// The socket of one server. It returns to the registry on drop.
 #[derive(Debug)]
 pub struct Listener {
     socket: Option<Socket>,
@@ -254,25 +255,25 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// The next connection.
+    /// Accepts the next connection.
     ///
     /// # Errors
-    /// If the system has none to give, because of a limit of its own; a later call may succeed.
+    /// If the kernel fails, usually because of a resource limit. A later call may succeed.
     pub async fn accept(&self) -> io::Result<Stream> {
         match self.socket() {
             Socket::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Answers are small and somebody waits for each. A connection that has broken off
-                // already is found out by its reader.
+                // Responses are small and latency matters. If this fails, the connection is already
+                // closed, which the next read reports.
                 let _ = stream.set_nodelay(true);
                 Ok(Stream::Tcp(stream))
             }
             Socket::Unix { listener, .. } => Ok(Stream::Unix(listener.accept().await?.0)),
-            Socket::Udp(_) => Err(io::Error::other("datagrams have no connections")),
+            Socket::Udp(_) => Err(io::Error::other("UDP sockets do not accept connections")),
         }
     }
 
-    /// The socket that datagrams arrive at, where it is one for these.
+    /// The UDP socket, if this is one.
     pub fn datagrams(&self) -> Option<&UdpSocket> {
         match self.socket() {
             Socket::Udp(socket) => Some(socket),
@@ -280,12 +281,12 @@ impl Listener {
         }
     }
 
-    /// The address as it was asked for.
+    /// The configured address.
     pub fn address(&self) -> &Address {
         &self.address
     }
 
-    /// The address as the system has it, where it has one: the port 0 has become a real one.
+    /// The bound address, with the actual port if the configured one is 0. `None` for Unix sockets.
     pub fn local_address(&self) -> Option<SocketAddr> {
         match self.socket() {
             Socket::Tcp(listener) => listener.local_addr().ok(),
@@ -301,7 +302,7 @@ impl Listener {
     fn socket(&self) -> &Socket {
         self.socket
             .as_ref()
-            .expect("the socket is there from open to drop")
+            .expect("the socket exists until the listener is dropped")
     }
 }
 
@@ -314,8 +315,6 @@ impl Drop for Listener {
     }
 }
 
-// === sockets ===
-
 #[derive(Debug)]
 enum Socket {
     Tcp(TcpListener),
@@ -326,7 +325,7 @@ enum Socket {
     Udp(UdpSocket),
 }
 
-/// Takes the file of a Unix socket away when its listener goes.
+/// Removes the file of a Unix socket on drop.
 #[derive(Debug)]
 struct Unlink(PathBuf);
 
@@ -364,7 +363,7 @@ impl Socket {
     }
 }
 
-/// A socket on the first address of an endpoint on which there can be one.
+/// Binds to the first usable address of an endpoint.
 async fn bind<S>(
     endpoint: &str,
     ipv4_only: bool,
@@ -428,7 +427,7 @@ fn is_dual_stack(address: SocketAddr) -> bool {
     address.ip() == Ipv6Addr::UNSPECIFIED
 }
 
-/// Removes the socket that a process left behind when it was killed; one that answers stays.
+/// Removes a socket file left by a killed process. A socket that accepts connections is kept.
 async fn remove_stale(path: &Path) -> io::Result<()> {
     match std::fs::symlink_metadata(path) {
         Ok(metadata) if metadata.file_type().is_socket() => {}
@@ -448,18 +447,16 @@ fn explain(address: &Address, error: &io::Error) -> String {
             "another process has it; stop that one (ss -ltnp shows it) or choose another endpoint"
         }
         io::ErrorKind::PermissionDenied => {
-            "this user may not; ports below 1024 need CAP_NET_BIND_SERVICE, a socket file needs a \
-             folder that can be written to"
+            "permission denied; ports below 1024 need CAP_NET_BIND_SERVICE, and a Unix socket \
+             needs a writable directory"
         }
         io::ErrorKind::AddrNotAvailable => {
-            "no interface of this machine has that address; 0.0.0.0 is all of them"
+            "no interface of this host has that address; use 0.0.0.0 for all interfaces"
         }
         _ => return format!("cannot listen on {address}: {error}"),
     };
     format!("cannot listen on {address}: {advice}")
 }
-
-// === streams ===
 
 /// An accepted connection.
 #[derive(Debug)]
@@ -471,12 +468,12 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The address of the other side, if it has one.
+    /// The peer's IP address, or `None` for a Unix socket.
     pub fn peer(&self) -> Option<IpAddr> {
         self.ends()[0].map(|address| address.ip())
     }
 
-    /// The addresses of the other side and of this one, if they have some.
+    /// The peer's and the local address, or `None` for a Unix socket.
     pub fn ends(&self) -> [Option<SocketAddr>; 2] {
         let canonical = |address: io::Result<SocketAddr>| {
             let address = address.ok()?;
@@ -553,7 +550,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_goes_from_one_server_to_the_next_without_closing() {
+    async fn socket_is_handed_over_without_closing() {
         let listeners = Listeners {
             handover: LOOK * 5,
             ..Listeners::default()
@@ -579,7 +576,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_nobody_takes_over_is_closed() {
+    async fn unused_socket_is_closed() {
         let listeners = Listeners {
             keep_open: Duration::from_millis(5),
             ..Listeners::default()
@@ -597,7 +594,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refusals_name_the_address_and_the_way_out() {
+    async fn errors_name_the_address_and_the_fix() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = taken.local_addr().unwrap().to_string();
         let address = Address::new("tcp", &endpoint).unwrap();
@@ -607,12 +604,12 @@ mod tests {
             error.contains(&endpoint) && error.contains("another process has it"),
             "{error}"
         );
-        // What failed is not remembered as taken.
+        // A failed attempt does not keep the address reserved.
         drop(taken);
         assert!(listeners.open(&address).await.is_ok());
         let elsewhere = Address::new("tcp", "192.0.2.1:4317").unwrap();
         let error = listeners.open(&elsewhere).await.unwrap_err();
-        assert!(error.contains("no interface of this machine"), "{error}");
+        assert!(error.contains("no interface of this host"), "{error}");
     }
 
     #[tokio::test]
@@ -640,7 +637,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_unix_socket_left_behind_is_replaced_and_a_live_one_is_not() {
+    async fn stale_unix_socket_is_replaced_and_live_one_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("otlp.sock");
         let address = Address::new("unix", path.to_str().unwrap()).unwrap();
@@ -653,7 +650,7 @@ mod tests {
     }
 
     #[test]
-    fn other_transports_and_endpoints_are_refused_by_name() {
+    fn invalid_transports_and_endpoints_are_rejected() {
         for (transport, endpoint, expected) in [
             ("udp", "0.0.0.0:4317", "transport \"udp\" is not supported"),
             ("tcp", "0.0.0.0", "\"0.0.0.0\" is not host:port"),
@@ -666,7 +663,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_goes_at_once_to_another_host() {
+    async fn port_can_move_to_another_host_immediately() {
         let listeners = Listeners::default();
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = free.local_addr().unwrap().port();

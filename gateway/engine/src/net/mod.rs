@@ -1,5 +1,5 @@
-//! Sockets, TLS, HTTP and gRPC framing: what receivers, exporters and the admin server have in
-//! common. Knows batches, and nothing of components.
+//! Sockets, TLS, HTTP and gRPC framing, shared by receivers, exporters and the admin server. This
+//! module depends on batches, but not on components.
 
 pub mod accept;
 pub mod activity;

@@ -1,4 +1,4 @@
-//! A message in parts, which go to the kernel from where they are.
+//! Messages made of several buffers, which are written to the socket without copying.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -8,13 +8,13 @@ use std::{
 
 use bytes::{Buf, Bytes};
 
-/// Bytes that cost more to copy than to keep track of.
+/// The size from which tracking a buffer is cheaper than copying it.
 const SHARED_MIN: usize = 8 << 10;
 
-/// Pieces of memory that are read as one.
+/// A sequence of buffers that is read as one.
 #[derive(Debug, Default)]
 pub struct Parts {
-    /// None of them is empty.
+    /// The buffers, none of which is empty.
     parts: VecDeque<Bytes>,
     length: usize,
 }
@@ -53,12 +53,12 @@ impl Buf for Parts {
     }
 }
 
-/// The large parts of the messages on a connection, by their addresses. h2 shows a stream only slices; of one that
-/// lies in such a part the stream can keep a reference instead of a copy.
+/// The large buffers of a connection's messages, by memory address. h2 only passes slices to the
+/// stream, and this lets the stream recover a reference-counted buffer instead of copying.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Registry(Arc<Mutex<BTreeMap<usize, Bytes>>>);
 
-/// Parts are in the registry as long as this exists.
+/// Keeps buffers registered until it is dropped.
 pub(super) struct Registered {
     registry: Registry,
     addresses: Vec<usize>,
@@ -77,7 +77,7 @@ impl Registry {
         }
     }
 
-    /// The same bytes, if they need not be copied.
+    /// Returns `slice` as a shared buffer, if it lies within a registered one.
     pub(super) fn share(&self, slice: &[u8]) -> Option<Bytes> {
         if slice.len() < SHARED_MIN {
             return None;
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_lies_within_a_registered_part_is_shared() {
+    fn only_slices_of_registered_parts_are_shared() {
         let (registry, all) = (Registry::default(), Bytes::from(vec![1; 4 * SHARED_MIN]));
         let eighths = |from: usize, to: usize| &all[from * SHARED_MIN / 2..to * SHARED_MIN / 2];
         let registered = registry.register(&parts(&[all.slice_ref(eighths(2, 6))]));

@@ -1,9 +1,8 @@
-//! The addresses behind a gRPC backend's name, and the HTTP/2 connections to each.
+//! The addresses of a gRPC backend, and the HTTP/2 connections to each.
 //!
-//! One HTTP/2 connection is one task on one of our cores and often on one of the backend's, so an
-//! address whose connection is busy gets another. An address that cannot be reached is passed over
-//! from the moment a dial begins, not from its failure: a black hole would otherwise take its full
-//! turn of every caller's time limit.
+//! One HTTP/2 connection uses one core here and often one on the backend, so a busy address gets
+//! additional connections. An address is skipped from the start of a dial instead of from its
+//! failure, because a black hole would otherwise use up every caller's timeout.
 
 use std::{
     future::poll_fn,
@@ -34,64 +33,64 @@ use super::{
     subtasks::{Executor, Subtasks},
 };
 
-/// Bytes that a backend may send on a connection or stream before it hears from us: answers are small, and
-/// this is memory that it can make us hold.
+/// The receive window of connections and streams. Responses are small, and the window is memory
+/// that a backend can fill.
 const WINDOW_BYTES: u32 = 1 << 20;
 
-/// Calls on one connection at which another is opened: enough that a sender's usual ten consumers
-/// stay on two, few enough that one slow core does not hold them all up.
+/// The number of calls on a connection at which another is opened. An exporter's default ten
+/// consumers then use two connections, so one slow core does not delay them all.
 const CALLS_PER_CONNECTION: usize = 8;
 
-/// Connections to one address: more would not add cores on the other side, only memory on both.
+/// Maximum connections per address. More would only use memory on both sides.
 const CONNECTIONS_PER_ADDRESS: usize = 4;
 
-/// How long an address is passed over after a failed dial, if there are others.
+/// How long an address is skipped after a failed dial, if there are others.
 const PASSED_OVER_FOR: Duration = Duration::from_secs(1);
 
-/// How often the name is resolved again, as other gRPC clients do.
+/// How often the name is resolved again, as in other gRPC clients.
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
 
-/// How soon it is resolved again when an address could not be reached.
+/// How soon the name is resolved again after a failed dial.
 const RESOLVE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// How long a name server may take before the addresses known so far are used.
+/// The DNS timeout, after which the previous addresses are used.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the interval of pings is doubled at most: from seconds to hours.
+/// Maximum number of times that the ping interval doubles, which takes it from seconds to hours.
 const REBUKES_MAX: u32 = 10;
 
-/// How calls are spread over the addresses of a name.
+/// How calls are distributed over the addresses of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Balancing {
-    /// All calls go to the first address that can be reached.
+    /// All calls go to the first reachable address.
     PickFirst,
     /// Each address in turn.
     RoundRobin,
 }
 
-/// Pings that tell a silent connection from a dead one.
+/// Keepalive pings, which distinguish an idle connection from a dead one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pings {
-    /// Silence after which a ping is sent.
+    /// Idle time after which a ping is sent.
     pub interval: Duration,
-    /// How long its answer may take before the connection is closed.
+    /// How long to wait for the response before closing the connection.
     pub timeout: Duration,
-    /// Whether to ping when no call is under way.
+    /// Whether to ping when no call is in flight.
     pub while_idle: bool,
 }
 
-/// How a name's addresses are used.
+/// Connection and load-balancing settings.
 #[derive(Debug)]
 pub struct Settings {
     /// Scheme, host and port.
     pub destination: Uri,
     /// How connections are opened.
     pub dial: dial::Settings,
-    /// How calls are spread.
+    /// The load-balancing policy.
     pub balancing: Balancing,
-    /// When connections are pinged; `None` is never.
+    /// Keepalive settings; `None` disables pings.
     pub pings: Option<Pings>,
-    /// Bytes of a request that may wait in the connection for the backend's window.
+    /// Bytes of a request that may be buffered while waiting for the backend's flow-control window.
     pub send_buffer_bytes: usize,
 }
 
@@ -103,7 +102,7 @@ pub(super) struct Peers {
     balancing: Balancing,
     send_buffer_bytes: usize,
     pings: Option<Pings>,
-    /// How often the backend has said that it is pinged too often: each time the interval doubles.
+    /// How often the backend has sent `too_many_pings`. Each time doubles the ping interval.
     rebukes: Arc<AtomicU32>,
     turn: AtomicUsize,
     known: Mutex<Known>,
@@ -129,16 +128,16 @@ struct Peer {
 #[derive(Debug)]
 struct Connection {
     sender: http2::SendRequest<Message>,
-    /// One more reference than there are calls.
+    /// The reference count is one more than the number of calls in flight.
     calls: Arc<()>,
     failures: Failures,
     registry: Registry,
 }
 
-/// A connection with room for one call, which it holds until dropped.
+/// A slot for one call on a connection, released on drop.
 pub(super) struct Lease {
     pub(super) sender: http2::SendRequest<Message>,
-    /// What the answers say of the backend at the other end.
+    /// The connection's consecutive failures.
     pub(super) failures: Failures,
     pub(super) registry: Registry,
     _call: Arc<()>,
@@ -191,7 +190,7 @@ impl Peers {
         }
         let _dialling = match peer.dialling.try_lock() {
             Ok(guard) => guard,
-            // Somebody dials already: go along with a busy connection, or wait for the first one.
+            // A dial is in progress: use a busy connection, or wait for the first one.
             Err(_) => match peer.lease(usize::MAX) {
                 Some(lease) => return Ok(lease),
                 None => peer.dialling.lock().await,
@@ -225,7 +224,7 @@ impl Peers {
         let shaken = http2.handshake(TokioIo::new(cork.clone())).await;
         let (sender, mut connection) = shaken.map_err(|error| {
             dial::Error::new(format!(
-                "{} does not speak HTTP/2: {error}",
+                "{} does not support HTTP/2: {error}",
                 self.destination
             ))
         })?;
@@ -237,14 +236,14 @@ impl Peers {
                 polled
             });
             if let Err(error) = ended.await {
-                tracing::debug!(%error, "a connection to a backend broke");
+                tracing::debug!(%error, "connection to a backend failed");
                 let cause = std::error::Error::source(&error);
                 let cause = cause.and_then(|cause| cause.downcast_ref::<h2::Error>());
                 if cause.and_then(h2::Error::reason) == Some(h2::Reason::ENHANCE_YOUR_CALM) {
                     rebukes.fetch_add(1, Ordering::Relaxed);
                 }
             }
-            // It takes no more calls, and those under way go on.
+            // The connection accepts no new calls, but those in flight continue.
             drop(connection);
             poll_fn(|context| {
                 let polled = subtasks.poll_rest(context);
@@ -279,7 +278,7 @@ impl Peers {
         http2
     }
 
-    /// The peers known, resolved again if that is due.
+    /// Returns the known peers, and resolves the name again if that is due.
     async fn peers(&self) -> Result<Vec<Arc<Peer>>, String> {
         let (peers, is_due) = {
             let known = lock(&self.known);
@@ -301,7 +300,10 @@ impl Peers {
         match addresses {
             Ok(addresses) => known.replace(addresses),
             Err(message) if known.peers.is_empty() => return Err(message),
-            Err(message) => tracing::warn!(error = message, "using the addresses known so far"),
+            Err(message) => tracing::warn!(
+                error = message,
+                "DNS lookup failed; using the previous addresses"
+            ),
         }
         known.resolved = Some(Instant::now());
         known.has_failed_since = false;
@@ -317,7 +319,7 @@ impl Peers {
         let port = self.destination.port_u16().unwrap_or(443);
         let fault = |words: String| format!("cannot resolve {host:?}: {words}");
         let found = timeout(RESOLVE_TIMEOUT, lookup_host((bare, port))).await;
-        let found = found.map_err(|_| fault("the name server does not answer".to_owned()))?;
+        let found = found.map_err(|_| fault("the DNS lookup timed out".to_owned()))?;
         let addresses: Vec<_> = found
             .map_err(|error| fault(error.to_string()))?
             .map(Some)
@@ -328,8 +330,6 @@ impl Peers {
         Ok(addresses)
     }
 }
-
-// === impl Known ===
 
 impl Known {
     fn is_due(&self) -> bool {
@@ -342,7 +342,7 @@ impl Known {
             .is_none_or(|resolved| resolved.elapsed() >= every)
     }
 
-    /// Takes the new addresses, keeping the connections to those that stay.
+    /// Replaces the addresses, and keeps the connections to those that remain.
     fn replace(&mut self, addresses: Vec<Option<SocketAddr>>) {
         let peer_at = |address| {
             let old = self.peers.iter().find(|peer| peer.address == address);
@@ -351,8 +351,6 @@ impl Known {
         self.peers = addresses.into_iter().map(peer_at).collect();
     }
 }
-
-// === impl Peer ===
 
 impl Peer {
     fn new(address: Option<SocketAddr>) -> Self {
@@ -364,7 +362,7 @@ impl Peer {
         }
     }
 
-    /// The connection with the fewest calls, if it has fewer than this many.
+    /// Leases the connection with the fewest calls, if it has fewer than `calls_max`.
     fn lease(&self, calls_max: usize) -> Option<Lease> {
         let mut connections = lock(&self.connections);
         connections.retain(|connection| {
@@ -376,8 +374,6 @@ impl Peer {
         (idlest.calls() < calls_max).then(|| idlest.lease())
     }
 }
-
-// === impl Connection ===
 
 impl Connection {
     fn calls(&self) -> usize {
@@ -400,7 +396,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes connections for ever and says hardly anything.
+    /// Accepts connections and never responds.
     async fn listen(tasks: &mut JoinSet<()>) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -439,7 +435,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_address_is_used_in_turn_or_only_the_first() {
+    async fn balancing_policy_selects_the_addresses() {
         let mut tasks = JoinSet::new();
         let addresses = [listen(&mut tasks).await, listen(&mut tasks).await];
         for (balancing, expected) in [
@@ -455,7 +451,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_is_gone_is_passed_over() {
+    async fn unreachable_address_is_skipped() {
         let mut tasks = JoinSet::new();
         let gone = TcpListener::bind("127.0.0.1:0")
             .await
@@ -479,7 +475,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_grow_with_the_calls_up_to_a_bound() {
+    async fn connections_grow_with_calls_up_to_the_limit() {
         let mut tasks = JoinSet::new();
         let peers = peers(Balancing::RoundRobin, &[listen(&mut tasks).await]);
         let mut leases = Vec::new();
@@ -496,7 +492,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_stays_keeps_its_connections() {
+    async fn remaining_addresses_keep_their_connections() {
         let mut tasks = JoinSet::new();
         let (stays, goes) = (listen(&mut tasks).await, listen(&mut tasks).await);
         let peers = peers(Balancing::RoundRobin, &[stays, goes]);

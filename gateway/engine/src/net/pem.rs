@@ -1,5 +1,5 @@
-//! Certificates and keys as operators have them: in files or in the configuration, with text between the
-//! blocks, indented, or with the line ends of other systems.
+//! Reads PEM certificates and keys from files or the configuration. Text between blocks,
+//! indentation and any line endings are tolerated.
 
 use std::{fmt, os::unix::fs::MetadataExt, path::PathBuf};
 
@@ -8,13 +8,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 /// PEM text, or where to find it.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Pem {
-    /// Read when the configuration is made, and again at each reload.
+    /// A file, read when the TLS configuration is built and at each reload.
     File(PathBuf),
     /// Given in the configuration itself.
     Text(String),
 }
 
-/// By which a file is known to be another, or another version of itself.
+/// File metadata that changes when the file is modified or replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     inode: u64,
@@ -23,7 +23,7 @@ pub(super) struct Stamp {
 }
 
 impl Pem {
-    /// The text, with each line without what is around it.
+    /// Returns the text, with each line trimmed.
     fn read(&self) -> Result<String, String> {
         let text = match self {
             Self::File(path) => std::fs::read(path)
@@ -32,7 +32,8 @@ impl Pem {
         };
         if text.starts_with(&[0x30, 0x82]) {
             return Err(format!(
-                "{} is in the binary form DER: write it as PEM (openssl x509 -inform der, or openssl pkey)",
+                "{} is in binary DER format: convert it to PEM (openssl x509 -inform der, or \
+                 openssl pkey)",
                 self.origin()
             ));
         }
@@ -41,7 +42,7 @@ impl Pem {
         Ok(lines.map(str::trim).collect::<Vec<_>>().join("\n"))
     }
 
-    /// Where the text is from, for errors; never the text, which may be a key.
+    /// Describes the source for error messages. It never includes the text, which may be a key.
     pub(super) fn origin(&self) -> String {
         match self {
             Self::File(path) => path.display().to_string(),
@@ -54,7 +55,7 @@ impl Pem {
         matches!(self, Self::File(path) if std::fs::File::open(path).is_err())
     }
 
-    /// What the file is like now; nothing of a text, which stays as it is.
+    /// Returns the file's current metadata, or `None` for inline text.
     pub(super) fn stamp(&self) -> Option<Stamp> {
         let Self::File(path) = self else {
             return None;
@@ -67,10 +68,10 @@ impl Pem {
         })
     }
 
-    /// All certificates that are there; at least one.
+    /// Returns all certificates.
     ///
     /// # Errors
-    /// A sentence that says what is there instead.
+    /// If there is none. The message lists what was found instead.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         let text = self.read()?;
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
@@ -86,17 +87,17 @@ impl Pem {
         }
     }
 
-    /// The first key that is there.
+    /// Returns the first private key.
     ///
     /// # Errors
-    /// A sentence that says why it cannot be used.
+    /// If there is none, or it is encrypted or invalid.
     pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, String> {
         let text = self.read()?;
         if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("\nProc-Type: 4,ENCRYPTED")
         {
             return Err(format!(
-                "the key in {} is encrypted with a password, which cannot be given: write it without one \
-                 (openssl pkey -in FILE -out NEW)",
+                "the key in {} is encrypted with a password, which is not supported: decrypt \
+                 it (openssl pkey -in FILE -out NEW)",
                 self.origin()
             ));
         }
@@ -113,7 +114,8 @@ impl Pem {
     }
 }
 
-/// What stands where something else was looked for: the labels of its blocks, which are no secrets.
+/// Describes what a text contains instead of the expected item. Only block labels are included,
+/// because they are not secret.
 fn instead(text: &str) -> String {
     let labels = text.lines().filter_map(|line| {
         let label = line.strip_prefix("-----BEGIN ")?.strip_suffix("-----")?;
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_called_by_its_name() {
+    fn errors_describe_unusable_input() {
         let block = |label: &str| format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
         let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n";
         for (text, of_key, of_certificate) in [
@@ -193,6 +195,6 @@ mod tests {
         let path = folder.path().join("der");
         std::fs::write(&path, [0x30, 0x82, 1, 2]).unwrap();
         let error = Pem::File(path).certificates().unwrap_err();
-        assert!(error.contains("binary form DER"), "{error}");
+        assert!(error.contains("binary DER format"), "{error}");
     }
 }

@@ -1,8 +1,8 @@
-//! Watching the frames of gRPC clients: that HTTP/2 was begun, and that pings keep to a rate, as
-//! grpc-go's servers do.
+//! Inspects the frames of gRPC clients, to detect the HTTP/2 preface and to enforce a ping rate as
+//! grpc-go does.
 //!
-//! h2 answers pings by itself and does not say so, so the frames are counted on their way in. A client
-//! that pings too often is told so before its connection is closed: only then does it ping less from then on.
+//! h2 answers pings without reporting them, so they are counted before h2 reads them. A client that
+//! pings too often gets a GOAWAY with `too_many_pings`, which is what makes it reduce its rate.
 
 use std::{
     io,
@@ -19,41 +19,42 @@ use tokio::{
 
 use super::activity::Activity;
 
-/// Pings that come too early before the connection is closed: grpc-go's number.
+/// The number of early pings that are tolerated, as in grpc-go.
 const STRIKES_MAX: u32 = 2;
 
-/// How seldom a client must ping that may not ping without a call in progress: grpc-go's number.
+/// The minimum ping interval without a call in flight, unless such pings are permitted. The same as
+/// in grpc-go.
 const SELDOM: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// How long a connection is still read from when its client was told to go: if it were closed with something
-/// unread, the client might hear of that alone.
+/// How long to keep reading after GOAWAY. Closing with unread data sends a reset, which can hide
+/// the GOAWAY from the client.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// What clients may do.
+/// The keepalive enforcement policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Least time between two pings.
+    /// Minimum time between two pings.
     pub min_time: Duration,
-    /// Whether a client may ping while it has no call in progress.
+    /// Whether a client may ping without a call in flight.
     pub permit_without_stream: bool,
 }
 
-/// A connection whose frames are watched.
+/// A connection whose frames are inspected.
 #[derive(Debug)]
 pub struct Policed<S> {
     stream: S,
     frames: Frames,
-    /// Those that go out: between two of them there is room for one of our own.
+    /// Outgoing frames. A GOAWAY can only be inserted between two of them.
     answers: Frames,
-    /// Set when the client is told to go.
+    /// Set once the client has violated the policy.
     farewell: Option<Farewell>,
-    /// None if clients may ping as they like.
+    /// `None` if pings are not limited.
     police: Option<Police>,
     activity: Arc<Activity>,
 }
 
 impl<S> Policed<S> {
-    /// Watches a connection from its first byte.
+    /// Wraps a new connection.
     pub fn new(stream: S, policy: Option<Policy>, activity: Arc<Activity>) -> Self {
         Self {
             stream,
@@ -93,7 +94,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Policed<S> {
             let (streams, answered) = (this.activity.in_flight(), this.activity.answered());
             if !police.allows(Instant::now(), streams > 0, answered) {
                 buffer.set_filled(before);
-                // In the middle of an answer's frame the client would take it for a part of that.
+                // In the middle of a response frame, the client would read a GOAWAY as payload.
                 let frame = match this.answers.are_whole() {
                     true => go_away(this.frames.last_stream),
                     false => Vec::new(),
@@ -122,7 +123,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Policed<S> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         if this.farewell.is_some() {
-            // Nothing comes after the last word.
+            // Nothing is sent after the GOAWAY.
             return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
         }
         let stream = Pin::new(&mut this.stream);
@@ -151,12 +152,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Policed<S> {
     }
 }
 
-// === farewell ===
-
-/// What is said to a client that has to go, and how long it is still listened to.
+/// Sends a GOAWAY and drains the connection.
 #[derive(Debug)]
 struct Farewell {
-    /// What is not written yet.
+    /// The bytes that are not written yet.
     frame: Vec<u8>,
     is_flushed: bool,
     until: Pin<Box<Sleep>>,
@@ -171,7 +170,7 @@ impl Farewell {
         }
     }
 
-    /// Says it, and then reads what still comes until the client has left or its time is up.
+    /// Writes the frame, then discards input until the client closes or the time runs out.
     fn poll<S: AsyncRead + AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
@@ -204,22 +203,20 @@ impl Farewell {
     }
 }
 
-/// The frame by which grpc-go's clients learn to ping half as often.
+/// Builds the GOAWAY frame that makes grpc-go clients double their ping interval.
 fn go_away(last_stream: u32) -> Vec<u8> {
     const ENHANCE_YOUR_CALM: u32 = 11;
     const WORDS: &[u8] = b"too_many_pings";
-    let length = u8::try_from(8 + WORDS.len()).expect("it is short");
+    let length = u8::try_from(8 + WORDS.len()).expect("the payload is shorter than 256 bytes");
     let head = [0, 0, length, TYPE_GO_AWAY, 0, 0, 0, 0, 0];
     let numbers = [last_stream.to_be_bytes(), ENHANCE_YOUR_CALM.to_be_bytes()].concat();
     [&head, &numbers[..], WORDS].concat()
 }
 
-// === frames ===
-
-/// Bytes of the text with which a client opens HTTP/2.
+/// Length of the HTTP/2 client preface.
 pub(super) const PREFACE: usize = 24;
 
-/// Bytes in front of each frame: length, type, flags, stream.
+/// Length of a frame header: length, type, flags and stream ID.
 pub(super) const HEADER: usize = 9;
 
 const TYPE_HEADERS: u8 = 1;
@@ -227,21 +224,21 @@ const TYPE_PING: u8 = 6;
 const TYPE_GO_AWAY: u8 = 7;
 const FLAG_ACK: u8 = 1;
 
-/// Walks from frame to frame without looking into them.
+/// Tracks frame boundaries without parsing payloads.
 #[derive(Debug)]
 struct Frames {
     /// Bytes until the next header.
     skip: usize,
     header: [u8; HEADER],
     have: usize,
-    /// Whether the preface and the first frame's header were there.
+    /// Whether the preface and the first frame header have been seen.
     has_begun: bool,
-    /// The number of the last request.
+    /// The highest stream ID of a request.
     last_stream: u32,
 }
 
 impl Frames {
-    /// Frames that come after so many bytes of something else.
+    /// Expects the first frame after `skip` bytes.
     fn after(skip: usize) -> Self {
         Self {
             skip,
@@ -252,12 +249,12 @@ impl Frames {
         }
     }
 
-    /// Whether the last frame has ended, and no other has begun.
+    /// Whether the stream is at a frame boundary.
     fn are_whole(&self) -> bool {
         self.skip == 0 && self.have == 0
     }
 
-    /// How many pings begin in these bytes; acknowledgements of our own are none.
+    /// Returns the number of pings that start in `bytes`, excluding acknowledgements.
     fn pings(&mut self, mut bytes: &[u8]) -> u32 {
         let mut pings = 0;
         while !bytes.is_empty() {
@@ -286,8 +283,6 @@ impl Frames {
     }
 }
 
-// === police ===
-
 #[derive(Debug)]
 struct Police {
     policy: Policy,
@@ -306,7 +301,7 @@ impl Police {
         }
     }
 
-    /// Whether one more ping at this moment is borne. An answer since the last one pardons all.
+    /// Whether another ping is tolerated now. A response since the last ping resets the strikes.
     fn allows(&mut self, now: Instant, busy: bool, answered: u64) -> bool {
         let last = self.last.replace(now);
         if std::mem::replace(&mut self.answered, answered) != answered {
@@ -336,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn pings_are_counted_however_the_bytes_are_cut() {
+    fn pings_are_counted_across_reads() {
         let mut bytes = vec![b'P'; PREFACE];
         for (kind, flags, length) in [(4, 0, 6), (6, 0, 8), (0, 0, 300), (6, 1, 8), (6, 0, 8)] {
             bytes.extend(frame(kind, flags, length));
@@ -349,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn http2_has_begun_with_its_first_frame() {
+    fn http2_starts_with_the_first_frame() {
         let bytes = [vec![b'P'; PREFACE], frame(4, 0, 0)].concat();
         let mut frames = Frames::after(PREFACE);
         frames.pings(&bytes[..bytes.len() - 1]);
@@ -359,7 +354,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_has_begun_is_not_silent() {
+    async fn client_is_not_silent_after_the_preface() {
         for policy in [
             None,
             Some(Policy {
@@ -381,7 +376,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_pings_too_often_hears_why_it_has_to_go() {
+    async fn excessive_pings_get_goaway() {
         let policy = Policy {
             min_time: Duration::from_secs(60),
             permit_without_stream: true,
@@ -412,7 +407,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_third_early_ping_is_too_much() {
+    async fn third_early_ping_is_a_violation() {
         let policy = Policy {
             min_time: Duration::from_secs(60),
             permit_without_stream: false,
@@ -425,7 +420,7 @@ mod tests {
         assert!(police.allows(at(70), true, 0));
         assert!(police.allows(at(80), true, 0));
         assert!(!police.allows(at(90), true, 0));
-        // An answer in between starts the count anew.
+        // A response resets the count.
         assert!(police.allows(at(95), true, 1));
         assert!(police.allows(at(100), true, 1));
         // Without a call, even a minute is too early.

@@ -1,5 +1,5 @@
-//! TLS between processes that know each other's certificates beforehand: nobody has to vouch for
-//! them, and no others are believed.
+//! Mutual TLS with pinned certificates, for processes that already know each other's fingerprints.
+//! No CA is involved.
 
 use std::{fmt, sync::Arc};
 
@@ -18,48 +18,49 @@ use super::{
     tls::{ClientTls, ServerTls},
 };
 
-/// What stands in the certificates as the name of their holder. Nobody looks at it.
+/// The subject of the certificates. It is not verified.
 const SUBJECT: &str = "corten";
 
-/// HTTP/2 alone.
+/// Only HTTP/2 is offered.
 const PROTOCOL: &[u8] = b"h2";
 
 /// The SHA-256 of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Fingerprint(pub [u8; 32]);
 
-/// A certificate of this process, made when it starts, and its key, which leaves it never.
+/// This process's certificate and private key. They are generated at startup, and the key is never
+/// stored or sent.
 pub struct Identity {
     certificate: CertificateDer<'static>,
     key: PrivatePkcs8KeyDer<'static>,
 }
 
-/// Whose certificates are believed at the moment.
+/// Decides whether a fingerprint is currently trusted.
 pub type Believed = Arc<dyn Fn(Fingerprint) -> bool + Send + Sync>;
 
 impl Identity {
-    /// Makes a certificate.
+    /// Generates a self-signed certificate.
     ///
     /// # Errors
-    /// If the system gives no randomness.
+    /// If the system provides no randomness.
     pub fn generate() -> Result<Self, String> {
         let made = rcgen::generate_simple_self_signed(vec![SUBJECT.to_owned()]);
-        let made = made.map_err(|error| format!("cannot make a certificate: {error}"))?;
+        let made = made.map_err(|error| format!("failed to generate a certificate: {error}"))?;
         Ok(Self {
             certificate: made.cert.der().clone(),
             key: PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()),
         })
     }
 
-    /// By which others know it.
+    /// The fingerprint that peers pin.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.certificate)
     }
 
-    /// A server that lets nobody in but those who are believed.
+    /// Returns a server configuration that only accepts trusted clients.
     ///
     /// # Errors
-    /// If rustls does not take the certificate.
+    /// If rustls rejects the certificate.
     pub fn server(&self, believed: Believed) -> Result<ServerTls, String> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider.clone())
@@ -72,10 +73,10 @@ impl Identity {
         Ok(ServerTls::fixed(config))
     }
 
-    /// A client that talks to nobody but those who are believed.
+    /// Returns a client configuration that only accepts trusted servers.
     ///
     /// # Errors
-    /// If rustls does not take the certificate.
+    /// If rustls rejects the certificate.
     pub fn client(&self, believed: Believed) -> Result<ClientTls, String> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider.clone())
@@ -120,7 +121,7 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-/// Believes those whose certificates are known, on either side.
+/// Verifies client and server certificates by fingerprint.
 struct Pinned {
     signatures: Signatures,
     believed: Believed,
@@ -140,7 +141,7 @@ impl Pinned {
         match (self.believed)(fingerprint) {
             true => Ok(()),
             false => Err(Error::General(format!(
-                "the certificate {fingerprint} is no member's"
+                "the certificate {fingerprint} does not belong to a cluster member"
             ))),
         }
     }

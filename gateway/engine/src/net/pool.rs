@@ -1,10 +1,10 @@
-//! The connections of an HTTP client, which are used again for as long as they are good.
+//! The connection pool of an HTTP client.
 //!
-//! As Go's client does it: a request that was lost with a connection that had been idle is sent once more
-//! where that can do no harm, and one HTTP/2 connection more is opened when a server takes no more requests
-//! on those that there are. What Go's does not do: a connection whose server only says that it cannot, or
-//! whose address its name no longer has, is given up for another, which may lead to a server that can. So is one
-//! that was encrypted with certificates that have changed since: a server may look at their end with each request.
+//! As in Go, a request that fails on a reused connection is resent once if that is safe, and
+//! another HTTP/2 connection is opened when the server's stream limit is reached. Unlike in Go, a
+//! connection is also replaced if it only returns errors, if its name no longer resolves to its
+//! address, or if the TLS certificates have changed, because a server may check their expiry on
+//! every request.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -45,33 +45,33 @@ use super::{
     url::{bare, without_usual_port},
 };
 
-/// Bytes that a server may send for one request before somebody reads them: memory that it can make us hold.
+/// The receive window of one stream, which is memory that a server can fill.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 
-/// Requests at once on one HTTP/2 connection, whatever the server takes.
+/// Maximum concurrent requests on one HTTP/2 connection, even if the server allows more.
 const STREAMS_MAX: u32 = 128;
 
-/// Requests that a server is believed to take before it has said how many. No server says this number, so that
-/// it shows whether it has.
+/// The stream limit assumed until the server's SETTINGS arrive. No server uses this value, so a
+/// change shows that they have arrived.
 const STREAMS_UNTOLD: usize = 97;
 
-/// How long it may take to say so: it does when the connection opens.
+/// How long to wait for the server's SETTINGS, which it sends when the connection opens.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Bytes for all requests of a connection: enough for each of them, so that one whose answer nobody reads, a log that
-/// has to wait say, does not stop the others.
+/// The connection window. It covers all streams, so that one unread response, such as a paused log
+/// stream, does not block the others.
 const WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * STREAMS_MAX;
 
-/// How often a name is looked up whose connections are in use.
+/// How often the names of hosts with open connections are resolved again.
 const CONFIRM_EVERY: Duration = Duration::from_secs(60);
 
-/// How long a name server may take for it. Without an answer all stays as it is.
+/// The DNS timeout for that. After a timeout the connections are kept.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often connections are looked for that nobody has used for long.
+/// How often idle connections are checked for expiry.
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
 
-/// Headers by which a client says that a request can be repeated, as Go's knows them.
+/// Headers that mark a request as idempotent, as in Go.
 const REPEATABLE: [HeaderName; 2] = [
     HeaderName::from_static("idempotency-key"),
     HeaderName::from_static("x-idempotency-key"),
@@ -96,31 +96,31 @@ struct Shared {
     sweeper: OnceLock<AbortOnDropHandle<()>>,
 }
 
-/// Where requests go that can share a connection.
+/// The scheme and authority that identify a host's connections.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Origin(Scheme, Authority);
 
-/// The connections to one place.
+/// The connections to one origin.
 #[derive(Default)]
 struct Host {
     known: Mutex<Known>,
-    /// A connection can be used again.
+    /// Notified when a connection becomes available.
     freed: Notify,
-    /// Held while one is opened that may be enough for all who wait.
+    /// Held while opening a connection that all waiters may be able to share.
     opening: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct Known {
-    /// Each for one request at a time; the one that was used last stands last.
+    /// Idle HTTP/1 connections, most recently used last.
     idle: Vec<Kept<Exclusive>>,
-    /// Each for many requests.
+    /// HTTP/2 connections.
     shared: Vec<Kept<Multiplexed>>,
-    /// Whether the server was last seen to take one request at a time.
+    /// Whether the last connection negotiated HTTP/1.
     is_exclusive: bool,
-    /// Why no connection could be opened, and when.
+    /// The last connection error, and its time.
     failure: Option<(Instant, NoAnswer)>,
-    /// When the name was last looked up, and what it was then; nothing if that is not known.
+    /// When the name was last resolved. `addresses` is the result, or empty if it is unknown.
     confirmed: Option<Instant>,
     addresses: HashSet<IpAddr>,
 }
@@ -139,7 +139,7 @@ struct Exclusive {
 struct Multiplexed {
     sender: http2::SendRequest<Full<Bytes>>,
     standing: Arc<Standing>,
-    /// One more reference than there are requests under way.
+    /// The reference count is one more than the number of requests in flight.
     streams: Arc<()>,
 }
 
@@ -148,44 +148,42 @@ enum Connection {
     Multiplexed(Multiplexed),
 }
 
-/// What is known of a connection, whoever uses it.
+/// Connection state shared by all of its users.
 struct Standing {
     opened: Instant,
-    /// None behind a proxy, which looks names up by itself.
+    /// `None` with a proxy, which resolves names itself.
     address: Option<SocketAddr>,
-    /// With what it was encrypted, if it is.
+    /// The TLS configuration, if the connection is encrypted.
     encryption: Option<Arc<ClientConfig>>,
-    /// Whether a proxy reads the requests.
+    /// Whether requests go to a forwarding proxy.
     is_proxied: bool,
     has_answered: AtomicBool,
     failures: Failures,
-    /// Requests that the server takes at once.
+    /// The server's limit on concurrent streams.
     streams_max: AtomicUsize,
 }
 
-/// The body of an answer. While it is read, its connection has one request more under way.
+/// A response body. It counts as a request in flight until it is dropped.
 #[derive(Debug)]
 pub struct Body {
     inner: Incoming,
     _stream: Option<Arc<()>>,
 }
 
-/// Why a request has no answer.
+/// A request that got no response.
 struct Lost {
     why: NoAnswer,
     /// The request, if nothing of it was sent.
     unsent: Option<Request<Full<Bytes>>>,
-    /// Whether its answer may never have begun.
+    /// Whether the response may never have started.
     is_lost: bool,
-    /// Whether the server says that it has not looked at it.
+    /// Whether the server refused the stream without processing it.
     is_refused: bool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
-
-// === impl Pool ===
 
 impl Pool {
     pub(super) fn new(dialer: Dialer, settings: &Settings) -> Self {
@@ -219,7 +217,7 @@ impl Pool {
         }
     }
 
-    /// Sends a request and gives back what answers.
+    /// Sends a request and returns the response.
     pub(super) async fn send(
         &self,
         mut request: Request<Full<Bytes>>,
@@ -239,7 +237,7 @@ impl Pool {
             Some(again) if was_used => again,
             _ => return Err(lost.why),
         };
-        // Others that have been idle as long may be as dead.
+        // Other idle connections may be dead too, so use a new one.
         let now = Some(Instant::now());
         let connection = self.connection(&origin, &host, now).await?;
         let answered = self.exchange(&host, connection, request).await;
@@ -254,8 +252,8 @@ impl Pool {
         hosts.entry(origin.clone()).or_default().clone()
     }
 
-    /// A connection for one request: one that is there and was opened after this moment, if there is one, or
-    /// another.
+    /// Returns a connection for one request. An existing one is only used if it was opened after
+    /// `after`.
     async fn connection(
         &self,
         origin: &Origin,
@@ -266,13 +264,13 @@ impl Pool {
         if let Some(found) = self.shared.take(host, after) {
             return Ok(found);
         }
-        // The connection of the answer that was just read may be on its way back.
+        // The connection of the previous response may be about to return to the pool.
         tokio::task::yield_now().await;
         if let Some(found) = self.shared.take(host, after) {
             return Ok(found);
         }
         let began = Instant::now();
-        // Who speaks HTTP/2 needs one connection for many requests: the first is waited for.
+        // With HTTP/2 one connection serves many requests, so wait for the first one.
         let may_share = origin.0 == Scheme::HTTPS && self.shared.idle_per_host > 0;
         let is_exclusive = || lock(&host.known).is_exclusive;
         let mut turn = None;
@@ -288,8 +286,8 @@ impl Pool {
             }
         }
         let _turn = turn.filter(|_| !is_exclusive());
-        // It is opened whether or not somebody still waits for it: a connection that is nearly there is
-        // not to be thrown away because another one came free.
+        // The dial continues even if the caller gets another connection first, so that a nearly
+        // established one is not wasted.
         let (ready, mut opened) = oneshot::channel();
         let (shared, own_host, own_origin) = (self.shared.clone(), host.clone(), origin.clone());
         tokio::spawn(async move {
@@ -302,7 +300,7 @@ impl Pool {
             let freed = host.freed.notified();
             tokio::select! {
                 opened = &mut opened => {
-                    let ended = |_| Err(NoAnswer("the process is ending".to_owned()));
+                    let ended = |_| Err(NoAnswer("the process is shutting down".to_owned()));
                     return opened.unwrap_or_else(ended);
                 }
                 () = freed => if let Some(found) = self.shared.take(host, after) {
@@ -328,7 +326,7 @@ impl Pool {
                 standing.judge(response.status());
                 let (shared, host) = (self.shared.clone(), host.clone());
                 if shared.idle_per_host > 0 && !standing.failures.are_too_many() {
-                    // It is free once the body was read.
+                    // The connection is available again once the body has been read.
                     tokio::spawn(async move {
                         if connection.sender.ready().await.is_ok() {
                             shared.keep(&host, connection);
@@ -352,7 +350,8 @@ impl Pool {
         }
     }
 
-    /// Looks a name up again, if that is due, and forgets the connections to addresses that it no longer has.
+    /// Resolves the name again if that is due, so that connections to outdated addresses are
+    /// dropped.
     fn confirm(&self, origin: &Origin, host: &Arc<Host>) {
         let name = bare(origin.1.host());
         let mut known = lock(&host.known);
@@ -370,7 +369,7 @@ impl Pool {
         let name = name.to_owned();
         tokio::spawn(async move {
             let found = timeout(CONFIRM_TIMEOUT, lookup_host((name, port))).await;
-            // Nobody is told to go away by a name server in trouble.
+            // A DNS failure must not close working connections.
             if let Ok(Ok(found)) = found {
                 lock(&host.known).addresses = found.map(|address| address.ip()).collect();
             }
@@ -378,16 +377,14 @@ impl Pool {
     }
 }
 
-// === impl Shared ===
-
 impl Shared {
-    /// Opens a connection. One that many can use is known at once.
+    /// Opens a connection. An HTTP/2 connection is added to the pool immediately.
     async fn open(self: &Arc<Self>, origin: &Origin, host: &Host) -> Result<Connection, NoAnswer> {
         let opened = self.handshake(origin).await;
         let mut known = lock(&host.known);
         match &opened {
             Ok(connection) => {
-                // A name may have got it since it was looked up.
+                // The address may have been added to the name since the last lookup.
                 let address = connection.standing().address;
                 if !known.addresses.is_empty() {
                     known.addresses.extend(address.map(|address| address.ip()));
@@ -442,7 +439,8 @@ impl Shared {
         let own = standing.clone();
         let told = Arc::new(Notify::new());
         let tell = told.clone();
-        // How much the server takes is known only to the connection, which ends with its last user.
+        // Only the connection future knows the server's stream limit. It ends when its last user is
+        // dropped.
         tokio::spawn(std::future::poll_fn(move |context| {
             let polled = Pin::new(&mut connection).poll(context).map(|_| ());
             let streams_max = connection.current_max_send_streams();
@@ -453,7 +451,7 @@ impl Shared {
             polled
         }));
         sender.ready().await.map_err(failed)?;
-        // More requests than it takes would wait on this connection for ever behind some that do not end.
+        // Requests above the limit could wait indefinitely behind responses that never end.
         let _ = timeout(SETTINGS_TIMEOUT, told.notified()).await;
         Ok(Connection::Multiplexed(Multiplexed {
             sender,
@@ -462,7 +460,7 @@ impl Shared {
         }))
     }
 
-    /// A connection that is free, and was opened after this moment if one is given.
+    /// Takes an available connection that was opened after `after`, if that is given.
     fn take(&self, host: &Host, after: Option<Instant>) -> Option<Connection> {
         let encryption = self.dialer.encryption();
         let mut known = lock(&host.known);
@@ -480,7 +478,7 @@ impl Shared {
         Some(Connection::Exclusive(known.idle.remove(at).connection))
     }
 
-    /// Keeps a connection that is free for the next request.
+    /// Returns an idle connection to the pool.
     fn keep(self: &Arc<Self>, host: &Host, connection: Exclusive) {
         let mut known = lock(&host.known);
         if known.idle.len() >= self.idle_per_host {
@@ -495,7 +493,7 @@ impl Shared {
         self.sweep();
     }
 
-    /// Sees to it that connections end that nobody uses.
+    /// Starts the task that closes expired connections.
     fn sweep(self: &Arc<Self>) {
         self.sweeper.get_or_init(|| {
             let shared = Arc::downgrade(self);
@@ -524,10 +522,9 @@ async fn sweep(shared: Weak<Shared>) {
     }
 }
 
-// === impl Known ===
-
 impl Known {
-    /// Forgets the connections that are closed, or not to be used again. New ones are encrypted with this.
+    /// Removes connections that are closed or must not be reused. `encryption` is the current TLS
+    /// configuration.
     fn forget(&mut self, idle_timeout: Option<Duration>, encryption: Option<&Arc<ClientConfig>>) {
         let Self {
             idle,
@@ -555,7 +552,7 @@ impl Known {
         });
     }
 
-    /// The addresses to which there are connections.
+    /// The addresses of the open connections.
     fn addresses_in_use(&self) -> impl Iterator<Item = IpAddr> {
         let idle = self.idle.iter().map(|kept| &kept.connection.standing);
         let shared = self.shared.iter().map(|kept| &kept.connection.standing);
@@ -563,8 +560,6 @@ impl Known {
         addresses.map(|address| address.ip())
     }
 }
-
-// === impl Connection ===
 
 impl Connection {
     fn standing(&self) -> &Arc<Standing> {
@@ -587,21 +582,19 @@ impl Multiplexed {
 }
 
 impl Standing {
-    /// Learns from an answer.
+    /// Records the status of a response.
     fn judge(&self, status: StatusCode) {
         self.has_answered.store(true, Ordering::Relaxed);
         self.failures.count(is_of_server(status));
     }
 }
 
-// === impl Origin ===
-
 impl Origin {
     fn of(uri: &Uri) -> Result<Self, NoAnswer> {
         match (uri.scheme(), uri.authority()) {
             (Some(scheme), Some(authority)) => Ok(Self(scheme.clone(), authority.clone())),
             _ => Err(NoAnswer(format!(
-                "{uri} is no URL with a scheme and a host"
+                "{uri} is not a URL with a scheme and a host"
             ))),
         }
     }
@@ -615,9 +608,7 @@ impl Origin {
     }
 }
 
-// === requests ===
-
-/// Whether a request may be sent twice, in Go's eyes.
+/// Whether a request is safe to resend, by Go's rules.
 fn is_repeatable(request: &Request<Full<Bytes>>) -> bool {
     matches!(
         *request.method(),
@@ -627,7 +618,7 @@ fn is_repeatable(request: &Request<Full<Bytes>>) -> bool {
         .any(|name| request.headers().contains_key(name))
 }
 
-/// Writes where a request goes as HTTP/1.1 has it: the host in a header, the whole URL only for a proxy.
+/// Sets the `Host` header and the HTTP/1.1 request target. Only a proxy gets the absolute URL.
 fn write_place(request: &mut Request<Full<Bytes>>, is_proxied: bool) {
     let uri = request.uri().clone();
     if !request.headers().contains_key(header::HOST)
@@ -660,11 +651,11 @@ impl Lost {
             reason == Some(h2::Reason::REFUSED_STREAM),
         );
         let words = sentence(error);
-        // So a server says in its own protocol that it was not asked in that.
+        // This error means that the server responded in another protocol.
         let advice = match is_open && words.contains("invalid HTTP version") {
             true => {
-                ": at this port it may speak TLS, then write https; or gRPC, and OTLP over HTTP has another \
-                 port, mostly 4318"
+                ": this port may use TLS, so try https; or it may serve gRPC, whereas \
+                 OTLP/HTTP usually uses port 4318"
             }
             false => "",
         };
@@ -677,10 +668,8 @@ impl Lost {
     }
 }
 
-// === impl Body ===
-
 impl Body {
-    /// The body for those who want hyper's own.
+    /// Returns the underlying hyper body.
     pub fn into_incoming(self) -> Incoming {
         self.inner
     }

@@ -1,7 +1,8 @@
-//! Which proxy a connection goes through: the one an argument names, or the environment's.
+//! Selects the proxy for a connection, from an argument or the environment.
 //!
-//! The rules are those of Go's clients, which all of Alloy's components have: a proxy that is named alone
-//! takes every request; one from the environment, or with exceptions, leaves this machine itself out.
+//! The rules are Go's, which all Alloy components follow. An explicit proxy without exceptions is
+//! used for every request. A proxy from the environment, or one with exceptions, is not used for
+//! loopback.
 
 use std::net::IpAddr;
 
@@ -12,7 +13,7 @@ use http::{
 
 use super::url::{Account, bare, place, with_port, without_account};
 
-/// The rule by which a destination gets its proxy.
+/// A proxy configuration.
 #[derive(Debug, Default)]
 pub struct Proxy {
     http: Option<Route>,
@@ -21,12 +22,12 @@ pub struct Proxy {
     exceptions: Option<Exceptions>,
 }
 
-/// A proxy that a connection goes through.
+/// One proxy server.
 #[derive(Clone, Debug)]
 pub struct Route {
-    /// Where the proxy listens; without name and password.
+    /// The proxy's URL, without credentials.
     pub address: Uri,
-    /// In whose name it is asked.
+    /// The credentials for the proxy.
     account: Option<Account>,
 }
 
@@ -56,12 +57,12 @@ impl Proxy {
         }
     }
 
-    /// One proxy for every destination, `http://user:password@host:port`, of which the scheme may be left out,
-    /// or `socks5://host:port`.
+    /// Uses one proxy for every destination: `http://user:password@host:port`, where the scheme is
+    /// optional, or `socks5://host:port`.
     ///
     /// # Errors
-    /// If the address is not that of a proxy that can be spoken to. It is not repeated in full: it may
-    /// hold a password.
+    /// If the URL is invalid or has an unsupported scheme. The message omits the URL, which may
+    /// contain a password.
     pub fn explicit(address: &str) -> Result<Self, String> {
         let route = Route::parse(address)?;
         if !matches!(
@@ -69,7 +70,7 @@ impl Proxy {
             Some("http" | "https" | "socks5" | "socks5h")
         ) {
             return Err(format!(
-                "proxy_url has the scheme {:?}, which no known proxy has: write http://host:port or \
+                "proxy_url has the unsupported scheme {:?}: use http://host:port or \
                  socks5://host:port",
                 route.address.scheme_str().unwrap_or_default()
             ));
@@ -81,8 +82,8 @@ impl Proxy {
         })
     }
 
-    /// The same for every destination but this machine and those in `except`: addresses, networks and
-    /// domains, each with a port if only that is meant, with commas between them.
+    /// Like [`explicit`](Self::explicit), except for loopback and for `except`, a comma-separated
+    /// list of addresses, networks and domains with optional ports.
     ///
     /// # Errors
     /// As [`explicit`](Self::explicit).
@@ -105,10 +106,10 @@ impl Proxy {
         route.clone().filter(|_| !is_excepted)
     }
 
-    /// The proxy through which a tunnel to this destination goes. As in other gRPC clients it is
-    /// the one for `https`, encrypted or not: what it sees is a tunnel in either case.
+    /// Returns the proxy for a tunnel to this destination. As in other gRPC clients, this is the
+    /// `https` proxy even without TLS, because the proxy sees a tunnel either way.
     pub fn tunnel(&self, destination: &Uri) -> Option<Route> {
-        // The port stays what it was, for exceptions that name one.
+        // Keep the original port, for exceptions that specify one.
         let mut parts = with_port(destination)?.into_parts();
         parts.scheme = Some(Scheme::HTTPS);
         self.route(&Uri::from_parts(parts).ok()?)
@@ -116,12 +117,12 @@ impl Proxy {
 }
 
 impl Route {
-    /// Without a scheme it is HTTP, as people write it.
+    /// Parses a proxy URL. The default scheme is `http`.
     fn parse(text: &str) -> Result<Self, String> {
         if !text.is_empty() && !text.contains("://") {
             return Self::parse(&format!("http://{text}"));
         }
-        let wrong = |why: &str| format!("proxy_url {why}: write http://host:port");
+        let wrong = |why: &str| format!("proxy_url {why}: use http://host:port");
         let uri: Uri = text.parse().map_err(|_| wrong("is not a URL"))?;
         let (Some(scheme), Some(_)) = (uri.scheme(), uri.host().filter(|host| !host.is_empty()))
         else {
@@ -137,42 +138,40 @@ impl Route {
         })
     }
 
-    /// Whether the proxy is asked to pass single requests on, rather than to open a tunnel.
+    /// Whether requests are forwarded by the proxy instead of tunnelled.
     ///
-    /// Plain HTTP is passed on: many proxies allow `CONNECT` to port 443 only.
+    /// Plain HTTP is forwarded, because many proxies only allow `CONNECT` to port 443.
     pub fn forwards(&self, destination: &Uri) -> bool {
         destination.scheme() == Some(&Scheme::HTTP) && !self.is_socks()
     }
 
-    /// Whether the proxy speaks SOCKS and not HTTP.
+    /// Whether this is a SOCKS proxy.
     pub fn is_socks(&self) -> bool {
         matches!(self.address.scheme_str(), Some("socks5" | "socks5h"))
     }
 
-    /// In whose name the proxy is asked, if in somebody's.
+    /// The credentials for the proxy, if any.
     pub fn account(&self) -> Option<&Account> {
         self.account.as_ref()
     }
 
-    /// What an HTTP proxy wants in `Proxy-Authorization`; marked sensitive.
+    /// The `Proxy-Authorization` value, marked as sensitive.
     pub fn authorization(&self) -> Option<HeaderValue> {
         self.account.as_ref().map(Account::basic)
     }
 }
 
-// === NO_PROXY ===
-
-/// What is asked without a proxy, beside this machine.
+/// The destinations that bypass the proxy, in addition to loopback.
 #[derive(Debug, Default)]
 struct Exceptions(Vec<Exception>);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Exception {
     Everything,
-    /// A network, by an address in it and the bits that count.
+    /// A network, as an address and a prefix length.
     Network(IpAddr, u8),
     Address(IpAddr, Option<u16>),
-    /// `.example.com`, and whether `example.com` itself is meant, too.
+    /// A domain suffix such as `.example.com`, and whether `example.com` itself matches too.
     Domain(String, bool, Option<u16>),
 }
 
@@ -266,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_explicit_proxy_takes_every_destination_and_keeps_its_password_to_itself() {
+    fn explicit_proxy_applies_everywhere_and_hides_its_password() {
         let proxy = Proxy::explicit("http://me:p%40ss@proxy:3128").unwrap();
         for destination in [
             "http://localhost:1/",
@@ -286,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_proxy_is_refused_by_name() {
+    fn invalid_proxy_urls_are_rejected() {
         let plain = Proxy::explicit("user:key@proxy:3128").unwrap();
         let route = plain.route(&uri("http://a")).unwrap();
         assert_eq!(route.address, "http://proxy:3128/");
@@ -301,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_three_variables_of_go_count() {
+    fn only_the_variables_that_go_reads_apply() {
         let variables = [
             ("ALL_PROXY", "socks5://elsewhere:1"),
             ("http_proxy", "plain:1"),
@@ -328,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn exceptions_are_read_as_go_reads_them() {
+    fn no_proxy_is_parsed_as_in_go() {
         let table = [
             ("example.com", "example.com a.example.com", "notexample.com"),
             (".example.com", "a.example.com", "example.com"),

@@ -1,7 +1,8 @@
-//! A read buffer that a connection has only while something is in it.
+//! A read buffer that a connection only holds while it contains data.
 //!
-//! h2 asks the system for 8 KiB at a time and TLS for 4, and a call of the system costs as much as a copy of ten times
-//! that. A buffer for each of thousands of connections would mostly stand empty, so each thread has one to lend.
+//! h2 reads 8 KiB at a time and TLS 4 KiB, and a system call costs as much as copying ten times
+//! that. Permanent buffers for thousands of connections would mostly be empty, so each thread lends
+//! out one.
 
 use std::{
     cell::Cell,
@@ -15,7 +16,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 use super::reading::Reader;
 
-/// Room from which on a reader is served without a copy.
+/// Reads of at least this size bypass the buffer.
 const DIRECT_MIN: usize = 32 << 10;
 
 thread_local! {
@@ -26,12 +27,13 @@ pub(super) struct ReadAhead {
     capacity: usize,
     bytes: Vec<u8>,
     unread: Range<usize>,
-    /// Whether the last read was a large one. The next is for a header then, behind which another large one comes.
+    /// Whether the last read bypassed the buffer. The next one is then usually a frame header
+    /// before another large read.
     was_direct: bool,
 }
 
 impl ReadAhead {
-    /// Reads up to so many bytes at once.
+    /// Reads up to `capacity` bytes at once.
     pub(super) fn new(capacity: usize) -> Self {
         Self {
             capacity,
@@ -96,7 +98,7 @@ mod tests {
     const CAPACITY: usize = 64 << 10;
 
     #[tokio::test]
-    async fn connections_of_one_thread_each_get_their_own_bytes() {
+    async fn connections_on_one_thread_do_not_mix_bytes() {
         let read = async |seed: u64| {
             let mut random = StdRng::seed_from_u64(seed);
             let sent: Vec<u8> = (0..400_000).map(|_| random.random()).collect();
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_reads_share_a_call_and_nothing_is_held_behind_them() {
+    async fn small_reads_share_one_system_call_and_release_the_buffer() {
         let mut pieces = Pieces::new(&[7; CAPACITY], || CAPACITY);
         let mut ahead = ReadAhead::new(CAPACITY);
         for _ in 0..16 {

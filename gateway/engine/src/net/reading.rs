@@ -1,4 +1,4 @@
-//! A connection whose reads go through something, and whose writes do not.
+//! Wraps a connection to intercept its reads. Writes pass through.
 
 use std::{
     io::{self, IoSlice},
@@ -8,7 +8,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A way to read a connection.
+/// A filter for the reads of a connection.
 pub(super) trait Reader: Unpin {
     /// As [`AsyncRead::poll_read`].
     fn poll_read(
@@ -18,7 +18,7 @@ pub(super) trait Reader: Unpin {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>>;
 
-    /// A connection that is read in this way.
+    /// Applies this filter to `stream`.
     fn over<S>(self, stream: S) -> Reading<Self, S>
     where
         Self: Sized,
@@ -74,12 +74,12 @@ impl<R: Reader, S: AsyncWrite + Unpin> AsyncWrite for Reading<R, S> {
     }
 }
 
-/// Bytes that come in pieces, with a pause before each.
+/// A test stream that returns bytes in pieces, and is pending before each.
 #[cfg(test)]
 pub(super) struct Pieces {
     left: std::collections::VecDeque<bytes::Bytes>,
     has_paused: bool,
-    /// Reads that have brought something.
+    /// The number of reads that returned data.
     pub(super) reads: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Questions to DNS that the system's own lookup of addresses does not ask.
+//! DNS queries that the system's address lookup does not support.
 
 use std::net::IpAddr;
 
@@ -12,33 +12,33 @@ use hickory_resolver::{
 
 use crate::boxed;
 
-/// Asks for names as they are written and as the system's search list completes them, and knows what does not
-/// exist from what could not be found out.
+/// A resolver that applies the search list, and distinguishes a nonexistent name from a failed
+/// lookup.
 pub struct Names {
     resolver: TokioResolver,
     search: Vec<Name>,
-    /// Points in a name with which it is asked for as it is written before it is completed.
+    /// `ndots`: a name with at least this many dots is tried as is before the search list.
     points: usize,
 }
 
 impl Names {
-    /// Asks as the system says now.
+    /// Uses the system's current DNS configuration.
     ///
     /// # Errors
-    /// If the system's configuration cannot be read.
+    /// If that configuration cannot be read.
     pub fn of_system() -> Result<Self, NetError> {
         let (config, options) = read_system_conf()?;
         Self::new(config, options)
     }
 
-    /// Asks these servers.
+    /// Uses the given DNS configuration.
     ///
     /// # Errors
-    /// If the configuration is none.
+    /// If it is invalid.
     pub fn new(config: ResolverConfig, mut options: ResolverOpts) -> Result<Self, NetError> {
         options.cache_size = 0;
         options.use_hosts_file = ResolveHosts::Never;
-        // Without it an answer of more than 512 bytes has to be asked for again over TCP.
+        // Without EDNS, a response above 512 bytes needs a second query over TCP.
         options.edns0 = true;
         let (search, points) = (config.search().to_vec(), options.ndots);
         let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
@@ -49,10 +49,10 @@ impl Names {
         })
     }
 
-    /// The records of the first of the possible names that exists; nothing if none does.
+    /// Returns the records of the first candidate name that exists, or none if no candidate exists.
     ///
     /// # Errors
-    /// If no server answers for a name, and no other exists: then nobody knows.
+    /// If a query fails and no other candidate exists, so that the result is unknown.
     #[boxed]
     pub async fn records(&self, name: &str, kind: RecordType) -> Result<Vec<RData>, NetError> {
         let mut trouble = None;
@@ -63,7 +63,7 @@ impl Names {
                     return Ok(answers.map(|answer| answer.data.clone()).collect());
                 }
                 Err(error) if error.is_nx_domain() => {}
-                // There is such a name, without such a record.
+                // The name exists, but has no record of this type.
                 Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
                 Err(error) => trouble = Some(error),
             }
@@ -71,14 +71,14 @@ impl Names {
         trouble.map_or(Ok(Vec::new()), Err)
     }
 
-    /// What a name may stand for, in the order in which resolvers try it.
+    /// Returns the candidates for a name, in the order in which resolvers try them.
     fn possible(&self, name: Name) -> Vec<Name> {
         if name.is_fqdn() {
             return vec![name];
         }
         let points = usize::from(name.num_labels()).saturating_sub(1);
         let completed = self.search.iter().filter_map(|domain| {
-            // What gets too long is no name.
+            // Skip candidates that exceed the length limit.
             let mut name = name.clone().append_domain(domain).ok()?;
             name.set_fqdn(true);
             Some(name)
@@ -96,10 +96,10 @@ impl Names {
     }
 }
 
-/// A resolver that asks as the system says, and each time anew.
+/// Returns a resolver with the system's configuration and no cache.
 ///
 /// # Errors
-/// If the system's configuration cannot be read.
+/// If that configuration cannot be read.
 pub fn resolver() -> Result<TokioResolver, NetError> {
     let mut builder = TokioResolver::builder(TokioRuntimeProvider::default())?;
     let options = builder.options_mut();
@@ -108,10 +108,10 @@ pub fn resolver() -> Result<TokioResolver, NetError> {
     builder.build()
 }
 
-/// Hosts and ports that the SRV records of a name give.
+/// Returns the hosts and ports in a name's SRV records.
 ///
 /// # Errors
-/// If nobody answers, or there are none.
+/// If the lookup fails or there are no records.
 #[boxed]
 pub async fn services(name: &str) -> Result<Vec<(String, u16)>, NetError> {
     let answer = resolver()?.lookup(name, RecordType::SRV).await?;
@@ -126,8 +126,8 @@ pub async fn services(name: &str) -> Result<Vec<(String, u16)>, NetError> {
         .collect())
 }
 
-/// The names of an address, from the system's file of hosts or from DNS; none if nobody knows any. Those with a
-/// domain end with a point, as Alloy has them.
+/// Returns the names of an address from `/etc/hosts` or reverse DNS, if it has any. As in Alloy,
+/// names with a domain end with a dot.
 #[boxed]
 pub async fn names_of(address: IpAddr) -> Vec<String> {
     let Ok(resolver) =

@@ -1,7 +1,7 @@
-//! Accepting connections and serving HTTP/1 and HTTP/2 on them, within limits.
+//! Serves HTTP/1 and HTTP/2 connections within limits.
 //!
-//! hyper and h2 bound the parts of a request; how long a connection may stay is decided by its watch, in
-//! one place for both versions.
+//! hyper and h2 limit the size of requests. Connection lifetimes are handled in one place for both
+//! versions, in the `lifetime` module.
 
 use std::{
     convert::Infallible,
@@ -46,52 +46,53 @@ use super::{
 };
 use crate::boxed;
 
-/// Open connections of one server: with all of them idle some hundred megabytes.
+/// The default limit on open connections per server. That many idle connections use a few hundred
+/// megabytes.
 pub const CONNECTIONS: usize = 8192;
 
-/// Time for the first request's headers, and for the TLS handshake before it.
+/// Timeout for the TLS handshake, and for the headers of the first request.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Calls in progress on one HTTP/2 connection, where nothing else is said.
+/// The default limit on concurrent streams per HTTP/2 connection.
 const CONCURRENT_STREAMS: u32 = 256;
 
-/// Flow-control window of one stream: a large request goes out without waiting for the network's
-/// round trip. It is filled only while a handler reads, against the memory budget.
+/// Flow-control window of one stream, large enough that a request does not wait for a round trip.
+/// It is only replenished while a handler reads within the memory budget.
 pub(super) const STREAM_WINDOW: u32 = 4 << 20;
 
 /// Flow-control window of a connection: two streams at full speed.
 pub(super) const CONNECTION_WINDOW: u32 = 8 << 20;
 
-/// Largest HTTP/2 frame taken: fewer wake-ups for large requests than the standard's 16 KiB. Half a frame is
-/// outside the memory budget, and a slow client is not heard of until it is whole.
+/// Maximum HTTP/2 frame size. It causes fewer wakeups than the standard 16 KiB, but an incomplete
+/// frame is outside the memory budget and hides a slow client's progress.
 const FRAME_SIZE: u32 = 64 << 10;
 
-/// Headers of a request, decoded, in bytes: tokens and a few dozen fields.
+/// Maximum decoded size of the request headers, enough for tokens and a few dozen fields.
 pub(super) const HEADER_LIST_SIZE: u32 = 16 << 10;
 
-/// Header fields of a request over HTTP/1.
+/// Maximum number of header fields in an HTTP/1 request.
 const HEADERS_MAX: usize = 100;
 
 /// Streams that a client may open and reset before they are accepted (CVE-2023-44487).
 pub(super) const PENDING_RESETS: usize = 20;
 
-/// Bytes that are read from a client of gRPC at once, where nothing else is said: a burst of small calls.
+/// The default read buffer size for gRPC, which holds a burst of small calls.
 const GRPC_READ_BUFFER: usize = 64 << 10;
 
-/// Read buffer of an HTTP/1 connection at most, which also bounds its headers.
+/// Maximum read buffer size of an HTTP/1 connection. It also limits the size of the headers.
 const HTTP1_BUFFER: usize = 64 << 10;
 
-/// The versions of HTTP that a server speaks.
+/// The HTTP versions that a server supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Versions {
-    /// HTTP/1.1, and HTTP/2 where the client asks for it.
+    /// HTTP/1.1 and HTTP/2.
     All,
-    /// HTTP/2 alone, for gRPC.
+    /// Only HTTP/2, for gRPC.
     Http2,
 }
 
 impl Versions {
-    /// The names of the versions in the TLS handshake, best first.
+    /// The ALPN protocol names, in order of preference.
     pub fn alpn(self) -> &'static [&'static str] {
         match self {
             Self::All => &["h2", "http/1.1"],
@@ -100,36 +101,36 @@ impl Versions {
     }
 }
 
-/// The limits of a server that its owner may choose.
+/// The configurable limits of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Open connections.
+    /// Maximum number of open connections.
     pub connections: usize,
-    /// Time for a connection's first request to begin, and where only HTTP/2 is spoken for HTTP/2
-    /// itself: gRPC clients connect ahead of their first call.
+    /// Timeout for a connection's first request. A gRPC server only waits for the HTTP/2 preface,
+    /// because its clients connect before their first call.
     pub header_timeout: Duration,
-    /// How long a connection may be without a request; none is for ever.
+    /// How long a connection may be idle; `None` means no limit.
     pub idle_timeout: Option<Duration>,
-    /// How old a connection may become, give or take a tenth; none is any age.
+    /// Maximum age of a connection, with 10% jitter; `None` means no limit.
     pub age: Option<Duration>,
-    /// Time for requests in progress after that age; none is as long as they take.
+    /// Time for requests in flight after the maximum age; `None` means no limit.
     pub age_grace: Option<Duration>,
     /// Whether a connection serves more than one request.
     pub keep_alive: bool,
-    /// Calls in progress on one HTTP/2 connection.
+    /// Maximum concurrent streams per HTTP/2 connection.
     pub concurrent_streams: u32,
-    /// Largest HTTP/2 frame that any connection may hold outside the memory budget, in bytes. A message that comes in
-    /// one is not copied.
+    /// The largest HTTP/2 frame that every connection may buffer outside the memory budget, in
+    /// bytes. A message that fits into one frame is not copied.
     pub frame_size: u32,
-    /// How often a silent HTTP/2 client is pinged; none is never.
+    /// How often an idle HTTP/2 client is pinged; `None` disables pings.
     pub ping_interval: Option<Duration>,
-    /// Time for the answer to a ping.
+    /// Timeout for the response to a ping.
     pub ping_timeout: Duration,
-    /// What HTTP/2 clients may do with pings of their own; none is anything.
+    /// Limits on the clients' own pings; `None` means no limit.
     pub ping_policy: Option<Policy>,
-    /// Bytes that are read from the system at once; none is what suits the protocol.
+    /// Size of the read buffer; `None` uses the protocol's default.
     pub read_buffer: Option<usize>,
-    /// Bytes of answers that may wait for one HTTP/2 stream; none is the library's number.
+    /// Size of the send buffer per HTTP/2 stream; `None` uses h2's default.
     pub write_buffer: Option<usize>,
 }
 
@@ -153,20 +154,20 @@ impl Default for Limits {
     }
 }
 
-/// A server before it listens.
+/// The settings of a server.
 #[derive(Debug)]
 pub struct Server {
-    /// What its connections may do.
+    /// Limits for its connections.
     pub limits: Limits,
-    /// What it speaks.
+    /// The supported HTTP versions.
     pub versions: Versions,
-    /// How it encrypts, if it does.
+    /// The TLS settings, if any.
     pub tls: Encryption,
 }
 
 impl Server {
-    /// Serves until told to stop; then accepts nothing more, lets requests in progress finish, and
-    /// returns when the last connection has gone.
+    /// Serves until `stop` is cancelled. Then it stops accepting, lets requests in flight finish,
+    /// and returns when the last connection has closed.
     pub fn serve<S, B>(
         self,
         listener: Listener,
@@ -183,7 +184,7 @@ impl Server {
         self.serve_any(listener, Served::Http(Arc::new(Typed(service))), stop)
     }
 
-    /// The same for unary calls of gRPC.
+    /// Like [`Server::serve`], for unary gRPC calls.
     pub fn serve_grpc(
         self,
         listener: Listener,
@@ -262,10 +263,10 @@ impl Server {
         }
     }
 
-    /// Wraps a connection in what the settings ask for.
+    /// Adds buffering, TLS and ping enforcement to a connection.
     async fn open(&self, stream: Stream, activity: &Arc<Activity>) -> Option<Box<dyn Wire>> {
         let (stream, is_grpc) = (Lingering::new(stream), self.versions == Versions::Http2);
-        // Below TLS, which by itself asks the system for 4 KiB at a time.
+        // The buffer is below TLS, which by itself reads only 4 KiB at a time.
         let read_buffer = self
             .limits
             .read_buffer
@@ -298,8 +299,8 @@ impl Server {
     fn builder(&self, executor: RequestExecutor) -> auto::Builder<RequestExecutor> {
         let limits = &self.limits;
         let mut builder = auto::Builder::new(executor);
-        // hyper's timer for headers also runs while a connection idles, so it must not be shorter
-        // than that; the first headers are the watch's.
+        // hyper's header timeout also runs while a connection is idle, so it must not be shorter
+        // than the idle timeout. The timeout for the first request is enforced separately.
         let idle = limits.idle_timeout.unwrap_or(FAR);
         builder
             .http1()
@@ -330,18 +331,18 @@ impl Server {
     }
 }
 
-/// Who answers.
+/// The service that handles requests.
 #[derive(Clone)]
 enum Served {
     Http(Arc<dyn AnyService>),
     Grpc {
         service: Arc<dyn grpc_server::AnyService>,
-        /// For the connections whose large frames stay whole.
+        /// Permits for connections whose large frames are not split.
         whole_frames: Arc<Semaphore>,
     },
 }
 
-/// Runs a connection and its subtasks until it ends, or its watch closes it.
+/// Runs a connection and its subtasks until it closes or exceeds its lifetime.
 async fn run<C: Future<Output = Result<(), impl Display>>>(
     mut connection: Pin<&mut C>,
     shut_down: fn(Pin<&mut C>),
@@ -368,7 +369,7 @@ async fn run<C: Future<Output = Result<(), impl Display>>>(
     }
 }
 
-/// A connection's bytes, encrypted or not.
+/// The byte stream of a connection, with or without TLS.
 pub(super) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Wire for S {}

@@ -1,4 +1,5 @@
-//! A service without its type: each type would be another copy of hyper in the program.
+//! Type-erased services. Each distinct service type would otherwise add another copy of hyper to
+//! the binary.
 
 use std::convert::Infallible;
 
@@ -16,13 +17,13 @@ pub(super) type AnyError = Box<dyn std::error::Error + Send + Sync>;
 /// A body of any type.
 pub(super) type AnyBody = UnsyncBoxBody<Bytes, AnyError>;
 
-/// Answers requests.
+/// A type-erased HTTP service.
 pub(super) trait AnyService: Send + Sync {
-    /// The answer to a request.
+    /// Handles a request.
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>>;
 }
 
-/// A service that has its type still.
+/// Adapts a tower service to [`AnyService`].
 pub(super) struct Typed<S>(pub(super) S);
 
 impl<S, B> AnyService for Typed<S>

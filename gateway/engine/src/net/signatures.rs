@@ -1,5 +1,5 @@
-//! That whoever shows a certificate in a handshake holds its key: what every check of certificates
-//! of our own leaves to rustls.
+//! Verifies handshake signatures, which prove that a peer holds its certificate's key. All custom
+//! certificate verifiers share this.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ impl Signatures {
     }
 }
 
-/// A certificate of the first version, of which rustls reads nothing.
+/// Parses an X.509 v1 certificate, which rustls does not support.
 fn old<'a>(certificate: &'a CertificateDer<'_>) -> Option<Certificate<'a>> {
     Certificate::parse(certificate).filter(|found| found.is_old)
 }

@@ -1,8 +1,8 @@
-//! The futures that are started for an HTTP/2 connection, run by the task of that connection.
+//! Runs the futures of an HTTP/2 connection on that connection's task.
 //!
-//! As tasks of their own they share the connection's state from other threads, and each wakes the connection
-//! to write a few bytes. Polled in turn with it they cost no hand-over, and what they have to say leaves in one
-//! write.
+//! As separate tasks they would share the connection's state across threads, and each would wake it
+//! to write a few bytes. Polling them together avoids the handoffs and combines their output into
+//! one write.
 
 use std::{
     future::{pending, poll_fn},
@@ -22,18 +22,18 @@ use futures::{
 use hyper::rt;
 use tokio::time::Instant;
 
-/// Turns of a connection and its subtasks after which other tasks get theirs.
+/// Polling rounds after which the task yields.
 const ROUNDS_MAX: usize = 16;
 
-/// Time on a processor from which a request is worth a task of its own, so that one connection can use several
-/// processors: some tens of times what the hand-over costs.
+/// The CPU time from which a request gets its own task, so that one connection can use several
+/// cores. It is a few dozen times the cost of a handoff.
 const HEAVY: Duration = Duration::from_micros(250);
 
 /// Bits of [`Shared::state`].
 const POLLING: u8 = 1;
 const WOKEN: u8 = 2;
 
-/// The subtasks of one connection. They end when it is dropped.
+/// The subtasks of one connection. Dropping this cancels them.
 pub(super) struct Subtasks {
     shared: Arc<Shared>,
     waker: Waker,
@@ -51,11 +51,11 @@ struct Shared {
 #[derive(Clone)]
 pub(super) struct Executor(Arc<Shared>);
 
-/// Starts the handlers of requests: as subtasks while they are light, and otherwise as tasks.
+/// Starts request handlers: as subtasks while they are cheap, and as tasks otherwise.
 #[derive(Clone)]
 pub(super) struct RequestExecutor {
     subtasks: Executor,
-    /// Whether the last request was heavy: a client's next one is mostly like it.
+    /// Whether the last request was expensive. A client's requests tend to be similar.
     is_heavy: Arc<AtomicBool>,
 }
 
@@ -73,7 +73,8 @@ impl Subtasks {
         Executor(self.shared.clone())
     }
 
-    /// Polls the subtasks and the connection in turn, until it ends or none of them has more to do.
+    /// Polls the subtasks and the connection alternately, until the connection ends or all are
+    /// pending.
     pub(super) fn poll_with<F: Future>(
         &mut self,
         mut connection: Pin<&mut F>,
@@ -109,7 +110,7 @@ impl Subtasks {
 
 impl Drop for Subtasks {
     fn drop(&mut self) {
-        // They hold an executor, which holds them.
+        // Break the reference cycle between the subtasks and their executor.
         let never_polled = std::mem::take(&mut *self.shared.started());
         drop(never_polled);
     }
@@ -126,7 +127,8 @@ impl Wake for Shared {
         self.wake_by_ref();
     }
 
-    /// A task that is woken while it runs is taken for one that yields, and the runtime wakes another thread for it.
+    /// Tokio treats a task that is woken while running as yielding, and wakes another thread for
+    /// it, so that is avoided here.
     fn wake_by_ref(self: &Arc<Self>) {
         if self.state.fetch_or(WOKEN, Ordering::AcqRel) & POLLING == 0 {
             self.task.wake();
@@ -135,7 +137,8 @@ impl Wake for Shared {
 }
 
 impl Executor {
-    /// The same for a server. Nothing is known of a connection's first requests, so they count as heavy.
+    /// Returns the executor for a server. A connection's first requests count as expensive, because
+    /// their cost is unknown.
     pub(super) fn of_requests(self) -> RequestExecutor {
         RequestExecutor {
             subtasks: self,
@@ -146,7 +149,7 @@ impl Executor {
 
 impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for Executor {
     fn execute(&self, future: F) {
-        // A panic ends its own request, as in a task.
+        // A panic only ends its own request, as in a task.
         let subtask = AssertUnwindSafe(future).catch_unwind().map(drop).boxed();
         self.0.started().push(subtask);
         self.0.wake_by_ref();
@@ -160,7 +163,7 @@ impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for RequestExecuto
             tokio::spawn(weigh(handler, is_heavy));
             return;
         }
-        // Of requests that came together the first shows what the others are.
+        // Check again, because an earlier request of the same burst may have been expensive.
         self.subtasks.execute(async move {
             match is_heavy.load(Ordering::Relaxed) {
                 true => drop(tokio::spawn(weigh(handler, is_heavy))),
@@ -170,7 +173,7 @@ impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for RequestExecuto
     }
 }
 
-/// Runs a handler, and notes whether it is heavy as soon as that is known.
+/// Runs a handler, and records whether it is expensive as soon as that is known.
 async fn weigh(handler: impl Future<Output = ()>, is_heavy: Arc<AtomicBool>) {
     let (mut handler, mut busy) = (pin!(handler), Duration::ZERO);
     poll_fn(|context| {
@@ -203,7 +206,7 @@ mod tests {
         tokio::spawn(task).await.unwrap()
     }
 
-    /// Whether a request that keeps its thread so long is handled by the present task.
+    /// Whether a request that blocks for `busy` runs on the current task.
     fn is_handled_here(
         executor: &RequestExecutor,
         busy: Duration,
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn light_requests_stay_with_their_connection() {
+    async fn cheap_requests_run_on_the_connection_task() {
         let places = run(|executor| async {
             let executor = executor.of_requests();
             let first = is_handled_here(&executor, Duration::ZERO).await;
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_behind_a_heavy_request_have_tasks() {
+    async fn requests_after_an_expensive_one_get_tasks() {
         let places = run(|executor| async {
             let executor = executor.of_requests();
             executor.is_heavy.store(false, Ordering::Relaxed);
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_ends_nothing_but_its_subtask() {
+    async fn panic_ends_only_its_subtask() {
         let heard = run(|executor| async move {
             let (tell, told) = oneshot::channel();
             executor.execute(async { panic!("in a handler") });

@@ -1,4 +1,4 @@
-//! The header in which clients say whose data they send.
+//! The request header that names a tenant.
 
 use http::{HeaderMap, HeaderName};
 
@@ -7,10 +7,10 @@ use crate::batch::{Refusal, Tenant};
 /// The header with the tenant's name in Mimir, Loki and Tempo.
 pub const TENANT_HEADER: HeaderName = HeaderName::from_static("x-scope-orgid");
 
-/// The tenant that the header of this name says; none if the header is not there.
+/// Reads the tenant from the header `name`. Returns `None` if the header is absent.
 ///
 /// # Errors
-/// If it is there twice, or its value can be no tenant's name.
+/// If the header is repeated or its value is not a valid tenant name.
 pub fn read(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tenant>, Refusal> {
     let wrong = |message: String| Refusal::invalid("tenant", format!("header {name} {message}"));
     let mut values = headers.get_all(name).iter();
@@ -18,12 +18,12 @@ pub fn read(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tenant>, Re
         return Ok(None);
     };
     if values.next().is_some() {
-        return Err(wrong("is there more than once".to_owned()));
+        return Err(wrong("must not be repeated".to_owned()));
     }
     let text = value
         .to_str()
-        .map_err(|_| wrong("has characters beyond ASCII".to_owned()))?;
+        .map_err(|_| wrong("contains non-ASCII characters".to_owned()))?;
     Tenant::new(text)
         .map(Some)
-        .map_err(|error| wrong(format!("is no tenant: {error}")))
+        .map_err(|error| wrong(format!("is not a valid tenant: {error}")))
 }

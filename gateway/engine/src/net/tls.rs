@@ -1,8 +1,7 @@
-//! TLS for servers and clients from PEM files or text, by rustls with ring.
+//! TLS configuration for servers and clients from PEM files or text, using rustls with aws-lc-rs.
 //!
-//! Files that have changed are read again after the reload interval by the connection that comes next, so
-//! nothing has to watch them; a file that has become unreadable costs a warning, and the certificate that
-//! was read last stays in use.
+//! After the reload interval, the next connection reads changed files again, so no watcher is
+//! needed. If that fails, a warning is logged and the previous certificate stays in use.
 
 use std::{
     fmt,
@@ -30,47 +29,47 @@ use super::{
     x509::Certificate,
 };
 
-/// What servers and clients have in common.
+/// Settings shared by servers and clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Authorities to trust. On a server only checked: `client_ca` is what its clients need.
+    /// The trusted CAs. A server only validates this file, and verifies clients with `client_ca`.
     pub ca: Option<Pem>,
-    /// Whether the system's authorities are trusted beside `ca`.
+    /// Whether the system's CAs are trusted in addition to `ca`.
     pub system_ca: bool,
-    /// The certificate to show, with its chain.
+    /// The certificate to present, with its chain.
     pub certificate: Option<Pem>,
     /// The key of the certificate.
     pub key: Option<Pem>,
-    /// Oldest version to speak; empty is 1.2.
+    /// Minimum TLS version; empty means 1.2.
     pub min_version: String,
-    /// Newest version to speak; empty is 1.3.
+    /// Maximum TLS version; empty means 1.3.
     pub max_version: String,
-    /// Names of TLS 1.2 suites to offer; empty is all that are safe. Those of TLS 1.3 are always
-    /// offered.
+    /// Names of the TLS 1.2 cipher suites to offer; empty means all secure ones. TLS 1.3 suites are
+    /// always offered.
     pub cipher_suites: Vec<String>,
-    /// Names of the key exchange groups to offer, best first; empty is all.
+    /// Names of the key exchange groups in order of preference; empty means all.
     pub curves: Vec<String>,
-    /// How often files are read again; zero is never.
+    /// How often files are checked for changes; zero disables reloading.
     pub reload_interval: Duration,
 }
 
 impl Settings {
-    /// What is read from somewhere.
+    /// The configured certificates and keys.
     fn files(&self) -> impl Iterator<Item = Pem> {
         let named = [&self.ca, &self.certificate, &self.key];
         named.map(Clone::clone).into_iter().flatten()
     }
 }
 
-/// What the listeners of a server need.
+/// The TLS configuration of a server.
 #[derive(Debug)]
 pub struct ServerTls(Reloading<ServerConfig>);
 
 impl ServerTls {
-    /// Reads everything that the settings name.
+    /// Loads the configured certificates and keys.
     ///
     /// # Errors
-    /// A sentence that names the setting or the file that is at fault.
+    /// A message that names the invalid setting or file.
     pub fn new(
         settings: Settings,
         clients: ClientCertificates,
@@ -82,29 +81,29 @@ impl ServerTls {
         Reloading::new(interval, files, make).map(Self)
     }
 
-    /// What stays as it is.
+    /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ServerConfig) -> Self {
         Self(Reloading::fixed(config))
     }
 
-    /// The configuration for a connection that comes now.
+    /// The configuration for a new connection.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.0.get()
     }
 }
 
-/// How a server encrypts at the moment, if it does; it may change while the server serves, for the
-/// connections that come then.
+/// A server's current TLS configuration, if any. It can be replaced at runtime, and applies to new
+/// connections.
 #[derive(Clone, Debug, Default)]
 pub struct Encryption(Arc<ArcSwapOption<ServerTls>>);
 
 impl Encryption {
-    /// Encrypts so from now on, or no longer.
+    /// Replaces the configuration. `None` disables TLS.
     pub fn set(&self, tls: Option<Arc<ServerTls>>) {
         self.0.store(tls);
     }
 
-    /// The configuration for a connection that comes now; none if it is not encrypted.
+    /// The configuration for a new connection, or `None` without TLS.
     pub fn config(&self) -> Option<Arc<ServerConfig>> {
         self.0.load().as_ref().map(|tls| tls.config())
     }
@@ -116,7 +115,7 @@ impl From<Option<ServerTls>> for Encryption {
     }
 }
 
-/// What the connections of a client need.
+/// The TLS configuration of a client.
 #[derive(Debug)]
 pub struct ClientTls {
     read: OnceLock<Reloading<ClientConfig>>,
@@ -126,11 +125,11 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Reads everything that the settings name. With `skip_verify` the server's certificate is not
-    /// checked: anybody on the way can read and change what is sent.
+    /// Loads the configured certificates and keys. `skip_verify` disables verification of the
+    /// server certificate, which allows man-in-the-middle attacks.
     ///
     /// # Errors
-    /// A sentence that names the setting or the file that is at fault.
+    /// A message that names the invalid setting or file.
     pub fn new(
         settings: Settings,
         skip_verify: bool,
@@ -146,10 +145,11 @@ impl ClientTls {
         Ok(tls)
     }
 
-    /// The same where files may come later: as long as one is missing, there is no configuration.
+    /// Like [`ClientTls::new`], but files may appear later. Until they do, [`ClientTls::config`]
+    /// fails.
     ///
     /// # Errors
-    /// As [`ClientTls::new`], if all files are there.
+    /// As [`ClientTls::new`], if all files exist.
     pub fn awaiting_files(
         settings: Settings,
         skip_verify: bool,
@@ -166,7 +166,7 @@ impl ClientTls {
         })
     }
 
-    /// What stays as it is.
+    /// Wraps a configuration that is never reloaded.
     pub(super) fn fixed(config: ClientConfig) -> Self {
         Self {
             read: OnceLock::from(Reloading::fixed(config)),
@@ -176,10 +176,10 @@ impl ClientTls {
         }
     }
 
-    /// The configuration for a connection that is made now.
+    /// The configuration for a new connection.
     ///
     /// # Errors
-    /// What is missing for it.
+    /// If a file is still missing or invalid.
     pub fn config(&self) -> Result<Arc<ClientConfig>, String> {
         if let Some(read) = self.read.get() {
             return Ok(read.get());
@@ -193,8 +193,6 @@ impl ClientTls {
     }
 }
 
-// === reloading ===
-
 type Make<T> = dyn Fn() -> Result<T, String> + Send + Sync;
 
 struct Reloading<T> {
@@ -205,7 +203,7 @@ struct Reloading<T> {
     seen: Mutex<Seen>,
 }
 
-/// What the files were like when they were looked at last.
+/// The state of the files at the last check.
 struct Seen {
     at: Instant,
     stamps: Vec<Option<Stamp>>,
@@ -217,7 +215,7 @@ impl<T> Reloading<T> {
         files: Vec<Pem>,
         make: impl Fn() -> Result<T, String> + Send + Sync + 'static,
     ) -> Result<Self, String> {
-        // What changes while it is read is read once more.
+        // The metadata is taken first, so that a file that changes while it is read is read again.
         let seen = Mutex::new(Seen {
             at: Instant::now(),
             stamps: files.iter().map(Pem::stamp).collect(),
@@ -231,11 +229,11 @@ impl<T> Reloading<T> {
         })
     }
 
-    /// What is never made again.
+    /// Wraps a value that is never reloaded.
     fn fixed(value: T) -> Self {
         Self {
             current: ArcSwap::from_pointee(value),
-            make: Box::new(|| Err("it was not read from files".to_owned())),
+            make: Box::new(|| Err("the configuration was not loaded from files".to_owned())),
             interval: Duration::ZERO,
             files: Vec::new(),
             seen: Mutex::new(Seen {
@@ -250,14 +248,14 @@ impl<T> Reloading<T> {
             match (self.make)() {
                 Ok(fresh) => self.current.store(Arc::new(fresh)),
                 Err(error) => {
-                    tracing::warn!(%error, "TLS files could not be read again, keeping the old");
+                    tracing::warn!(%error, "failed to reload TLS files; keeping the previous ones");
                 }
             }
         }
         self.current.load_full()
     }
 
-    /// Whether the files must be read now; true for only one of those who ask at once.
+    /// Whether the files must be reloaded now. Only one of several concurrent callers gets true.
     fn is_due(&self) -> bool {
         if self.interval.is_zero() {
             return false;
@@ -285,8 +283,6 @@ impl<T> fmt::Debug for Reloading<T> {
     }
 }
 
-// === from settings to configurations ===
-
 fn server_config(
     settings: &Settings,
     clients: &ClientCertificates,
@@ -295,7 +291,7 @@ fn server_config(
     let provider = Arc::new(provider(settings)?);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
-        .map_err(|error| format!("TLS versions and cipher suites do not fit: {error}"))?;
+        .map_err(|error| format!("TLS versions and cipher suites are incompatible: {error}"))?;
     if let Some(ca) = &settings.ca {
         ca.certificates()?;
     }
@@ -318,7 +314,7 @@ fn client_config(
     let provider = Arc::new(provider(settings)?);
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions(settings)?)
-        .map_err(|error| format!("TLS versions and cipher suites do not fit: {error}"))?;
+        .map_err(|error| format!("TLS versions and cipher suites are incompatible: {error}"))?;
     let shown = identity(settings, &provider)?;
     let builder = if skip_verify {
         builder
@@ -356,7 +352,7 @@ fn trusted(settings: &Settings) -> Result<Trusted, String> {
     Ok(trusted)
 }
 
-/// The certificate to show and its key, if they are given.
+/// Loads the certificate and its key, if they are configured.
 fn identity(
     settings: &Settings,
     provider: &CryptoProvider,
@@ -379,7 +375,7 @@ fn identity(
     }
 }
 
-/// A certificate with its key, which has to be its own.
+/// Pairs a certificate chain with its key, and checks that they match.
 fn certified(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -387,7 +383,7 @@ fn certified(
 ) -> Result<CertifiedKey, Error> {
     let key = provider.key_provider.load_private_key(key)?;
     let is_its_own = |old: &Certificate<'_>| key.public_key().is_none_or(|key| key == old.key());
-    // rustls compares no keys of certificates that it cannot read.
+    // rustls skips this check for X.509 v1 certificates, which it cannot parse.
     let old = chain.first().and_then(Certificate::parse);
     let old = old.filter(|found| found.is_old).map(|old| is_its_own(&old));
     let certified = CertifiedKey::new(chain, key);
@@ -399,15 +395,14 @@ fn certified(
     }
 }
 
-// === names ===
-
 fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
-    // What is older than 1.2 is not spoken, so that a lower bound below it holds by itself.
+    // Versions before 1.2 are not supported, so a lower minimum is always satisfied.
     let min = version("min_version", &settings.min_version, OLDEST)?.max(OLDEST);
     let max = version("max_version", &settings.max_version, NEWEST)?;
     if max < OLDEST {
         return Err(format!(
-            "max_version = {:?} is not supported: TLS 1.0 and 1.1 are broken, use \"1.2\" or \"1.3\"",
+            "max_version = {:?} is not supported: TLS 1.0 and 1.1 are insecure, use \"1.2\" or \
+             \"1.3\"",
             settings.max_version
         ));
     }
@@ -421,11 +416,12 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
     Ok(within.map(|(_, version)| version).collect())
 }
 
-/// The minor numbers of the oldest and the newest TLS version that is spoken.
+/// The minor numbers of the oldest and newest supported TLS versions.
 const OLDEST: u8 = 2;
 const NEWEST: u8 = 3;
 
-/// What of these settings is not offered and so left out: the argument, and why.
+/// Returns the settings that are ignored because they are not supported, each as an argument name
+/// and a reason.
 pub fn left_out(
     min_version: &str,
     cipher_suites: &[String],
@@ -433,25 +429,29 @@ pub fn left_out(
 ) -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
     if is_broken(min_version) {
-        let why =
-            format!("is {min_version:?}, which is broken: TLS 1.2 is the oldest that is spoken");
+        let why = format!(
+            "is {min_version:?}, which is insecure: the oldest supported version is TLS 1.2"
+        );
         found.push(("min_version", why));
     }
     let weak = cipher_suites.iter().filter(|name| is_weak(name));
     found.extend(weak.map(|name| {
-        let why =
-            format!("has {name:?}, which is left out: it lacks forward secrecy or authentication");
+        let why = format!(
+            "has {name:?}, which is ignored: it lacks forward secrecy or authenticated \
+                 encryption"
+        );
         ("cipher_suites", why)
     }));
     if curves.iter().any(|name| name == UNKNOWN_CURVE) {
-        let why =
-            format!("has {UNKNOWN_CURVE:?}, which is left out: the cryptography in use lacks it");
+        let why = format!(
+            "has {UNKNOWN_CURVE:?}, which is ignored: it is not supported for key exchange"
+        );
         found.push(("curve_preferences", why));
     }
     found
 }
 
-/// Whether a version is one that nobody should speak any more, in any form in which it is written.
+/// Whether a version is insecure, in any of its spellings.
 fn is_broken(version: &str) -> bool {
     matches!(
         version,
@@ -459,13 +459,14 @@ fn is_broken(version: &str) -> bool {
     )
 }
 
-/// Whether a cipher suite is one that Go knows and this program does not offer.
+/// Whether a cipher suite is one that Go supports and Corten does not offer.
 fn is_weak(suite: &str) -> bool {
     let marks = ["TLS_RSA_WITH_", "_CBC_", "_RC4_"];
     suite.starts_with("TLS_") && marks.iter().any(|mark| suite.contains(mark))
 }
 
-/// A curve that Go knows and this program does not.
+/// A key exchange curve that Go supports and rustls does not. Certificates with P-521 keys are
+/// supported.
 const UNKNOWN_CURVE: &str = "P521";
 
 /// The minor number of a TLS version.
@@ -477,15 +478,15 @@ fn version(argument: &str, name: &str, default: u8) -> Result<u8, String> {
         "1.2" => Ok(2),
         "1.3" => Ok(3),
         _ => Err(format!(
-            "{argument} = {name:?} is no TLS version, use \"1.2\" or \"1.3\""
+            "{argument} = {name:?} is not a TLS version, use \"1.2\" or \"1.3\""
         )),
     }
 }
 
-/// To be called before a library makes a client of its own: with two providers compiled in, rustls does not choose but
-/// panics.
+/// Installs the process-wide crypto provider. Call this before a library builds its own TLS client,
+/// because rustls panics if it cannot choose a provider.
 pub fn install_provider() {
-    // An error means that there is one already.
+    // An error means that a provider is already installed.
     let _ = aws_lc_rs::default_provider().install_default();
 }
 
@@ -499,7 +500,7 @@ fn provider(settings: &Settings) -> Result<CryptoProvider, String> {
             .filter(|name| !is_weak(name))
             .map(|name| suite(&suites, name));
         let named: Vec<_> = named.collect::<Result<_, _>>()?;
-        // As in Go, only the suites of TLS 1.2 can be chosen.
+        // As in Go, only TLS 1.2 suites are configurable.
         suites.retain(|suite| suite.tls13().is_some() || named.contains(&suite.suite()));
         provider.cipher_suites = suites;
     }
@@ -525,7 +526,7 @@ fn suite(offered: &[SupportedCipherSuite], name: &str) -> Result<rustls::CipherS
         .ok_or_else(|| {
             format!(
                 "cipher suite {name:?} is not supported: suites without forward secrecy or \
-             authenticated encryption are not offered, name one of {}",
+                 authenticated encryption are not offered; use one of {}",
                 offered
                     .iter()
                     .map(|suite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_"))
@@ -546,14 +547,12 @@ fn group(name: &str) -> Result<&'static dyn SupportedKxGroup, String> {
     }
 }
 
-// === insecure_skip_verify ===
-
-/// Believes every server. Whether it holds the key of the certificate that it shows is not looked at, either: anybody
-/// can show one of their own, and old devices have keys of which rustls can check nothing.
+/// Accepts every server. The handshake signature is not verified either: an attacker could present
+/// any certificate anyway, and old devices use keys that rustls cannot verify.
 #[derive(Debug)]
 struct AnyServer(Vec<SignatureScheme>);
 
-/// All signatures that a server may have been made for.
+/// All signature schemes that a server's certificate may require.
 fn schemes(provider: &CryptoProvider) -> Vec<SignatureScheme> {
     let mut schemes = provider
         .signature_verification_algorithms
@@ -625,13 +624,13 @@ mod tests {
     type Change = fn(&mut Settings);
 
     #[test]
-    fn what_cannot_be_honoured_is_refused_by_name() {
+    fn invalid_settings_are_rejected() {
         let cases: [(Change, &str); 8] = [
             (
                 |s| s.max_version = "1.1".into(),
                 "max_version = \"1.1\" is not supported",
             ),
-            (|s| s.min_version = "SSL3".into(), "is no TLS version"),
+            (|s| s.min_version = "SSL3".into(), "is not a TLS version"),
             (
                 |s| (s.min_version, s.max_version) = ("1.3".into(), "1.2".into()),
                 "must not be above max_version",
@@ -652,7 +651,7 @@ mod tests {
             let refusal = refusal(change);
             assert!(
                 refusal.contains(expected),
-                "{refusal:?} does not say {expected:?}"
+                "{refusal:?} does not contain {expected:?}"
             );
         }
         assert_eq!(refusal(|_| {}), "");
@@ -660,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_weak_is_left_out() {
+    fn weak_settings_are_ignored_with_a_warning() {
         let weak = refusal(|s| {
             s.min_version = "1.0".into();
             s.cipher_suites = vec!["TLS_RSA_WITH_RC4_128_SHA".into()];
@@ -681,7 +680,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_never_show() {
+    fn keys_do_not_appear_in_messages() {
         let shown = format!("{:?}", settings());
         assert!(!shown.contains("BEGIN"), "{shown}");
         let refusal = refusal(|s| s.key = Some(Pem::Text("-----BEGIN SECRET".to_owned())));
@@ -692,7 +691,7 @@ mod tests {
     }
 
     #[test]
-    fn suites_and_curves_are_taken_by_their_names() {
+    fn suites_and_curves_are_selected_by_name() {
         let mut chosen = settings();
         chosen.cipher_suites = vec!["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".into()];
         chosen.curves = vec!["P384".into(), "X25519".into()];
@@ -717,7 +716,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_may_wait_for_its_files() {
+    fn client_files_may_appear_later() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ca");
         let settings = Settings {
@@ -735,7 +734,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_again_and_the_last_good_ones_kept() {
+    fn files_are_reloaded_and_the_last_valid_ones_kept() {
         let folder = tempfile::tempdir().unwrap();
         let (certificate, key) = (folder.path().join("cert"), folder.path().join("key"));
         let write = || {

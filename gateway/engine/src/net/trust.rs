@@ -1,8 +1,8 @@
-//! Whose certificates are believed: what webpki makes of the authorities that are trusted, and what Go's
-//! clients and servers take beside it.
+//! Certificate verification: webpki's, plus two cases that Go also accepts.
 //!
-//! That is a certificate that is itself among the authorities, as `openssl req -x509` makes one for a server
-//! alone, and those of clients in the first version of X.509, which `openssl x509 -req` made for long.
+//! The first is a peer certificate that is itself in the CA file, as `openssl req -x509` creates
+//! for a single server. The second is X.509 v1 client certificates, which `openssl x509 -req` long
+//! created by default.
 
 use std::sync::Arc;
 
@@ -23,30 +23,30 @@ use rustls::{
 
 use super::{pem::Pem, signatures::Signatures, x509::Certificate};
 
-/// Authorities.
+/// A set of trusted CAs.
 #[derive(Debug)]
 pub(super) struct Trusted {
     roots: RootCertStore,
-    /// Those that are named, which may be certificates of the other side itself.
+    /// The explicitly configured certificates, which may include the peer's own.
     named: Vec<CertificateDer<'static>>,
 }
 
-/// Trusts whom the system trusts.
+/// Adds the system's CAs.
 pub(super) fn add_system(trusted: &mut Trusted) -> Result<(), String> {
-    // What cannot be parsed is left out, as everywhere: systems carry odd certificates.
+    // Unparsable certificates are skipped, because system stores often contain some.
     let found = rustls_native_certs::load_native_certs().certs;
     trusted.roots.add_parsable_certificates(found);
     if trusted.roots.is_empty() {
         return Err(
-            "the system has no certificate authorities: install its ca-certificates \
-                    package, or name a file with authorities"
+            "the system has no CA certificates: install the ca-certificates package, or \
+             configure a CA file"
                 .to_owned(),
         );
     }
     Ok(())
 }
 
-/// Trusts those that are named there, at least one.
+/// Adds the certificates in `ca`, of which at least one must be usable.
 pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
     let (mut added, mut left_out) = (0, None);
     for certificate in ca.certificates()? {
@@ -64,7 +64,7 @@ pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
             ca.origin()
         )),
         Some(error) => {
-            tracing::warn!("a certificate in {} is left out: {error}", ca.origin());
+            tracing::warn!("ignoring a certificate in {}: {error}", ca.origin());
             Ok(())
         }
         None => Ok(()),
@@ -72,7 +72,7 @@ pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
 }
 
 impl Trusted {
-    /// Nobody yet.
+    /// Returns an empty set.
     pub(super) fn nobody() -> Self {
         Self {
             roots: RootCertStore::empty(),
@@ -80,15 +80,15 @@ impl Trusted {
         }
     }
 
-    /// The names of the authorities.
+    /// The subject names of the CAs.
     pub(super) fn subjects(&self) -> Vec<DistinguishedName> {
         self.roots.subjects()
     }
 
-    /// What a client asks of servers.
+    /// Returns a verifier for server certificates.
     ///
     /// # Errors
-    /// If there is no authority.
+    /// If there is no CA.
     pub(super) fn of_servers(
         self,
         provider: Arc<CryptoProvider>,
@@ -103,10 +103,10 @@ impl Trusted {
         }))
     }
 
-    /// What a server asks of clients.
+    /// Returns a verifier for client certificates.
     ///
     /// # Errors
-    /// If there is no authority.
+    /// If there is no CA.
     pub(super) fn of_clients(
         self,
         provider: Arc<CryptoProvider>,
@@ -127,7 +127,7 @@ impl Trusted {
     }
 }
 
-/// Whether a certificate is itself among the authorities, and good now.
+/// Whether a certificate is itself configured as a CA. Fails if it is expired or not yet valid.
 fn is_named(
     named: &[CertificateDer<'static>],
     shown: &CertificateDer<'_>,
@@ -198,7 +198,7 @@ struct Clients {
 }
 
 impl Clients {
-    /// Whether an authority has signed a certificate of the first version.
+    /// Whether this is an X.509 v1 certificate that a trusted CA has signed.
     fn is_old_and_signed(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
         let Some(old) = Certificate::parse(shown).filter(|found| found.is_old) else {
             return Ok(false);
@@ -286,7 +286,7 @@ mod tests {
         Pem::Text(certificates.iter().map(block).collect())
     }
 
-    /// A certificate in the first version of X.509, and its key.
+    /// Returns an X.509 v1 certificate and its key.
     fn old(issuer: &Issuer) -> (Pem, Pem) {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
@@ -313,7 +313,7 @@ mod tests {
         }
     }
 
-    /// Whether client and server come to speak with each other.
+    /// Performs a handshake and exchanges one byte.
     async fn meet(server: &ServerTls, client: &ClientTls) -> Result<(), String> {
         let (near, far) = tokio::io::duplex(1 << 16);
         let acceptor = TlsAcceptor::from(server.config());
@@ -335,13 +335,13 @@ mod tests {
         };
         let both = async { tokio::join!(serving, asking) };
         let both = tokio::time::timeout(Duration::from_secs(10), both).await;
-        // The client's words say why; the server's only that it was left.
+        // The client's error has the cause; the server only sees a closed connection.
         let (served, asked) = both.unwrap();
         asked.and(served)
     }
 
     #[tokio::test]
-    async fn a_server_is_believed_whose_own_certificate_is_trusted() {
+    async fn self_signed_server_certificate_can_be_trusted() {
         let (ours, other) = (issuer("localhost"), issuer("elsewhere"));
         for (shown, trusted, expected) in [
             (&ours, &ours, ""),
@@ -355,13 +355,13 @@ mod tests {
             assert_eq!(said.is_empty(), expected.is_empty(), "{said}");
             assert!(
                 said.contains(expected),
-                "{said:?} does not say {expected:?}"
+                "{said:?} does not contain {expected:?}"
             );
         }
     }
 
     #[tokio::test]
-    async fn certificates_of_the_first_version_are_taken_where_go_takes_them() {
+    async fn v1_certificates_are_accepted_as_in_go() {
         let (ours, other) = (issuer("localhost"), issuer("localhost"));
         for version in ["1.2", "1.3"] {
             let clients = ClientCertificates::Checked {
@@ -376,7 +376,7 @@ mod tests {
                 let met = meet(&server, &client).await;
                 assert_eq!(met.is_ok(), is_let_in, "{version}: {met:?}");
             }
-            // A server is taken with one only where any server is.
+            // A v1 server certificate is only accepted without verification.
             let server = settings(None, Some(old(&ours)), version);
             let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
             for skips in [true, false] {

@@ -1,4 +1,4 @@
-//! What stands in URLs: places with and without their ports, and accounts that are not to be shown.
+//! URL helpers for default ports, credentials and query strings.
 
 use std::fmt;
 
@@ -7,21 +7,21 @@ use http::{HeaderValue, Uri, uri::Authority};
 use percent_encoding::percent_decode_str;
 use syntax::Secret;
 
-/// The name and the password that a URL can hold.
+/// The credentials in a URL.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Account {
-    /// The name.
+    /// The user name.
     pub name: String,
     /// The password; empty if there is none.
     pub password: Secret,
 }
 
 impl Account {
-    /// The value of an `Authorization` header; marked sensitive.
+    /// The `Authorization` value for basic auth, marked as sensitive.
     pub fn basic(&self) -> HeaderValue {
         let text = STANDARD.encode(format!("{}:{}", self.name, self.password.expose()));
         let value = HeaderValue::from_str(&format!("Basic {text}"));
-        let mut value = value.expect("the letters of base64 can stand in a header");
+        let mut value = value.expect("base64 is a valid header value");
         value.set_sensitive(true);
         value
     }
@@ -33,7 +33,7 @@ impl fmt::Debug for Account {
     }
 }
 
-/// The parameters of a query, in their order.
+/// Decodes the parameters of a query string, in order.
 pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     let text = |part: &str| {
         let spaced = part.replace('+', " ");
@@ -46,7 +46,7 @@ pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// A URL without the name and the password that stood in it, and these.
+/// Splits a URL into the URL without credentials, and the credentials.
 pub fn without_account(uri: &Uri) -> (Uri, Option<Account>) {
     let authority = uri.authority().map_or("", Authority::as_str);
     let Some((account, place)) = authority.rsplit_once('@') else {
@@ -64,7 +64,7 @@ pub fn without_account(uri: &Uri) -> (Uri, Option<Account>) {
     (plain, Some(account))
 }
 
-/// The same URL with its port, also where that is the usual one.
+/// Returns the URL with an explicit port.
 pub(super) fn with_port(uri: &Uri) -> Option<Uri> {
     let (host, port) = place(uri)?;
     let mut parts = uri.clone().into_parts();
@@ -72,18 +72,18 @@ pub(super) fn with_port(uri: &Uri) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-/// The host of a URL as it stands there, and its port.
+/// Returns the host as it is written, and the explicit or default port.
 pub(super) fn place(uri: &Uri) -> Option<(&str, u16)> {
     let port = uri.port_u16().unwrap_or_else(|| usual_port(uri));
     Some((uri.host()?, port))
 }
 
-/// A host without the brackets that an IPv6 address has in a URL.
+/// Removes the brackets around an IPv6 address.
 pub(super) fn bare(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// The same URL without its port, where that is the usual one.
+/// Returns the URL without its port, if that is the scheme's default.
 pub fn without_usual_port(uri: &Uri) -> Uri {
     let is_usual = uri.port_u16().is_some_and(|port| port == usual_port(uri));
     let (true, Some(host)) = (is_usual, uri.host()) else {
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_leaves_the_url() {
+    fn credentials_are_removed_from_the_url() {
         let (plain, account) = without_account(&uri("https://me%40x:a:b@host:1/p?q"));
         let account = account.unwrap();
         assert_eq!(plain, "https://host:1/p?q");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn usual_ports_come_and_go() {
+    fn default_ports_are_added_and_removed() {
         for (with, without) in [
             ("https://a:443/b?c", "https://a/b?c"),
             ("http://[::1]:80/", "http://[::1]/"),

@@ -1,5 +1,5 @@
-//! Decides how long a connection stays: one that says nothing, has grown idle or old, or is left when
-//! its server stops, is asked to go and then closed.
+//! Decides when to close a connection: if it sends nothing, is idle or too old, or if its server
+//! stops. It is shut down gracefully first, and closed after a deadline.
 
 use std::time::Duration;
 
@@ -7,21 +7,21 @@ use tokio::time::Instant;
 
 use super::{activity::Activity, server::Limits};
 
-/// Time for requests in progress when the server stops; then their connections are closed.
+/// Time for requests in flight when the server stops.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Time for the first request of a connection that was just made when the server stops: it may be
-/// on its way, and to close then would refuse it.
+/// How long a stopping server waits for the first request of a new connection, which may already be
+/// in transit.
 pub(super) const FIRST_REQUEST: Duration = Duration::from_millis(200);
 
-/// How often a stopping server looks whether that request has come.
+/// How often a stopping server checks for that request.
 const FIRST_REQUEST_POLL: Duration = Duration::from_millis(10);
 
-/// How often a connection that may serve one request only is looked at after it. HTTP/1 ends by
-/// itself then; HTTP/2 must be told.
+/// How often a connection without keep-alive is checked after its request. HTTP/1 closes by itself,
+/// but HTTP/2 needs a GOAWAY.
 const AFTER_ONE: Duration = Duration::from_millis(100);
 
-/// The stand-in for "never".
+/// A delay that stands for "never".
 pub(super) const FAR: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,13 +31,13 @@ pub(super) enum Verdict {
     Close,
 }
 
-/// Decides how long a connection stays.
+/// Tracks the deadlines of one connection.
 pub(super) struct Watch<'a> {
     limits: &'a Limits,
     activity: &'a Activity,
-    /// When the connection has reached its age.
+    /// When the connection reaches its maximum age.
     old: Option<Instant>,
-    /// Set once the connection was asked to go: when it is closed if it has not.
+    /// When the connection is closed forcibly, once a graceful shutdown has started.
     deadline: Option<Instant>,
     asked: bool,
     stopping: bool,
@@ -45,7 +45,7 @@ pub(super) struct Watch<'a> {
 
 impl<'a> Watch<'a> {
     pub(super) fn new(limits: &'a Limits, activity: &'a Activity) -> Self {
-        // Clients that connected together must not all come back together.
+        // Jitter keeps clients that connected together from reconnecting together.
         let spread = rand::random_range(0.9..1.1);
         let old = limits.age.map(|age| activity.opened + age.mul_f64(spread));
         Self {
@@ -67,7 +67,7 @@ impl<'a> Watch<'a> {
         self.deadline = Some(Instant::now() + DRAIN);
     }
 
-    /// When to look again, if nothing else happens.
+    /// When to check again.
     pub(super) fn next(&self) -> Instant {
         let far = Instant::now() + FAR;
         if self.awaits_first(Instant::now()) {
@@ -83,7 +83,7 @@ impl<'a> Watch<'a> {
             return Instant::now() + AFTER_ONE;
         }
         let silent = if self.activity.is_silent() {
-            // Nobody tells of its first request, with which its idle time may begin.
+            // There is no notification for the first request, which starts the idle timeout.
             let idle = self.limits.idle_timeout.unwrap_or(FAR).min(FAR);
             (self.activity.opened + self.limits.header_timeout).min(Instant::now() + idle)
         } else {
@@ -131,7 +131,7 @@ impl<'a> Watch<'a> {
         Verdict::Stay
     }
 
-    /// Whether the server stops, and the first request may still be on its way.
+    /// Whether the server is stopping and the first request may still be in transit.
     fn awaits_first(&self, now: Instant) -> bool {
         let stopped = self.deadline.map(|deadline| deadline - DRAIN);
         let patience = stopped.is_some_and(|stopped| now < stopped + FIRST_REQUEST);
@@ -152,7 +152,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// A connection of this age that has answered this many requests at its beginning.
+    /// Returns a connection of this age that completed `requests` when it opened.
     fn connection(age: Duration, requests: u32) -> Arc<Activity> {
         let mut activity = Arc::new(Activity::new());
         for _ in 0..requests {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn each_connection_has_its_time() {
+    fn connections_end_at_their_deadlines() {
         let limits = Limits {
             header_timeout: 10 * SECOND,
             idle_timeout: Some(60 * SECOND),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_in_progress_is_waited_for() {
+    fn requests_in_flight_are_not_interrupted() {
         let limits = Limits {
             age: Some(600 * SECOND),
             ..Limits::default()
@@ -215,13 +215,14 @@ mod tests {
         let activity = connection(500 * SECOND, 1);
         let _request = activity.begin();
         assert_eq!(Watch::new(&limits, &activity).verdict(), Verdict::Stay);
-        // Old, and without a grace: asked to go, and never closed.
+        // Without a grace period, an old connection is shut down gracefully and never closed
+        // forcibly.
         let activity = connection(700 * SECOND, 1);
         let _request = activity.begin();
         let mut watch = Watch::new(&limits, &activity);
         assert_eq!(watch.verdict(), Verdict::Leave);
         assert_eq!(watch.verdict(), Verdict::Stay);
-        // But not when the server stops.
+        // The deadline does apply when the server stops.
         watch.stop();
         assert_eq!(watch.verdict(), Verdict::Stay);
         assert!(watch.next() <= Instant::now() + DRAIN);
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_asks_first_and_waits_for_new_connections() {
+    fn stop_is_graceful_and_waits_for_new_connections() {
         let limits = Limits::default();
         for (requests, verdict) in [(0, Verdict::Stay), (1, Verdict::Leave)] {
             let activity = connection(SECOND, requests);
@@ -254,7 +255,7 @@ mod tests {
         assert_eq!(
             watch.verdict(),
             Verdict::Leave,
-            "the first request is there"
+            "the first request has arrived"
         );
     }
 }

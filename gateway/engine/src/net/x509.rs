@@ -1,7 +1,7 @@
-//! What webpki does not say of certificates: how long they are good, and what stands in those of the first
-//! version, which it does not read at all.
+//! A minimal X.509 parser for what webpki does not provide: validity periods, and version 1
+//! certificates.
 //!
-//! `openssl x509 -req` makes these up to OpenSSL 3.1, and Go's clients and servers take them.
+//! `openssl x509 -req` creates v1 certificates up to OpenSSL 3.1, and Go accepts them.
 
 use jiff::{civil::DateTime, tz::Offset};
 use rustls::{
@@ -17,18 +17,18 @@ const BITS: u8 = 0x03;
 const SEQUENCE: u8 = 0x30;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
-/// The version, which only certificates of later versions have.
+/// The tag of the version field, which v1 certificates omit.
 const VERSION: u8 = 0xa0;
 
-/// The parts of a certificate, as they are encoded.
+/// The encoded parts of a certificate.
 #[derive(Debug)]
 pub(super) struct Certificate<'a> {
-    /// What its issuer has signed.
+    /// The part that the issuer signed (`tbsCertificate`).
     signed: &'a [u8],
-    /// Whether it is of the first version, which has no extensions.
+    /// Whether this is a v1 certificate, which has no extensions.
     pub(super) is_old: bool,
     issuer: &'a [u8],
-    /// Seconds since 1970.
+    /// The validity period, in Unix seconds.
     good: (i64, i64),
     key: Key<'a>,
     /// The algorithm of the signature.
@@ -39,14 +39,14 @@ pub(super) struct Certificate<'a> {
 /// A public key.
 #[derive(Debug)]
 struct Key<'a> {
-    /// With its header.
+    /// The encoding including its tag and length.
     whole: &'a [u8],
     algorithm: &'a [u8],
     bits: &'a [u8],
 }
 
 impl<'a> Certificate<'a> {
-    /// Reads a certificate; none if it is not one.
+    /// Parses a certificate, or returns `None` if it is malformed.
     pub(super) fn parse(certificate: &'a CertificateDer<'_>) -> Option<Self> {
         let mut outer = Values(Values(certificate).take(SEQUENCE)?.content);
         let body = outer.take(SEQUENCE)?;
@@ -71,10 +71,10 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Whether it is good at that time.
+    /// Checks the validity period.
     ///
     /// # Errors
-    /// What a handshake fails with otherwise.
+    /// If the certificate is expired or not yet valid.
     pub(super) fn check_time(&self, now: UnixTime) -> Result<(), rustls::Error> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let wrong = match self.good {
@@ -85,7 +85,7 @@ impl<'a> Certificate<'a> {
         Err(wrong.into())
     }
 
-    /// Whether this authority has signed it.
+    /// Whether `authority` signed this certificate.
     pub(super) fn is_signed_by(
         &self,
         authority: &TrustAnchor<'_>,
@@ -105,7 +105,7 @@ impl<'a> Certificate<'a> {
                 .any(|algorithm| key.has_signed(*algorithm, self.signed, self.signature))
     }
 
-    /// Whether the holder of its key has signed this with one of the algorithms.
+    /// Whether `signature` was made with this certificate's key and one of `algorithms`.
     pub(super) fn has_signed(
         &self,
         message: &[u8],
@@ -118,7 +118,7 @@ impl<'a> Certificate<'a> {
         algorithms.iter().any(signed)
     }
 
-    /// Its public key.
+    /// The public key.
     pub(super) fn key(&self) -> SubjectPublicKeyInfoDer<'_> {
         SubjectPublicKeyInfoDer::from(self.key.whole)
     }
@@ -130,7 +130,7 @@ impl<'a> Key<'a> {
         Self::of_content(content, whole)
     }
 
-    /// An authority's, of which only the content is kept.
+    /// Returns the key of a CA, for which webpki only keeps the content.
     fn of(authority: &'a TrustAnchor<'_>) -> Option<Self> {
         Self::of_content(&authority.subject_public_key_info, &[])
     }
@@ -157,18 +157,18 @@ impl<'a> Key<'a> {
     }
 }
 
-/// Encoded values, one behind the other (DER).
+/// A sequence of DER-encoded values.
 struct Values<'a>(&'a [u8]);
 
 /// An encoded value.
 struct Value<'a> {
     content: &'a [u8],
-    /// With its tag and length.
+    /// The encoding including its tag and length.
     whole: &'a [u8],
 }
 
 impl<'a> Values<'a> {
-    /// The next value, if it is of this kind.
+    /// Reads the next value if it has this tag.
     fn take(&mut self, tag: u8) -> Option<Value<'a>> {
         let (&found, rest) = self.0.split_first()?;
         let (&first, rest) = rest.split_first()?;
@@ -192,14 +192,14 @@ impl<'a> Values<'a> {
         Some(Value { content, whole })
     }
 
-    /// The next value, a time, in seconds since 1970.
+    /// Reads a time, as Unix seconds.
     fn time(&mut self) -> Option<i64> {
         let (text, century) = match self.take(UTC_TIME) {
             Some(value) => (value.content, None),
             None => (self.take(GENERALIZED_TIME)?.content, Some(())),
         };
         let text = std::str::from_utf8(text).ok()?.strip_suffix('Z')?;
-        // Two digits of a year are of 1950 to 2049 (RFC 5280).
+        // Two-digit years mean 1950 to 2049 (RFC 5280).
         let text = match century {
             Some(()) => text.to_owned(),
             None if text < "5" => format!("20{text}"),
@@ -211,7 +211,7 @@ impl<'a> Values<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// The bytes of a text of bits, which in certificates fills them.
+    /// The content of a bit string without unused bits.
     fn bits(&self) -> Option<&'a [u8]> {
         match self.content.split_first()? {
             (0, bytes) => Some(bytes),
@@ -229,14 +229,14 @@ pub(super) mod tests {
 
     pub(crate) type Issuer = CertifiedIssuer<'static, KeyPair>;
 
-    /// An authority of this name.
+    /// Returns a CA with this name.
     pub(crate) fn issuer(name: &str) -> Issuer {
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     }
 
-    /// The same certificate in the first version of X.509, signed with this key.
+    /// Converts a certificate to X.509 v1, signed with `key`.
     pub(crate) fn in_old_form(new: &CertificateDer<'_>, key: &KeyPair) -> CertificateDer<'static> {
         let sequence = |parts: &[&[u8]]| {
             let content = parts.concat();
@@ -256,7 +256,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_certificate_says_how_long_it_is_good_and_who_signed_it() {
+    fn parses_validity_and_verifies_the_issuer() {
         let (ours, other) = (issuer("ours"), issuer("ours"));
         let mut params = CertificateParams::new(vec!["a".to_owned()]).unwrap();
         params.not_before = rcgen::date_time_ymd(1999, 12, 31);
@@ -282,7 +282,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn rubbish_is_no_certificate() {
+    fn malformed_certificates_are_rejected() {
         for bytes in [
             &[][..],
             &[0x30],

@@ -1,15 +1,16 @@
-//! Takes out of what is shown what looks like a secret where the configuration does not call it one: passwords in
-//! addresses, and headers and parameters that authenticate.
+//! Hides likely secrets that the configuration does not declare as such: passwords in URLs, header
+//! values, and parameters with credential-like names.
 
 use std::{borrow::Cow, collections::HashMap, ops::Range};
 
 use serde_json::{Map, Value as Json};
 use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
 
-/// What stands in its place, as for arguments that are secrets.
+/// The placeholder, the same as for arguments of type secret.
 const HIDDEN: &str = "(secret)";
 
-/// Names of what authenticates. What ends with `_file` names a file.
+/// Substrings of names that indicate credentials. Names that end in `_file` are paths, and are
+/// exempt.
 const SECRETS: [&str; 13] = [
     "apikey",
     "authorization",
@@ -45,7 +46,7 @@ const HARMLESS_HEADERS: [&str; 14] = [
     "x-scope-orgid",
 ];
 
-/// A text without the passwords of the addresses in it, and without their parameters that authenticate.
+/// Hides passwords and credential parameters in the URLs in a string.
 pub fn text(text: &str) -> Cow<'_, str> {
     match text.contains("://") {
         true => Cow::Owned(without_parameters(&without_passwords(text))),
@@ -99,8 +100,8 @@ fn without_parameters(text: &str) -> String {
     shown
 }
 
-/// The same for a text of the configuration language: without the texts in the values of what authenticates, and of
-/// other secrets, which are named here. Its lines stay where they are.
+/// Hides credentials in configuration source, and the values of the arguments named in `secrets`.
+/// Line numbers are preserved.
 pub fn source(text: &str, secrets: &[&str]) -> String {
     let is_secret = |name: &str| authenticates(name) || secrets.contains(&name);
     let file = SourceFile::new("", text);
@@ -112,7 +113,7 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
             let lines = "\n".repeat(written.matches('\n').count());
             hidden.push((span, format!("\"{HIDDEN}\"{lines}")));
         } else {
-            // It may be a configuration itself.
+            // The string may itself be a configuration document.
             let inside = notes(written, false, authenticates).into_iter();
             hidden.extend(inside.map(|note| (moved(note, span.start), HIDDEN.to_owned())));
         }
@@ -138,8 +139,8 @@ fn moved(range: Range<usize>, by: usize) -> Range<usize> {
     range.start + by..range.end + by
 }
 
-/// The texts in a configuration, and whether they are a secret's value. The names of variables and of members in such a
-/// value are none.
+/// Returns the string literals in a configuration, and whether each is part of a secret's value.
+/// Environment variable names and object keys are not.
 fn texts(
     file: &SourceFile,
     tokens: &[Token],
@@ -175,7 +176,7 @@ fn texts(
             TokenKind::Terminator | TokenKind::Comma => {
                 within = within.filter(|begun| depth > *begun);
             }
-            // One without an end is no word of the language.
+            // An unterminated string is lexed as an illegal token.
             TokenKind::String | TokenKind::Illegal => {
                 let around = at.checked_sub(2);
                 let called = around.map(|at| file.slice(tokens[at].span));
@@ -196,7 +197,7 @@ fn texts(
     found
 }
 
-/// Whether the block around a token has a `key` that authenticates, as that of a header may.
+/// Whether the enclosing block has a `key` that makes its `value` a secret, as in a `header` block.
 fn has_secret_key(file: &SourceFile, tokens: &[Token], at: usize) -> bool {
     let is_border =
         |token: &Token| matches!(token.kind, TokenKind::LeftCurly | TokenKind::RightCurly);
@@ -224,11 +225,11 @@ fn is_harmless_header(name: &str) -> bool {
     harmless.any(|harmless| harmless.eq_ignore_ascii_case(name))
 }
 
-/// What ends a value that has no quotes.
+/// Characters that end an unquoted value.
 const ENDS: [char; 6] = ['\n', '\r', '"', '`', ',', '}'];
 
-/// What stands behind the names of secrets in a comment, or in a document of whatever language. There an expression may
-/// stand behind `=`.
+/// Finds the values after secret names in a comment or in a document of any language. In a
+/// document, an unquoted value after `=` may be an expression, and is kept.
 fn notes(text: &str, is_comment: bool, is_secret: impl Fn(&str) -> bool) -> Vec<Range<usize>> {
     let (mut found, mut at) = (Vec::new(), 0);
     while let Some(sign) = text[at..].find(['=', ':']).map(|sign| at + sign) {
@@ -261,7 +262,7 @@ fn notes(text: &str, is_comment: bool, is_secret: impl Fn(&str) -> bool) -> Vec<
     found
 }
 
-/// How long a text is that ends with such a quote.
+/// Returns the length of a quoted string up to its closing quote.
 fn quoted(text: &str, quote: &str) -> usize {
     let ends = text.match_indices(quote).map(|(end, _)| end);
     let is_escaped = |end: &usize| {
@@ -273,18 +274,19 @@ fn quoted(text: &str, quote: &str) -> usize {
     ends.next().unwrap_or(text.len())
 }
 
-/// The name with which a text ends, in quotes or not.
+/// Returns the name at the end of `text`, with or without quotes.
 fn last_name(text: &str) -> &str {
     let text = text.trim_end_matches([' ', '\t', '"', '\'', '\\']);
     let is_part = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);
     &text[text.trim_end_matches(is_part).len()..]
 }
 
-/// The same for a value in the form of Alloy's web API, and whatever is in it.
+/// Hides credentials, recursively, in a value in the format of Alloy's web API.
 pub fn json(value: &mut Json) {
     match value {
         Json::String(found) => {
-            // A sentence may speak of a token, a document has one. Some are shown in quotes.
+            // Only documents are searched, because a message can mention a token without containing
+            // one. Some documents are shown quoted.
             let is_document = found.contains('\n')
                 || found.contains("\\n")
                 || found.trim_start_matches([' ', '"']).starts_with('{');
@@ -351,7 +353,7 @@ fn hide_headers(fields: &mut Map<String, Json>) {
     }
 }
 
-/// Hides the texts of a value, and of the list that it may be.
+/// Hides a string value, or all strings in a list.
 fn hide(value: &mut Json) {
     match value.get_mut("value") {
         Some(Json::String(text)) if !text.is_empty() => HIDDEN.clone_into(text),
@@ -360,7 +362,8 @@ fn hide(value: &mut Json) {
     }
 }
 
-/// Diagnostics with their excerpts, in which there are no secrets. `secrets` names those of a file.
+/// Renders diagnostics with secrets hidden in their source excerpts. `secrets` returns the secret
+/// argument names for a file.
 pub fn diagnostics(all: &Diagnostics, secrets: impl Fn(&str) -> Vec<&'static str>) -> String {
     let mut files: HashMap<&str, String> = HashMap::new();
     let mut shown = Vec::new();
@@ -378,7 +381,7 @@ pub fn diagnostics(all: &Diagnostics, secrets: impl Fn(&str) -> Vec<&'static str
     shown.join("\n")
 }
 
-/// Whether what has this name authenticates.
+/// Whether a name indicates a credential.
 pub fn authenticates(name: &str) -> bool {
     let name: String = name.to_lowercase().replace(['-', '_'], "");
     !name.ends_with("file") && SECRETS.iter().any(|secret| name.contains(secret))
@@ -391,7 +394,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_in_addresses_are_not_shown() {
+    fn url_passwords_are_hidden() {
         for (found, expected) in [
             (
                 "http://me:pa:ss@host:1/x?y",
@@ -414,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_in_a_configuration_are_not_shown() {
+    fn secrets_in_source_are_hidden() {
         for (found, expected) in [
             ("a = \"b\"\nkey=\"k\"", "a = \"b\"\nkey=\"(secret)\""),
             ("password = \"x\\\"y\"", "password = \"(secret)\""),
@@ -459,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_in_documents_are_not_shown_and_sentences_stay() {
+    fn secrets_are_hidden_in_documents_but_not_in_messages() {
         for (found, expected) in [
             (
                 "a:\n  password: x\n  b: c",
@@ -479,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_parameters_that_authenticate_are_not_shown() {
+    fn credential_lists_are_hidden() {
         let list =
             |text: &str| json!({ "type": "array", "value": [{ "type": "string", "value": text }] });
         let mut value = json!({ "key": "api_key", "value": list("x") });
@@ -488,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn the_value_of_a_header_that_is_a_block_is_not_shown() {
+    fn header_block_values_are_hidden() {
         for (key, shown) in [("Authorization", HIDDEN), ("Accept", "x")] {
             let block = |value: &str| {
                 format!("header {{\nvalue = {value:?}\nkey = {key:?}\n}}\nb {{ value = \"y\" }}")
@@ -502,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn excerpts_have_no_secrets_and_keep_their_place() {
+    fn excerpts_hide_secrets_and_keep_positions() {
         let file = SourceFile::new("f", "a {\n\tdsn = \"x\",\n\tb = c\n}\n");
         let found = [(14, "comma"), (21, "unknown")];
         let found =
@@ -514,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_authenticate_are_not_shown() {
+    fn header_values_are_hidden_unless_harmless() {
         let field = |key: &str, text: &str| json!({ "key": key, "value": { "type": "string", "value": text } });
         let mut value = json!([{ "name": "headers", "type": "attr", "value": {
             "type": "object",

@@ -1,4 +1,5 @@
-//! Compressing: contexts are kept for each thread, because making one costs more than a small body.
+//! Compression. Contexts are cached per thread, because creating one costs more than compressing a
+//! small body.
 
 use std::{cell::RefCell, io::Write};
 
@@ -8,20 +9,21 @@ use zstd::zstd_safe::{self, CCtx, CParameter};
 
 use super::Codec;
 
-/// Levels 6 and up shrink log text by a quarter more, at a fifth of the speed (0.05 GB/s a core).
+/// Levels 6 and above make log text a quarter smaller, at a fifth of the speed (0.05 GB/s per
+/// core).
 const DEFLATE_LEVEL: i32 = 1;
 
-/// Level 3 shrinks log text by 4 % more, at nine tenths of the speed.
+/// Level 3 makes log text 4% smaller, at 90% of the speed.
 const ZSTD_LEVEL: i32 = 1;
 
-/// Base-two logarithm of the deflate window: the format's largest, which every reader knows.
+/// Base-2 logarithm of the deflate window. This is the format's maximum, which every decoder
+/// supports.
 const DEFLATE_WINDOW_LOG: u8 = 15;
 
-/// Room for headers and trailers of a body that does not shrink, in bytes.
+/// Extra bytes for the headers and trailers of an incompressible body.
 const OVERHEAD: usize = 64;
 
-/// Bytes of the buffer that a thread keeps for snappy, which wants one that is larger than what comes
-/// out.
+/// Maximum size of the per-thread Snappy buffer. The encoder needs a buffer larger than its output.
 const SCRATCH_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
@@ -31,7 +33,7 @@ thread_local! {
     static ZSTD: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
 }
 
-/// A deflate context of the kind and level last used.
+/// A deflate context for the most recently used format and level.
 struct Deflater {
     codec: Codec,
     level: u32,
@@ -46,14 +48,16 @@ pub(super) fn compress(codec: Codec, plain: &[u8], level: Option<i32>) -> Bytes 
         Codec::Snappy => snappy(plain),
         Codec::SnappyFramed => {
             let mut encoder = snap::write::FrameEncoder::new(Vec::with_capacity(plain.len() / 2));
-            encoder.write_all(plain).expect("a vector takes all bytes");
+            encoder
+                .write_all(plain)
+                .expect("writing to a Vec cannot fail");
             // The header is written with the first block, and an empty body has none.
             if plain.is_empty() {
                 return Bytes::from_static(super::SNAPPY_STREAM);
             }
             encoder
                 .into_inner()
-                .expect("a vector takes all bytes")
+                .expect("writing to a Vec cannot fail")
                 .into()
         }
         Codec::Lz4 => {
@@ -61,8 +65,13 @@ pub(super) fn compress(codec: Codec, plain: &[u8], level: Option<i32>) -> Bytes 
                 lz4_flex::frame::FrameInfo::new().content_checksum(true),
                 Vec::with_capacity(plain.len() / 2),
             );
-            encoder.write_all(plain).expect("a vector takes all bytes");
-            encoder.finish().expect("a vector takes all bytes").into()
+            encoder
+                .write_all(plain)
+                .expect("writing to a Vec cannot fail");
+            encoder
+                .finish()
+                .expect("writing to a Vec cannot fail")
+                .into()
         }
     }
 }
@@ -83,15 +92,15 @@ fn snappy(plain: &[u8]) -> Bytes {
     })
 }
 
-/// A block is the length of the plain bytes, and then pieces that refer to nothing but what lies before
-/// them in the same block: so the pieces of several blocks behind each other are one block again.
+/// A Snappy block is its uncompressed length followed by elements that only refer back within the
+/// block. The elements of several blocks can therefore be concatenated under one length.
 pub(super) fn join_snappy<'b>(blocks: impl Iterator<Item = &'b Bytes> + Clone) -> Option<Bytes> {
     let (mut plain, mut length) = (0, 0);
     for block in blocks.clone() {
         plain += snap::raw::decompress_len(block).ok()? as u64;
         length += block.len();
     }
-    // Readers take no more than this.
+    // Decoders do not accept more.
     u32::try_from(plain).ok()?;
     let mut joined = Vec::with_capacity(length + size_of::<u64>());
     while plain >= 0x80 {
@@ -151,14 +160,14 @@ impl Deflater {
 }
 
 fn zstd(plain: &[u8], level: i32) -> Bytes {
-    // Negative levels exist, and no sender asks for them.
+    // zstd also has negative levels, but no exporter needs them.
     let level = level.clamp(1, zstd_safe::max_c_level());
     ZSTD.with_borrow_mut(|context| {
         let mut packed = Vec::with_capacity(zstd_safe::compress_bound(plain.len()));
         context
             .set_parameter(CParameter::CompressionLevel(level))
             .and_then(|_| context.compress2(&mut packed, plain))
-            .expect("a valid level, and a buffer of the bound that zstd itself gives");
+            .expect("the level is valid and the buffer has zstd's worst-case size");
         packed.shrink_to_fit();
         packed.into()
     })

@@ -1,4 +1,4 @@
-//! Decompressing under a cap that is checked while the bytes come out, never after.
+//! Decompression with a size limit that is enforced while decoding.
 
 use std::{cell::RefCell, io::Read};
 
@@ -9,34 +9,34 @@ use zstd::zstd_safe::{self, DCtx, DParameter, InBuffer, OutBuffer, ResetDirectiv
 use super::{Codec, CodecError, Inflated};
 use crate::batch::Exhausted;
 
-/// Base-two logarithm of the largest zstd window: 128 MiB, up to which zstd's own tools read by default.
-/// The Collector's encoder has 16 and 32 MiB at its better levels, whatever the size of the body.
+/// Base-2 logarithm of the largest zstd window: 128 MiB, the default limit of zstd's own tools. The
+/// Collector's encoder uses 16 or 32 MiB at its higher levels, regardless of the body size.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
-/// Bytes of the largest zstd window that a thread keeps room for: what most frames have at most.
+/// The largest zstd window that a thread keeps allocated, in bytes. Most frames need no more.
 const ZSTD_WINDOW_KEPT: u64 = 8 << 20;
 
-/// Bytes of a zstd context beside its window, at most.
+/// Maximum size of a zstd context without its window.
 const ZSTD_CONTEXT_BYTES: u64 = 1 << 20;
 
-/// Base-two logarithm of the deflate window: the format's largest.
+/// Base-2 logarithm of the deflate window, the format's maximum.
 const DEFLATE_WINDOW_LOG: u8 = 15;
 
-/// First guess of the ratio where the body does not say how long it becomes.
+/// Assumed compression ratio if the body does not declare its uncompressed length.
 const RATIO_GUESS: u64 = 4;
 
-/// Smallest first buffer, so that tiny bodies do not grow it step by step.
+/// Minimum initial buffer size, so that tiny bodies do not cause repeated growth.
 const BUFFER_MIN: u64 = 512;
 
-/// Largest first buffer of bodies that shrank more than [`RATIO_BELIEVED`] times, whatever they say of
-/// their length: what is asked for, others do not get.
+/// Maximum initial buffer size for a body that declares a ratio above [`RATIO_BELIEVED`]. A false
+/// declaration must not take memory from other requests.
 const BUFFER_BELIEVED: u64 = 1 << 20;
 
-/// How many times its own length a body may say that it becomes, and gets a buffer for all of it.
-/// Telemetry reaches 3 to 30; a storm of one stack trace some hundreds.
+/// The highest declared compression ratio for which the whole buffer is allocated at once.
+/// Telemetry usually reaches 3 to 30, and a flood of identical stack traces several hundred.
 const RATIO_BELIEVED: u64 = 100;
 
-/// How much longer snappy's blocks can become: 64 bytes take at least 3.
+/// The highest ratio that Snappy can reach: 64 bytes take at least 3.
 const SNAPPY_RATIO_MAX: u64 = 22;
 
 thread_local! {
@@ -74,7 +74,7 @@ pub(super) fn inflate(
         }
         Codec::Zstd => ZSTD.with_borrow_mut(|context| {
             if zstd_window(body) > ZSTD_WINDOW_KEPT {
-                // The decoder's own copy of the window takes memory as bytes come out.
+                // The decoder keeps its own copy of the output as its window.
                 output.copies = 2;
             }
             let members = zstd(context, body, &mut output);
@@ -96,18 +96,16 @@ pub(super) fn inflate(
     })
 }
 
-// === the output ===
-
-/// Plain bytes as they come out. The buffer may have one byte more than the cap: a decoder that
-/// fills it has gone too far, and one that has not is known to be at its end.
+/// The output buffer. It may exceed the limit by one byte, which distinguishes a body of exactly
+/// the limit from a larger one.
 struct Output<'a> {
     codec: Codec,
     bytes: Vec<u8>,
     guess: u64,
-    /// The largest guess that is believed.
+    /// The upper limit for `guess`.
     believed: u64,
     cap: u64,
-    /// How often each plain byte is held in memory.
+    /// The number of copies of each output byte in memory.
     copies: u64,
     admit: Admit<'a>,
 }
@@ -126,7 +124,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Notes how long the body says it becomes. Nothing is believed beyond the cap.
+    /// Records the declared uncompressed length, and fails if it exceeds the limit.
     fn expect(&mut self, length: u64) -> Result<(), CodecError> {
         self.guess = length;
         if length > self.cap {
@@ -136,7 +134,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Makes sure that at least one more byte can be written.
+    /// Ensures that at least one more byte can be written.
     fn make_room(&mut self) -> Result<(), CodecError> {
         if self.bytes.len() as u64 > self.cap {
             return Err(self.too_large());
@@ -157,10 +155,10 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Takes everything that a reader gives.
+    /// Reads `reader` to its end.
     fn read_all(&mut self, mut reader: impl Read) -> Result<(), CodecError> {
-        // The buffer is filled with zeros once for each growth, not once for each read: a reader
-        // that gives single bytes must not make this quadratic.
+        // The buffer is zeroed once per growth instead of once per read, which would be quadratic
+        // for a reader that returns single bytes.
         let mut filled = 0;
         loop {
             if filled == self.bytes.len() {
@@ -170,7 +168,7 @@ impl<'a> Output<'a> {
             match reader.read(&mut self.bytes[filled..]) {
                 Ok(0) => break,
                 Ok(read) => filled += read,
-                Err(_) => return Err(self.corrupt("it is truncated or damaged")),
+                Err(_) => return Err(self.corrupt("it is truncated or corrupt")),
             }
             if filled as u64 > self.cap {
                 return Err(self.too_large());
@@ -192,10 +190,8 @@ impl<'a> Output<'a> {
     }
 }
 
-// === gzip and deflate ===
-
 fn gzip(context: &mut Decompress, body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
-    // The last four bytes are the plain length of the last member: a hint, and nothing more.
+    // The last four bytes are the uncompressed length of the last member, which is only a hint.
     if let Some(length) = body.last_chunk().map(|bytes| u32::from_le_bytes(*bytes)) {
         out.guess = u64::from(length).max(BUFFER_MIN);
     }
@@ -207,13 +203,13 @@ fn gzip(context: &mut Decompress, body: &[u8], out: &mut Output<'_>) -> Result<u
             return Ok(members);
         }
         if !rest.starts_with(b"\x1f\x8b") {
-            return Err(out.corrupt("other bytes follow its end"));
+            return Err(out.corrupt("it has trailing bytes"));
         }
     }
 }
 
-/// Whether a body begins as RFC 1950 says: with the method 8, and a number that 31 divides. What has no
-/// header is raw deflate (RFC 1951), as Go's `flate` writes it and Loki reads it.
+/// Whether the body starts with an RFC 1950 header: method 8, and a multiple of 31. Otherwise it is
+/// raw deflate (RFC 1951), which Go's `flate` writes and Loki reads.
 fn has_zlib_header(body: &[u8]) -> bool {
     let first = body.first_chunk().map(|bytes| u16::from_be_bytes(*bytes));
     first.is_none_or(|first| first >> 8 & 0x0f == 8 && first.is_multiple_of(31))
@@ -229,11 +225,11 @@ fn deflate(
     if rest.is_empty() {
         Ok(1)
     } else {
-        Err(out.corrupt("other bytes follow its end"))
+        Err(out.corrupt("it has trailing bytes"))
     }
 }
 
-/// Inflates one stream and gives what lies behind it.
+/// Decompresses one stream and returns the bytes after it.
 fn deflate_member<'a>(
     context: &mut Decompress,
     has_header: bool,
@@ -247,7 +243,7 @@ fn deflate_member<'a>(
         let rest = remaining(body, read);
         let status = context
             .decompress_vec(rest, &mut out.bytes, FlushDecompress::None)
-            .map_err(|_| out.corrupt("it is damaged"))?;
+            .map_err(|_| out.corrupt("it is corrupt"))?;
         if out.bytes.len() as u64 > out.cap {
             return Err(out.too_large());
         }
@@ -266,8 +262,6 @@ fn remaining(body: &[u8], read: u64) -> &[u8] {
     &body[usize::try_from(read).map_or(body.len(), |read| read.min(body.len()))..]
 }
 
-// === zstd ===
-
 fn zstd_context() -> DCtx<'static> {
     let mut context = DCtx::create();
     context
@@ -276,8 +270,7 @@ fn zstd_context() -> DCtx<'static> {
     context
 }
 
-/// Bytes of the window that a frame asks for, by its header. One in a single segment needs none but what it
-/// becomes.
+/// Returns the window size in a frame's header. A single-segment frame needs no separate window.
 fn zstd_window(body: &[u8]) -> u64 {
     let (Some(descriptor), Some(window)) = (body.get(4), body.get(5)) else {
         return 0;
@@ -290,7 +283,7 @@ fn zstd_window(body: &[u8]) -> u64 {
 }
 
 fn zstd(context: &mut DCtx<'_>, body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
-    let failed = |out: &Output<'_>| out.corrupt("it is damaged or needs too large a window");
+    let failed = |out: &Output<'_>| out.corrupt("it is corrupt or its window is too large");
     context
         .reset(ResetDirective::SessionOnly)
         .map_err(|_| failed(out))?;
@@ -321,24 +314,23 @@ fn zstd(context: &mut DCtx<'_>, body: &[u8], out: &mut Output<'_>) -> Result<u32
     }
 }
 
-// === snappy and lz4 ===
-
 fn snappy(body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
     let length = snap::raw::decompress_len(body).map_err(|_| out.corrupt("it has no length"))?;
     out.expect(length as u64)?;
     if length as u64 > (body.len() as u64).saturating_mul(SNAPPY_RATIO_MAX) {
-        return Err(out.corrupt("it is truncated or damaged"));
+        return Err(out.corrupt("it is truncated or corrupt"));
     }
     (out.admit)(length as u64)?;
     out.bytes = vec![0; length];
     match snap::raw::Decoder::new().decompress(body, &mut out.bytes) {
         Ok(written) if written == length => Ok(1),
-        Ok(_) | Err(_) => Err(out.corrupt("it is truncated or damaged")),
+        Ok(_) | Err(_) => Err(out.corrupt("it is truncated or corrupt")),
     }
 }
 
 fn lz4(body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
-    // The decoder takes the end of its input for the end of a frame, so frames are walked first.
+    // The decoder treats the end of input as the end of a frame, so truncation has to be detected
+    // first.
     let (mut rest, mut members) = (body, 0);
     loop {
         rest = lz4_frame(rest).map_err(|reason| out.corrupt(reason))?;
@@ -355,7 +347,7 @@ fn lz4(body: &[u8], out: &mut Output<'_>) -> Result<u32, CodecError> {
     Ok(members)
 }
 
-/// Frames one behind the other: the decoder gives 0 at the end of each.
+/// Reads concatenated frames. The decoder returns 0 at the end of each.
 struct Lz4Frames<'a> {
     decoder: lz4_flex::frame::FrameDecoder<&'a [u8]>,
     left: u32,
@@ -374,7 +366,7 @@ impl Read for Lz4Frames<'_> {
     }
 }
 
-/// Steps over one LZ4 frame, from block to block, and gives what lies behind it.
+/// Skips one LZ4 frame and returns the bytes after it.
 fn lz4_frame(body: &[u8]) -> Result<&[u8], &'static str> {
     const MAGIC: &[u8] = &[0x04, 0x22, 0x4d, 0x18];
     const TRUNCATED: &str = "it is truncated";
@@ -388,7 +380,7 @@ fn lz4_frame(body: &[u8]) -> Result<&[u8], &'static str> {
     let mut rest = descriptor.get(header..).ok_or(TRUNCATED)?;
     loop {
         let (size, blocks) = rest.split_first_chunk().ok_or(TRUNCATED)?;
-        // The top bit says that the block is stored as it is.
+        // The top bit marks an uncompressed block.
         let size = u32::from_le_bytes(*size) & (u32::MAX >> 1);
         if size == 0 {
             return blocks.get(4 * has(2)..).ok_or(TRUNCATED);

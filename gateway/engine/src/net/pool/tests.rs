@@ -1,4 +1,4 @@
-//! Servers that cut, refuse and limit their connections.
+//! Tests against servers that close, refuse and limit connections.
 
 use std::convert::Infallible;
 
@@ -28,7 +28,7 @@ fn pool(dial: dial::Settings) -> Pool {
     Pool::new(Dialer::new(dial), &settings)
 }
 
-/// Sends a request, and waits until its connection can be used again if there is still one.
+/// Sends a request, and waits until its connection is back in the pool.
 async fn ask(pool: &Pool, request: Request<Full<Bytes>>) -> Result<StatusCode, NoAnswer> {
     let answered = async {
         let response = pool.send(request).await?;
@@ -40,7 +40,7 @@ async fn ask(pool: &Pool, request: Request<Full<Bytes>>) -> Result<StatusCode, N
         Ok(status)
     };
     let answered = tokio::time::timeout(Duration::from_secs(10), answered).await;
-    answered.expect("it is answered in time")
+    answered.expect("the response arrives in time")
 }
 
 fn request(method: Method, url: &str) -> Request<Full<Bytes>> {
@@ -48,7 +48,7 @@ fn request(method: Method, url: &str) -> Request<Full<Bytes>> {
     request.body(Full::new(Bytes::from("body"))).unwrap()
 }
 
-/// A server that takes a connection with its number, one after the other, until the test ends.
+/// Starts a server that passes each connection and its index to `serve`.
 async fn listen<F: Future<Output = ()> + Send + 'static>(
     serve: impl Fn(TcpStream, usize) -> F + Send + 'static,
 ) -> SocketAddr {
@@ -81,8 +81,8 @@ async fn answer(stream: &mut TcpStream, status: u16) {
 }
 
 #[tokio::test]
-async fn what_was_lost_with_a_used_connection_is_sent_again_if_it_may_be() {
-    // Each connection answers once, and is gone when the next request has come.
+async fn idempotent_requests_are_resent_after_a_stale_connection() {
+    // Each connection responds once, and closes on the next request.
     let address = listen(|mut stream, _| async move {
         if read(&mut stream).await {
             answer(&mut stream, 200).await;
@@ -99,7 +99,7 @@ async fn what_was_lost_with_a_used_connection_is_sent_again_if_it_may_be() {
         );
     }
     let lost = ask(&pool, request(Method::POST, &url)).await;
-    assert!(lost.is_err(), "nobody knows whether it was taken");
+    assert!(lost.is_err(), "the request may have been processed");
     let mut repeatable = request(Method::POST, &url);
     let key = HeaderValue::from_static("1");
     repeatable.headers_mut().insert("Idempotency-Key", key);
@@ -109,7 +109,7 @@ async fn what_was_lost_with_a_used_connection_is_sent_again_if_it_may_be() {
 }
 
 #[tokio::test]
-async fn a_server_that_only_says_that_it_cannot_is_left_for_another() {
+async fn failing_connection_is_replaced() {
     for (bad, expected) in [
         (503, [503, 503, 200, 200]),
         (500, [500, 500, 200, 200]),
@@ -134,10 +134,10 @@ async fn a_server_that_only_says_that_it_cannot_is_left_for_another() {
 }
 
 #[tokio::test]
-async fn who_may_open_no_more_connections_waits_for_one_that_is_free() {
+async fn requests_wait_at_the_connection_limit() {
     let address = listen(|mut stream, number| async move {
         while read(&mut stream).await {
-            assert_eq!(number, 0, "there is only one");
+            assert_eq!(number, 0, "only one connection is opened");
             answer(&mut stream, 200).await;
         }
     })
@@ -154,7 +154,7 @@ async fn who_may_open_no_more_connections_waits_for_one_that_is_free() {
 }
 
 #[tokio::test]
-async fn a_connection_more_is_opened_when_a_server_takes_no_more_requests() {
+async fn stream_limit_opens_another_connection() {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let certificate = Pem::Text(made.cert.pem());
     let server = TlsSettings {
@@ -165,7 +165,7 @@ async fn a_connection_more_is_opened_when_a_server_takes_no_more_requests() {
     let server = ServerTls::new(server, ClientCertificates::Unasked, &["h2"]).unwrap();
     let connections = Arc::new(AtomicUsize::new(0));
     let count = connections.clone();
-    // Answers begin and never end, as logs that are followed do.
+    // Responses never end, like followed logs.
     let address = listen(move |stream, _| {
         let (config, count) = (server.config(), count.clone());
         async move {
@@ -196,12 +196,12 @@ async fn a_connection_more_is_opened_when_a_server_takes_no_more_requests() {
     for number in 1..=25_usize {
         let opened = pool.send(request(Method::GET, &url));
         let opened = tokio::time::timeout(Duration::from_secs(10), opened).await;
-        let mut body = opened.expect("it is answered").unwrap().into_body();
+        let mut body = opened.expect("the response arrives").unwrap().into_body();
         body.frame().await.unwrap().unwrap();
         bodies.push(body);
         assert_eq!(connections.load(Ordering::Relaxed), number.div_ceil(10));
     }
-    // What has ended makes room.
+    // Finished streams free their slots.
     bodies.truncate(1);
     let mut body = pool
         .send(request(Method::GET, &url))
@@ -213,7 +213,7 @@ async fn a_connection_more_is_opened_when_a_server_takes_no_more_requests() {
 }
 
 #[tokio::test]
-async fn a_connection_ends_with_the_certificates_with_which_it_was_made() {
+async fn certificate_change_replaces_connections() {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let server = TlsSettings {
         certificate: Some(Pem::Text(made.cert.pem())),
