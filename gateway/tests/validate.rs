@@ -313,7 +313,7 @@ fn what_has_no_effect_is_a_warning_that_says_why() {
                 .to_owned(),
             &[
                 "3 warning endpoint has a path, which is left out",
-                "6 warning TLS 1.2 is the oldest that is spoken",
+                "6 warning the oldest supported version is TLS 1.2",
             ],
         ),
         (

@@ -13,7 +13,7 @@ use crate::{
     batch::MemoryBudget,
     cluster::ClusterNode,
     ledger::Ledger,
-    net::{Gate, Listeners},
+    net::{AdminAuth, Listeners},
     storage,
     telemetry::{LiveDebugging, Logs, Metrics, MetricsEndpoints},
     trail::Trail,
@@ -33,7 +33,7 @@ struct Shared {
     storage: OnceLock<PathBuf>,
     memory: MemoryBudget,
     listeners: Listeners,
-    gate: Gate,
+    gate: AdminAuth,
     beside: Beside,
     ledger: Ledger,
     live_debugging: LiveDebugging,
@@ -57,7 +57,7 @@ impl Services {
             storage: OnceLock::new(),
             memory,
             listeners: Listeners::new(&metrics),
-            gate: Gate::default(),
+            gate: AdminAuth::default(),
             beside: Beside::default(),
             ledger: Ledger::new(&metrics),
             live_debugging: LiveDebugging::default(),
@@ -158,7 +158,7 @@ impl Services {
     }
 
     /// How the admin server encrypts and whom it lets in.
-    pub fn gate(&self) -> &Gate {
+    pub fn gate(&self) -> &AdminAuth {
         &self.shared.gate
     }
 

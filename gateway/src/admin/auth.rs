@@ -14,7 +14,7 @@ use axum::{
 
 use crate::{
     app::App,
-    net::gate::{Gate, Verdict},
+    net::gate::{AdminAuth, Verdict},
 };
 
 /// The challenge in a 401 response, the same as Alloy's.
@@ -45,7 +45,7 @@ const OPEN_ROUTES: [(Method, &str); 11] = [
 /// Decides which requests reach the routes.
 #[derive(Debug)]
 pub(super) struct AccessPolicy {
-    pub(super) gate: Gate,
+    pub(super) gate: AdminAuth,
     /// The listen address. The client's address is not used, because a sidecar proxy makes every client look local.
     pub(super) listen: SocketAddr,
     /// The path prefix of the web UI.
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
     use crate::net::gate::Lock;
 
-    async fn status(gate: &Gate, listen: &str, route: &str, authorization: &str) -> u16 {
+    async fn status(gate: &AdminAuth, listen: &str, route: &str, authorization: &str) -> u16 {
         let policy = Arc::new(AccessPolicy {
             gate: gate.clone(),
             listen: listen.parse().unwrap(),
@@ -151,7 +151,7 @@ mod tests {
 
     #[tokio::test]
     async fn new_state_changing_routes_need_loopback_or_a_login() {
-        let gate = Gate::default();
+        let gate = AdminAuth::default();
         gate.configured();
         for (listen, route, expected) in [
             ("127.0.0.1:1", "POST /api/v0/new", 200),

@@ -290,7 +290,7 @@ fn what_cannot_be_honoured_is_refused() {
         ("authority = \"a b\"", "\"a b\" is not the name of a host"),
         (
             "tls { max_version = \"1.1\" }",
-            "TLS 1.0 and 1.1 are broken",
+            "TLS 1.0 and 1.1 are insecure",
         ),
         (
             "tls { ca_file = \"x\"\n ca_pem = \"y\" }",

@@ -443,7 +443,7 @@ fn what_cannot_be_honoured_is_refused() {
         ),
         (
             "client { endpoint = \"tempo:4318\" }",
-            "write http://host:port",
+            "use http://host:port",
         ),
         (
             "client { endpoint = \"ftp://tempo\" }",

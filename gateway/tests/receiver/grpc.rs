@@ -176,7 +176,7 @@ async fn what_is_no_call_is_named() {
             &[],
             message(b"x", true),
             Code::InvalidArgument,
-            "does not say how",
+            "grpc-encoding is not set",
         ),
         (logs, &[], Bytes::new(), Code::InvalidArgument, "no message"),
         (

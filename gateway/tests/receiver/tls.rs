@@ -142,7 +142,7 @@ async fn what_cannot_be_encrypted_is_refused_with_its_reason() {
             "cert_file = \"/nowhere\"\nkey_file = \"/nowhere\"",
             "cannot read /nowhere",
         ),
-        ("max_version = \"1.0\"", "TLS 1.0 and 1.1 are broken"),
+        ("max_version = \"1.0\"", "TLS 1.0 and 1.1 are insecure"),
         ("cert_pem = \"a\"\ncert_file = \"b\"", "both set"),
         ("tpm { enabled = true }", "not supported"),
         ("", "needs a certificate"),

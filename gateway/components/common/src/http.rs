@@ -348,7 +348,7 @@ fn version(name: &str) -> Result<&'static str, String> {
         "TLS10" => Ok("1.0"),
         "TLS11" => Ok("1.1"),
         _ => Err(format!(
-            "{name:?} is no TLS version, use \"TLS12\" or \"TLS13\""
+            "{name:?} is not a TLS version, use \"TLS12\" or \"TLS13\""
         )),
     }
 }
@@ -387,12 +387,12 @@ mod tests {
             ),
             (
                 "min_version = \"TLS10\"",
-                "TLS 1.2 is the oldest that is spoken",
+                "the oldest supported version is TLS 1.2",
             ),
-            ("max_version = \"TLS 1.3\"", "is no TLS version"),
+            ("max_version = \"TLS 1.3\"", "is not a TLS version"),
             (
                 "curve_preferences = [\"CurveP521\"]",
-                "\"P521\", which is left out",
+                "\"P521\", which is ignored",
             ),
             ("client_auth_type = \"Maybe\"", "Maybe"),
             ("client_ca_file = \"ca\"", "must not be \"NoClientCert\""),

@@ -13,7 +13,7 @@ const BYTES_MIN: usize = 32 << 10;
 
 /// Limits offloaded work to one task per CPU. More threads would not be faster, and each retains
 /// its own buffers.
-static ROOM: LazyLock<Semaphore> =
+static PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, Into::into)));
 
 /// Runs `work`, on a blocking thread if `bytes` is large.
@@ -28,6 +28,6 @@ pub async fn offload<T: Send + 'static>(
         return Ok(work());
     }
     // The semaphore is never closed, so this cannot fail.
-    let _permit = ROOM.acquire().await;
+    let _permit = PERMITS.acquire().await;
     spawn_blocking(work).await
 }

@@ -32,7 +32,7 @@ pub struct Activity {
     /// Milliseconds after `opened` when the last request began or ended.
     last: AtomicU64,
     /// Milliseconds after `opened` when bytes last arrived from a gRPC client.
-    heard: AtomicU64,
+    last_received: AtomicU64,
     /// Total bytes received from a gRPC client.
     received: AtomicU64,
     requests: AtomicU64,
@@ -49,7 +49,7 @@ impl Activity {
         Self {
             opened: Instant::now(),
             last: AtomicU64::new(0),
-            heard: AtomicU64::new(0),
+            last_received: AtomicU64::new(0),
             received: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             answered: AtomicU64::new(0),
@@ -100,9 +100,9 @@ impl Activity {
     }
 
     /// Records bytes received from a gRPC client.
-    pub(super) fn hear(&self, bytes: usize) {
+    pub(super) fn record_received(&self, bytes: usize) {
         self.received.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.set_to_now(&self.heard);
+        self.set_to_now(&self.last_received);
     }
 
     /// Total bytes received from a gRPC client.
@@ -111,8 +111,8 @@ impl Activity {
     }
 
     /// When bytes last arrived from a gRPC client.
-    pub(super) fn heard(&self) -> Instant {
-        self.time(&self.heard)
+    pub(super) fn last_received(&self) -> Instant {
+        self.time(&self.last_received)
     }
 
     fn touch(&self) {

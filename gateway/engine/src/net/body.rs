@@ -432,7 +432,7 @@ mod tests {
             let carry = async {
                 tokio::time::sleep(Duration::from_millis(500)).await;
                 loop {
-                    connection.hear(rate);
+                    connection.record_received(rate);
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             };

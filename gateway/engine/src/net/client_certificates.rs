@@ -43,7 +43,7 @@ impl ClientCertificates {
         &self,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
-        let mut trusted = Trusted::nobody();
+        let mut trusted = Trusted::empty();
         match self {
             Self::Unasked => Ok(None),
             Self::Unchecked { required, hints } => {

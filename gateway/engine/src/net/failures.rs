@@ -61,7 +61,7 @@ impl Drop for Attempt {
 
 /// Whether a status may be specific to this server. One of several replicas can be broken, or lack
 /// a path or credentials that the others have. Throttling is not a reason to switch servers.
-pub(super) fn is_of_server(status: StatusCode) -> bool {
+pub(super) fn is_server_specific(status: StatusCode) -> bool {
     status.is_server_error()
         || matches!(
             status,
@@ -75,8 +75,8 @@ pub(super) fn is_of_server(status: StatusCode) -> bool {
         )
 }
 
-/// Like [`is_of_server`], for a gRPC status.
-pub(super) fn is_of_grpc_server(code: Code) -> bool {
+/// Like [`is_server_specific`], for a gRPC status.
+pub(super) fn is_grpc_server_specific(code: Code) -> bool {
     matches!(
         code,
         Code::Unavailable

@@ -23,7 +23,7 @@ const PROBES: [&str; 2] = ["/-/ready", "/-/healthy"];
 
 /// The admin server's current TLS and authentication settings. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Gate {
+pub struct AdminAuth {
     shared: Arc<Shared>,
 }
 
@@ -54,7 +54,7 @@ pub enum Verdict {
     Unauthenticated,
 }
 
-impl Gate {
+impl AdminAuth {
     /// The TLS settings for the admin server.
     pub fn encryption(&self) -> Encryption {
         self.shared.encryption.clone()
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn only_probes_pass_before_the_first_configuration() {
-        let gate = Gate::default();
+        let gate = AdminAuth::default();
         let nobody = HeaderMap::new();
         assert_eq!(gate.check("/-/ready", &nobody), Verdict::Pass);
         assert_eq!(gate.check("/-/healthy", &nobody), Verdict::Pass);
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn filter_selects_the_protected_paths() {
-        let gate = Gate::default();
+        let gate = AdminAuth::default();
         gate.configured();
         let hold = gate.hold();
         let cases: [(&[&str], bool, &str, bool); 8] = [
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn invalid_credentials_are_refused() {
-        let gate = Gate::default();
+        let gate = AdminAuth::default();
         gate.configured();
         let hold = gate.hold();
         hold.apply(None, lock(&[], false));
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn authentication_stays_enforced_during_reloads() {
-        let gate = Gate::default();
+        let gate = AdminAuth::default();
         gate.configured();
         let is_locked = || gate.check("/metrics", &HeaderMap::new()) == Verdict::Unauthenticated;
         let first = gate.hold();

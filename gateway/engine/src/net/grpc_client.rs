@@ -22,7 +22,7 @@ use tonic::Status;
 use super::{
     client::{NoAnswer, RESPONSE_BYTES_MAX, USER_AGENT},
     dial::sentence,
-    failures::is_of_grpc_server,
+    failures::is_grpc_server_specific,
     grpc,
     parts::Parts,
     peers::{self, Peers},
@@ -166,7 +166,9 @@ impl Channel {
         let answer = grpc::answer(response, RESPONSE_BYTES_MAX as u64, None).await;
         attempt.answered();
         let status = answer.as_ref().err().map(Status::code);
-        lease.failures.count(status.is_some_and(is_of_grpc_server));
+        lease
+            .failures
+            .count(status.is_some_and(is_grpc_server_specific));
         let message = answer?;
         Ok(plain(message, encoding))
     }

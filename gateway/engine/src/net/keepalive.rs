@@ -50,11 +50,11 @@ impl Keepalive {
                 self.timer.set(sleep(self.interval));
             }
             ready!(self.timer.as_mut().poll(context));
-            let heard = self.activity.heard();
-            if self.sent.take().is_some_and(|sent| heard <= sent) {
+            let last_received = self.activity.last_received();
+            if self.sent.take().is_some_and(|sent| last_received <= sent) {
                 return Poll::Ready(());
             }
-            let mut rest = self.interval.saturating_sub(heard.elapsed());
+            let mut rest = self.interval.saturating_sub(last_received.elapsed());
             if rest.is_zero() {
                 // This fails if an earlier ping is outstanding, which then serves the same purpose.
                 let _ = self.pings.send_ping(Ping::opaque());

@@ -48,7 +48,7 @@ const KEEP_OPEN: Duration = Duration::from_secs(15);
 const HANDOVER: Duration = Duration::from_secs(2);
 
 /// How often to check whether the address is free.
-const LOOK: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -165,7 +165,7 @@ impl Listeners {
         let patience = Instant::now() + self.handover;
         let kept = loop {
             match self.take(address) {
-                Err(_) if Instant::now() < patience => sleep(LOOK).await,
+                Err(_) if Instant::now() < patience => sleep(RETRY_INTERVAL).await,
                 taken => break taken?,
             }
         };
@@ -178,7 +178,9 @@ impl Listeners {
         };
         while listener.socket.is_none() {
             match Socket::bind(&listener.address).await {
-                Err(_) if self.make_room(&listener.address, patience) => sleep(LOOK).await,
+                Err(_) if self.make_room(&listener.address, patience) => {
+                    sleep(RETRY_INTERVAL).await
+                }
                 bound => {
                     listener.socket = Some(bound?);
                     tracing::info!(address = %listener.address, "listening");
@@ -552,7 +554,7 @@ mod tests {
     #[tokio::test]
     async fn socket_is_handed_over_without_closing() {
         let listeners = Listeners {
-            handover: LOOK * 5,
+            handover: RETRY_INTERVAL * 5,
             ..Listeners::default()
         };
         let first = listeners.open(&loopback()).await.unwrap();
@@ -561,7 +563,7 @@ mod tests {
         assert!(busy.contains("127.0.0.1:0: another component"), "{busy}");
         let client = TcpStream::connect(address).await.unwrap();
         let leaving = async {
-            sleep(LOOK).await;
+            sleep(RETRY_INTERVAL).await;
             drop(first);
         };
         let next = loopback();

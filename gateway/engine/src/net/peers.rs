@@ -45,7 +45,7 @@ const CALLS_PER_CONNECTION: usize = 8;
 const CONNECTIONS_PER_ADDRESS: usize = 4;
 
 /// How long an address is skipped after a failed dial, if there are others.
-const PASSED_OVER_FOR: Duration = Duration::from_secs(1);
+const SKIPPED_FOR: Duration = Duration::from_secs(1);
 
 /// How often the name is resolved again, as in other gRPC clients.
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
@@ -57,7 +57,7 @@ const RESOLVE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of times that the ping interval doubles, which takes it from seconds to hours.
-const REBUKES_MAX: u32 = 10;
+const PING_BACKOFFS_MAX: u32 = 10;
 
 /// How calls are distributed over the addresses of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,14 +103,14 @@ pub(super) struct Peers {
     send_buffer_bytes: usize,
     pings: Option<Pings>,
     /// How often the backend has sent `too_many_pings`. Each time doubles the ping interval.
-    rebukes: Arc<AtomicU32>,
+    ping_backoffs: Arc<AtomicU32>,
     turn: AtomicUsize,
-    known: Mutex<Known>,
+    known: Mutex<ResolvedPeers>,
     resolving: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct ResolvedPeers {
     peers: Vec<Arc<Peer>>,
     resolved: Option<Instant>,
     has_failed_since: bool,
@@ -122,7 +122,7 @@ struct Peer {
     address: Option<SocketAddr>,
     connections: Mutex<Vec<Connection>>,
     dialling: tokio::sync::Mutex<()>,
-    passed_over_until: Mutex<Option<Instant>>,
+    skipped_until: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -157,7 +157,7 @@ impl Peers {
             balancing: settings.balancing,
             send_buffer_bytes: settings.send_buffer_bytes,
             pings: settings.pings,
-            rebukes: Arc::default(),
+            ping_backoffs: Arc::default(),
             turn: AtomicUsize::new(0),
             known: Mutex::default(),
             resolving: tokio::sync::Mutex::default(),
@@ -172,7 +172,7 @@ impl Peers {
             peers.rotate_left(turn);
         }
         let now = Instant::now();
-        peers.sort_by_key(|peer| lock(&peer.passed_over_until).is_some_and(|until| until > now));
+        peers.sort_by_key(|peer| lock(&peer.skipped_until).is_some_and(|until| until > now));
         let mut failure = String::new();
         for peer in &peers {
             match self.lease_from(peer).await {
@@ -205,12 +205,12 @@ impl Peers {
         if let Some(lease) = peer.lease(enough) {
             return Ok(lease);
         }
-        *lock(&peer.passed_over_until) = Some(Instant::now() + PASSED_OVER_FOR);
+        *lock(&peer.skipped_until) = Some(Instant::now() + SKIPPED_FOR);
         match self.connect(peer.address).await {
             Ok(connection) => {
                 let lease = connection.lease();
                 lock(&peer.connections).push(connection);
-                *lock(&peer.passed_over_until) = None;
+                *lock(&peer.skipped_until) = None;
                 Ok(lease)
             }
             Err(error) => peer.lease(usize::MAX).ok_or(error),
@@ -228,7 +228,7 @@ impl Peers {
                 self.destination
             ))
         })?;
-        let (rebukes, registry) = (self.rebukes.clone(), cork.registry());
+        let (ping_backoffs, registry) = (self.ping_backoffs.clone(), cork.registry());
         tokio::spawn(async move {
             let ended = poll_fn(|context| {
                 let polled = subtasks.poll_with(Pin::new(&mut connection), context);
@@ -240,7 +240,7 @@ impl Peers {
                 let cause = std::error::Error::source(&error);
                 let cause = cause.and_then(|cause| cause.downcast_ref::<h2::Error>());
                 if cause.and_then(h2::Error::reason) == Some(h2::Reason::ENHANCE_YOUR_CALM) {
-                    rebukes.fetch_add(1, Ordering::Relaxed);
+                    ping_backoffs.fetch_add(1, Ordering::Relaxed);
                 }
             }
             // The connection accepts no new calls, but those in flight continue.
@@ -269,7 +269,11 @@ impl Peers {
             .max_header_list_size(HEADER_BYTES_MAX)
             .max_send_buf_size(self.send_buffer_bytes);
         if let Some(pings) = self.pings {
-            let factor = 1 << self.rebukes.load(Ordering::Relaxed).min(REBUKES_MAX);
+            let factor = 1
+                << self
+                    .ping_backoffs
+                    .load(Ordering::Relaxed)
+                    .min(PING_BACKOFFS_MAX);
             http2
                 .keep_alive_interval(pings.interval.saturating_mul(factor))
                 .keep_alive_timeout(pings.timeout)
@@ -331,7 +335,7 @@ impl Peers {
     }
 }
 
-impl Known {
+impl ResolvedPeers {
     fn is_due(&self) -> bool {
         let every = if self.has_failed_since {
             RESOLVE_AFTER_FAILURE
@@ -358,7 +362,7 @@ impl Peer {
             address,
             connections: Mutex::default(),
             dialling: tokio::sync::Mutex::default(),
-            passed_over_until: Mutex::default(),
+            skipped_until: Mutex::default(),
         }
     }
 

@@ -24,11 +24,11 @@ const STRIKES_MAX: u32 = 2;
 
 /// The minimum ping interval without a call in flight, unless such pings are permitted. The same as
 /// in grpc-go.
-const SELDOM: Duration = Duration::from_secs(2 * 60 * 60);
+const IDLE_PING_INTERVAL_MIN: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// How long to keep reading after GOAWAY. Closing with unread data sends a reset, which can hide
 /// the GOAWAY from the client.
-const FAREWELL: Duration = Duration::from_secs(1);
+const GO_AWAY_LINGER: Duration = Duration::from_secs(1);
 
 /// The keepalive enforcement policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,73 +41,74 @@ pub struct Policy {
 
 /// A connection whose frames are inspected.
 #[derive(Debug)]
-pub struct Policed<S> {
+pub struct PingLimited<S> {
     stream: S,
     frames: Frames,
     /// Outgoing frames. A GOAWAY can only be inserted between two of them.
     answers: Frames,
     /// Set once the client has violated the policy.
-    farewell: Option<Farewell>,
+    closing: Option<GoAway>,
     /// `None` if pings are not limited.
-    police: Option<Police>,
+    enforcer: Option<PingEnforcer>,
     activity: Arc<Activity>,
 }
 
-impl<S> Policed<S> {
+impl<S> PingLimited<S> {
     /// Wraps a new connection.
     pub fn new(stream: S, policy: Option<Policy>, activity: Arc<Activity>) -> Self {
         Self {
             stream,
             frames: Frames::after(PREFACE),
             answers: Frames::after(0),
-            farewell: None,
-            police: policy.map(Police::new),
+            closing: None,
+            enforcer: policy.map(PingEnforcer::new),
             activity,
         }
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Policed<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimited<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if let Some(farewell) = &mut this.farewell {
-            return farewell.poll(&mut this.stream, context);
+        if let Some(closing) = &mut this.closing {
+            return closing.poll(&mut this.stream, context);
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
-        this.activity.hear(buffer.filled().len() - before);
-        if this.police.is_none() && this.frames.has_begun {
+        this.activity
+            .record_received(buffer.filled().len() - before);
+        if this.enforcer.is_none() && this.frames.has_begun {
             return Poll::Ready(Ok(()));
         }
         let pings = this.frames.pings(&buffer.filled()[before..]);
         if this.frames.has_begun {
             this.activity.greet();
         }
-        let Some(police) = &mut this.police else {
+        let Some(enforcer) = &mut this.enforcer else {
             return Poll::Ready(Ok(()));
         };
         for _ in 0..pings {
             let (streams, answered) = (this.activity.in_flight(), this.activity.answered());
-            if !police.allows(Instant::now(), streams > 0, answered) {
+            if !enforcer.allows(Instant::now(), streams > 0, answered) {
                 buffer.set_filled(before);
                 // In the middle of a response frame, the client would read a GOAWAY as payload.
                 let frame = match this.answers.are_whole() {
                     true => go_away(this.frames.last_stream),
                     false => Vec::new(),
                 };
-                let farewell = this.farewell.insert(Farewell::new(frame));
-                return farewell.poll(&mut this.stream, context);
+                let closing = this.closing.insert(GoAway::new(frame));
+                return closing.poll(&mut this.stream, context);
             }
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Policed<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for PingLimited<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -122,13 +123,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Policed<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.farewell.is_some() {
+        if this.closing.is_some() {
             // Nothing is sent after the GOAWAY.
             return Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()));
         }
         let stream = Pin::new(&mut this.stream);
         let written = ready!(stream.poll_write_vectored(context, slices))?;
-        if this.police.is_some() {
+        if this.enforcer.is_some() {
             let mut left = written;
             for slice in slices {
                 let part = left.min(slice.len());
@@ -154,19 +155,19 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Policed<S> {
 
 /// Sends a GOAWAY and drains the connection.
 #[derive(Debug)]
-struct Farewell {
+struct GoAway {
     /// The bytes that are not written yet.
     frame: Vec<u8>,
     is_flushed: bool,
     until: Pin<Box<Sleep>>,
 }
 
-impl Farewell {
+impl GoAway {
     fn new(frame: Vec<u8>) -> Self {
         Self {
             frame,
             is_flushed: false,
-            until: Box::pin(sleep(FAREWELL)),
+            until: Box::pin(sleep(GO_AWAY_LINGER)),
         }
     }
 
@@ -284,14 +285,14 @@ impl Frames {
 }
 
 #[derive(Debug)]
-struct Police {
+struct PingEnforcer {
     policy: Policy,
     last: Option<Instant>,
     answered: u64,
     strikes: u32,
 }
 
-impl Police {
+impl PingEnforcer {
     fn new(policy: Policy) -> Self {
         Self {
             policy,
@@ -309,7 +310,11 @@ impl Police {
             return true;
         }
         let lawful = busy || self.policy.permit_without_stream;
-        let least = if lawful { self.policy.min_time } else { SELDOM };
+        let least = if lawful {
+            self.policy.min_time
+        } else {
+            IDLE_PING_INTERVAL_MIN
+        };
         if last.is_some_and(|last| now < last + least) {
             self.strikes += 1;
         }
@@ -364,7 +369,7 @@ mod tests {
         ] {
             let (mut client, server) = tokio::io::duplex(1024);
             let activity = Arc::new(Activity::new());
-            let mut server = Policed::new(server, policy, activity.clone());
+            let mut server = PingLimited::new(server, policy, activity.clone());
             let mut buffer = [0; 64];
             client.write_all(&[b'P'; PREFACE]).await.unwrap();
             assert_eq!(server.read(&mut buffer).await.unwrap(), PREFACE);
@@ -384,7 +389,7 @@ mod tests {
         for is_whole in [true, false] {
             let (mut client, server) = tokio::io::duplex(4096);
             let activity = Arc::new(Activity::new());
-            let mut server = Policed::new(server, Some(policy), activity);
+            let mut server = PingLimited::new(server, Some(policy), activity);
             let settings = frame(4, 0, 6);
             let sent = if is_whole { settings.len() } else { HEADER };
             server.write_all(&settings[..sent]).await.unwrap();
@@ -399,10 +404,10 @@ mod tests {
                 .await
                 .unwrap();
             drop(server);
-            let mut heard = Vec::new();
-            client.read_to_end(&mut heard).await.unwrap();
+            let mut last_received = Vec::new();
+            client.read_to_end(&mut last_received).await.unwrap();
             let expected = if is_whole { go_away(1) } else { Vec::new() };
-            assert_eq!(heard[sent..], expected);
+            assert_eq!(last_received[sent..], expected);
         }
     }
 
@@ -414,17 +419,17 @@ mod tests {
         };
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let mut police = Police::new(policy);
-        assert!(police.allows(at(0), true, 0));
-        assert!(police.allows(at(60), true, 0));
-        assert!(police.allows(at(70), true, 0));
-        assert!(police.allows(at(80), true, 0));
-        assert!(!police.allows(at(90), true, 0));
+        let mut enforcer = PingEnforcer::new(policy);
+        assert!(enforcer.allows(at(0), true, 0));
+        assert!(enforcer.allows(at(60), true, 0));
+        assert!(enforcer.allows(at(70), true, 0));
+        assert!(enforcer.allows(at(80), true, 0));
+        assert!(!enforcer.allows(at(90), true, 0));
         // A response resets the count.
-        assert!(police.allows(at(95), true, 1));
-        assert!(police.allows(at(100), true, 1));
+        assert!(enforcer.allows(at(95), true, 1));
+        assert!(enforcer.allows(at(100), true, 1));
         // Without a call, even a minute is too early.
-        let mut idle = Police::new(policy);
+        let mut idle = PingEnforcer::new(policy);
         let verdicts: Vec<_> = (0..4).map(|n| idle.allows(at(n * 61), false, 0)).collect();
         assert_eq!(verdicts, [true, true, true, false]);
     }

@@ -36,7 +36,7 @@ pub struct Identity {
 }
 
 /// Decides whether a fingerprint is currently trusted.
-pub type Believed = Arc<dyn Fn(Fingerprint) -> bool + Send + Sync>;
+pub type TrustedFingerprints = Arc<dyn Fn(Fingerprint) -> bool + Send + Sync>;
 
 impl Identity {
     /// Generates a self-signed certificate.
@@ -61,12 +61,12 @@ impl Identity {
     ///
     /// # Errors
     /// If rustls rejects the certificate.
-    pub fn server(&self, believed: Believed) -> Result<ServerTls, String> {
+    pub fn server(&self, trusted: TrustedFingerprints) -> Result<ServerTls, String> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| error.to_string())?
-            .with_client_cert_verifier(Pinned::new(provider, believed))
+            .with_client_cert_verifier(Pinned::new(provider, trusted))
             .with_single_cert(vec![self.certificate.clone()], self.key())
             .map_err(|error| error.to_string())?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
@@ -77,13 +77,13 @@ impl Identity {
     ///
     /// # Errors
     /// If rustls rejects the certificate.
-    pub fn client(&self, believed: Believed) -> Result<ClientTls, String> {
+    pub fn client(&self, trusted: TrustedFingerprints) -> Result<ClientTls, String> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| error.to_string())?
             .dangerous()
-            .with_custom_certificate_verifier(Pinned::new(provider, believed))
+            .with_custom_certificate_verifier(Pinned::new(provider, trusted))
             .with_client_auth_cert(vec![self.certificate.clone()], self.key())
             .map_err(|error| error.to_string())?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
@@ -124,21 +124,21 @@ impl fmt::Debug for Fingerprint {
 /// Verifies client and server certificates by fingerprint.
 struct Pinned {
     signatures: Signatures,
-    believed: Believed,
+    trusted: TrustedFingerprints,
 }
 
 impl Pinned {
-    fn new(provider: Arc<CryptoProvider>, believed: Believed) -> Arc<Self> {
+    fn new(provider: Arc<CryptoProvider>, trusted: TrustedFingerprints) -> Arc<Self> {
         let signatures = Signatures(provider);
         Arc::new(Self {
             signatures,
-            believed,
+            trusted,
         })
     }
 
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let fingerprint = Fingerprint::of(certificate);
-        match (self.believed)(fingerprint) {
+        match (self.trusted)(fingerprint) {
             true => Ok(()),
             false => Err(Error::General(format!(
                 "the certificate {fingerprint} does not belong to a cluster member"

@@ -41,7 +41,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     client::{HEADER_BYTES_MAX, NoAnswer, Settings},
     dial::{Dialer, sentence},
-    failures::{Failures, is_of_server},
+    failures::{Failures, is_server_specific},
     url::{bare, without_usual_port},
 };
 
@@ -53,7 +53,7 @@ const STREAMS_MAX: u32 = 128;
 
 /// The stream limit assumed until the server's SETTINGS arrive. No server uses this value, so a
 /// change shows that they have arrived.
-const STREAMS_UNTOLD: usize = 97;
+const STREAMS_UNKNOWN: usize = 97;
 
 /// How long to wait for the server's SETTINGS, which it sends when the connection opens.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ struct Origin(Scheme, Authority);
 /// The connections to one origin.
 #[derive(Default)]
 struct Host {
-    known: Mutex<Known>,
+    known: Mutex<HostConnections>,
     /// Notified when a connection becomes available.
     freed: Notify,
     /// Held while opening a connection that all waiters may be able to share.
@@ -111,11 +111,11 @@ struct Host {
 }
 
 #[derive(Default)]
-struct Known {
+struct HostConnections {
     /// Idle HTTP/1 connections, most recently used last.
-    idle: Vec<Kept<Exclusive>>,
+    idle: Vec<Pooled<Exclusive>>,
     /// HTTP/2 connections.
-    shared: Vec<Kept<Multiplexed>>,
+    shared: Vec<Pooled<Multiplexed>>,
     /// Whether the last connection negotiated HTTP/1.
     is_exclusive: bool,
     /// The last connection error, and its time.
@@ -125,20 +125,20 @@ struct Known {
     addresses: HashSet<IpAddr>,
 }
 
-struct Kept<T> {
+struct Pooled<T> {
     connection: T,
     used: Instant,
 }
 
 struct Exclusive {
     sender: http1::SendRequest<Full<Bytes>>,
-    standing: Arc<Standing>,
+    state: Arc<ConnectionState>,
 }
 
 #[derive(Clone)]
 struct Multiplexed {
     sender: http2::SendRequest<Full<Bytes>>,
-    standing: Arc<Standing>,
+    state: Arc<ConnectionState>,
     /// The reference count is one more than the number of requests in flight.
     streams: Arc<()>,
 }
@@ -149,7 +149,7 @@ enum Connection {
 }
 
 /// Connection state shared by all of its users.
-struct Standing {
+struct ConnectionState {
     opened: Instant,
     /// `None` with a proxy, which resolves names itself.
     address: Option<SocketAddr>,
@@ -171,7 +171,7 @@ pub struct Body {
 }
 
 /// A request that got no response.
-struct Lost {
+struct SendError {
     why: NoAnswer,
     /// The request, if nothing of it was sent.
     unsent: Option<Request<Full<Bytes>>>,
@@ -197,7 +197,7 @@ impl Pool {
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .timer(TokioTimer::new())
-            .initial_max_send_streams(STREAMS_UNTOLD)
+            .initial_max_send_streams(STREAMS_UNKNOWN)
             .max_header_list_size(HEADER_BYTES_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
@@ -227,7 +227,7 @@ impl Pool {
         let host = self.host(&origin);
         let copy = request.clone();
         let connection = self.connection(&origin, &host, None).await?;
-        let was_used = connection.standing().has_answered.load(Ordering::Relaxed);
+        let was_used = connection.state().has_answered.load(Ordering::Relaxed);
         let lost = match self.exchange(&host, connection, request).await {
             Ok(response) => return Ok(response),
             Err(lost) => lost,
@@ -315,17 +315,17 @@ impl Pool {
         host: &Arc<Host>,
         connection: Connection,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, Lost> {
-        let standing = connection.standing().clone();
+    ) -> Result<Response<Body>, SendError> {
+        let state = connection.state().clone();
         match connection {
             Connection::Exclusive(mut connection) => {
                 let whole = request.uri().clone();
-                write_place(&mut request, standing.is_proxied);
+                set_request_target(&mut request, state.is_proxied);
                 let response = connection.sender.try_send_request(request).await;
-                let response = response.map_err(|error| Lost::new(error, whole))?;
-                standing.judge(response.status());
+                let response = response.map_err(|error| SendError::new(error, whole))?;
+                state.record_status(response.status());
                 let (shared, host) = (self.shared.clone(), host.clone());
-                if shared.idle_per_host > 0 && !standing.failures.are_too_many() {
+                if shared.idle_per_host > 0 && !state.failures.are_too_many() {
                     // The connection is available again once the body has been read.
                     tokio::spawn(async move {
                         if connection.sender.ready().await.is_ok() {
@@ -337,11 +337,11 @@ impl Pool {
             }
             Connection::Multiplexed(mut connection) => {
                 let whole = request.uri().clone();
-                let attempt = standing.failures.attempt();
+                let attempt = state.failures.attempt();
                 let response = connection.sender.try_send_request(request).await;
                 attempt.answered();
-                let response = response.map_err(|error| Lost::new(error, whole))?;
-                standing.judge(response.status());
+                let response = response.map_err(|error| SendError::new(error, whole))?;
+                state.record_status(response.status());
                 Ok(response.map(|inner| Body {
                     inner,
                     _stream: Some(connection.streams),
@@ -385,7 +385,7 @@ impl Shared {
         match &opened {
             Ok(connection) => {
                 // The address may have been added to the name since the last lookup.
-                let address = connection.standing().address;
+                let address = connection.state().address;
                 if !known.addresses.is_empty() {
                     known.addresses.extend(address.map(|address| address.ip()));
                 }
@@ -395,7 +395,7 @@ impl Shared {
                     && self.idle_per_host > 0
                 {
                     let used = Instant::now();
-                    known.shared.push(Kept {
+                    known.shared.push(Pooled {
                         connection: connection.clone(),
                         used,
                     });
@@ -411,14 +411,14 @@ impl Shared {
         let place = origin.uri()?;
         let stream = self.dialer.dial(&place, None).await;
         let stream = stream.map_err(|error| NoAnswer(error.to_string()))?;
-        let standing = Arc::new(Standing {
+        let state = Arc::new(ConnectionState {
             opened: Instant::now(),
             address: stream.address(),
             encryption: stream.encryption().cloned(),
             is_proxied: stream.is_proxied(),
             has_answered: AtomicBool::new(false),
             failures: Failures::default(),
-            streams_max: AtomicUsize::new(STREAMS_UNTOLD),
+            streams_max: AtomicUsize::new(STREAMS_UNKNOWN),
         });
         let failed = |error| NoAnswer(format!("{}: {}", origin.1, sentence(error)));
         if !stream.is_http2() {
@@ -429,14 +429,14 @@ impl Shared {
                 .map_err(failed)?;
             tokio::spawn(connection.map(|_| ()));
             sender.ready().await.map_err(failed)?;
-            return Ok(Connection::Exclusive(Exclusive { sender, standing }));
+            return Ok(Connection::Exclusive(Exclusive { sender, state }));
         }
         let (mut sender, mut connection) = self
             .http2
             .handshake(TokioIo::new(stream))
             .await
             .map_err(failed)?;
-        let own = standing.clone();
+        let own = state.clone();
         let told = Arc::new(Notify::new());
         let tell = told.clone();
         // Only the connection future knows the server's stream limit. It ends when its last user is
@@ -445,7 +445,7 @@ impl Shared {
             let polled = Pin::new(&mut connection).poll(context).map(|_| ());
             let streams_max = connection.current_max_send_streams();
             let before = own.streams_max.swap(streams_max, Ordering::Relaxed);
-            if before == STREAMS_UNTOLD && streams_max != STREAMS_UNTOLD {
+            if before == STREAMS_UNKNOWN && streams_max != STREAMS_UNKNOWN {
                 tell.notify_one();
             }
             polled
@@ -455,7 +455,7 @@ impl Shared {
         let _ = timeout(SETTINGS_TIMEOUT, told.notified()).await;
         Ok(Connection::Multiplexed(Multiplexed {
             sender,
-            standing,
+            state,
             streams: Arc::default(),
         }))
     }
@@ -465,16 +465,15 @@ impl Shared {
         let encryption = self.dialer.encryption();
         let mut known = lock(&host.known);
         known.forget(self.idle_timeout, encryption.as_ref());
-        let fits = |standing: &Standing| after.is_none_or(|after| standing.opened > after);
+        let fits = |state: &ConnectionState| after.is_none_or(|after| state.opened > after);
         let mut shared = known.shared.iter_mut();
-        let found =
-            shared.find(|kept| fits(&kept.connection.standing) && kept.connection.has_room());
+        let found = shared.find(|kept| fits(&kept.connection.state) && kept.connection.has_room());
         if let Some(kept) = found {
             kept.used = Instant::now();
             return Some(Connection::Multiplexed(kept.connection.clone()));
         }
         let mut idle = known.idle.iter();
-        let at = idle.rposition(|kept| fits(&kept.connection.standing))?;
+        let at = idle.rposition(|kept| fits(&kept.connection.state))?;
         Some(Connection::Exclusive(known.idle.remove(at).connection))
     }
 
@@ -484,7 +483,7 @@ impl Shared {
         if known.idle.len() >= self.idle_per_host {
             return;
         }
-        known.idle.push(Kept {
+        known.idle.push(Pooled {
             connection,
             used: Instant::now(),
         });
@@ -522,7 +521,7 @@ async fn sweep(shared: Weak<Shared>) {
     }
 }
 
-impl Known {
+impl HostConnections {
     /// Removes connections that are closed or must not be reused. `encryption` is the current TLS
     /// configuration.
     fn forget(&mut self, idle_timeout: Option<Duration>, encryption: Option<&Arc<ClientConfig>>) {
@@ -533,39 +532,39 @@ impl Known {
             ..
         } = self;
         let is_old = |used: Instant| idle_timeout.is_some_and(|limit| used.elapsed() > limit);
-        let is_good = |standing: &Standing| {
-            let address = standing.address.map(|address| address.ip());
+        let is_good = |state: &ConnectionState| {
+            let address = state.address.map(|address| address.ip());
             let is_known = address.is_none_or(|address| addresses.contains(&address));
             let is_present = |own| encryption.is_some_and(|present| Arc::ptr_eq(own, present));
-            !standing.failures.are_too_many()
+            !state.failures.are_too_many()
                 && (addresses.is_empty() || is_known)
-                && standing.encryption.as_ref().is_none_or(is_present)
+                && state.encryption.as_ref().is_none_or(is_present)
         };
         idle.retain(|kept| {
-            let Exclusive { sender, standing } = &kept.connection;
-            sender.is_ready() && is_good(standing) && !is_old(kept.used)
+            let Exclusive { sender, state } = &kept.connection;
+            sender.is_ready() && is_good(state) && !is_old(kept.used)
         });
         shared.retain(|kept| {
             let connection = &kept.connection;
             let is_idle = connection.requests() == 0 && is_old(kept.used);
-            !connection.sender.is_closed() && is_good(&connection.standing) && !is_idle
+            !connection.sender.is_closed() && is_good(&connection.state) && !is_idle
         });
     }
 
     /// The addresses of the open connections.
     fn addresses_in_use(&self) -> impl Iterator<Item = IpAddr> {
-        let idle = self.idle.iter().map(|kept| &kept.connection.standing);
-        let shared = self.shared.iter().map(|kept| &kept.connection.standing);
-        let addresses = idle.chain(shared).filter_map(|standing| standing.address);
+        let idle = self.idle.iter().map(|kept| &kept.connection.state);
+        let shared = self.shared.iter().map(|kept| &kept.connection.state);
+        let addresses = idle.chain(shared).filter_map(|state| state.address);
         addresses.map(|address| address.ip())
     }
 }
 
 impl Connection {
-    fn standing(&self) -> &Arc<Standing> {
+    fn state(&self) -> &Arc<ConnectionState> {
         match self {
-            Self::Exclusive(connection) => &connection.standing,
-            Self::Multiplexed(connection) => &connection.standing,
+            Self::Exclusive(connection) => &connection.state,
+            Self::Multiplexed(connection) => &connection.state,
         }
     }
 }
@@ -576,16 +575,16 @@ impl Multiplexed {
     }
 
     fn has_room(&self) -> bool {
-        let taken = self.standing.streams_max.load(Ordering::Relaxed);
+        let taken = self.state.streams_max.load(Ordering::Relaxed);
         self.requests() < taken.clamp(1, STREAMS_MAX as usize)
     }
 }
 
-impl Standing {
+impl ConnectionState {
     /// Records the status of a response.
-    fn judge(&self, status: StatusCode) {
+    fn record_status(&self, status: StatusCode) {
         self.has_answered.store(true, Ordering::Relaxed);
-        self.failures.count(is_of_server(status));
+        self.failures.count(is_server_specific(status));
     }
 }
 
@@ -619,7 +618,7 @@ fn is_repeatable(request: &Request<Full<Bytes>>) -> bool {
 }
 
 /// Sets the `Host` header and the HTTP/1.1 request target. Only a proxy gets the absolute URL.
-fn write_place(request: &mut Request<Full<Bytes>>, is_proxied: bool) {
+fn set_request_target(request: &mut Request<Full<Bytes>>, is_proxied: bool) {
     let uri = request.uri().clone();
     if !request.headers().contains_key(header::HOST)
         && let Some(place) = uri.authority()
@@ -635,7 +634,7 @@ fn write_place(request: &mut Request<Full<Bytes>>, is_proxied: bool) {
     }
 }
 
-impl Lost {
+impl SendError {
     fn new(mut error: TrySendError<Request<Full<Bytes>>>, uri: Uri) -> Self {
         let is_open = uri.scheme() == Some(&Scheme::HTTP);
         let unsent = error.take_message().map(|mut request| {

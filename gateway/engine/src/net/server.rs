@@ -34,15 +34,15 @@ use super::{
     activity::{Activity, ClientAddress, Counted},
     grpc_server,
     large_frames::{LargeFrames, WHOLE_CONNECTIONS},
+    lifetime::{ConnectionLifetime, FAR, FIRST_REQUEST, Verdict},
     linger::Lingering,
     listener::{Listener, Stream},
-    pings::{Policed, Policy},
+    pings::{PingLimited, Policy},
     read_ahead::ReadAhead,
     reading::Reader,
     service::{AnyError, AnyService, Typed},
     subtasks::{RequestExecutor, Subtasks},
     tls::Encryption,
-    watch::{FAR, FIRST_REQUEST, Verdict, Watch},
 };
 use crate::boxed;
 
@@ -232,7 +232,7 @@ impl Server {
         let (limits, subtasks) = (&self.limits, Subtasks::new());
         let (executor, watch) = (
             subtasks.executor().of_requests(),
-            Watch::new(limits, &activity),
+            ConnectionLifetime::new(limits, &activity),
         );
         match served {
             Served::Http(service) => {
@@ -291,7 +291,7 @@ impl Server {
         };
         if is_grpc {
             let policy = self.limits.ping_policy;
-            wire = Box::new(Policed::new(wire, policy, activity.clone()));
+            wire = Box::new(PingLimited::new(wire, policy, activity.clone()));
         }
         Some(wire)
     }
@@ -347,7 +347,7 @@ async fn run<C: Future<Output = Result<(), impl Display>>>(
     mut connection: Pin<&mut C>,
     shut_down: fn(Pin<&mut C>),
     mut subtasks: Subtasks,
-    mut watch: Watch<'_>,
+    mut watch: ConnectionLifetime<'_>,
     stop: &CancellationToken,
 ) {
     loop {

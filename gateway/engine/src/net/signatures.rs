@@ -61,5 +61,5 @@ impl Signatures {
 
 /// Parses an X.509 v1 certificate, which rustls does not support.
 fn old<'a>(certificate: &'a CertificateDer<'_>) -> Option<Certificate<'a>> {
-    Certificate::parse(certificate).filter(|found| found.is_old)
+    Certificate::parse(certificate).filter(|found| found.is_v1)
 }

@@ -193,18 +193,18 @@ impl ClientTls {
     }
 }
 
-type Make<T> = dyn Fn() -> Result<T, String> + Send + Sync;
+type ConfigFactory<T> = dyn Fn() -> Result<T, String> + Send + Sync;
 
 struct Reloading<T> {
     current: ArcSwap<T>,
-    make: Box<Make<T>>,
+    make: Box<ConfigFactory<T>>,
     interval: Duration,
     files: Vec<Pem>,
-    seen: Mutex<Seen>,
+    seen: Mutex<FileStates>,
 }
 
 /// The state of the files at the last check.
-struct Seen {
+struct FileStates {
     at: Instant,
     stamps: Vec<Option<Stamp>>,
 }
@@ -216,7 +216,7 @@ impl<T> Reloading<T> {
         make: impl Fn() -> Result<T, String> + Send + Sync + 'static,
     ) -> Result<Self, String> {
         // The metadata is taken first, so that a file that changes while it is read is read again.
-        let seen = Mutex::new(Seen {
+        let seen = Mutex::new(FileStates {
             at: Instant::now(),
             stamps: files.iter().map(Pem::stamp).collect(),
         });
@@ -236,7 +236,7 @@ impl<T> Reloading<T> {
             make: Box::new(|| Err("the configuration was not loaded from files".to_owned())),
             interval: Duration::ZERO,
             files: Vec::new(),
-            seen: Mutex::new(Seen {
+            seen: Mutex::new(FileStates {
                 at: Instant::now(),
                 stamps: Vec::new(),
             }),
@@ -266,7 +266,7 @@ impl<T> Reloading<T> {
         }
         let stamps: Vec<_> = self.files.iter().map(Pem::stamp).collect();
         let have_changed = stamps != seen.stamps;
-        *seen = Seen {
+        *seen = FileStates {
             at: Instant::now(),
             stamps,
         };
@@ -342,7 +342,7 @@ fn alpn(protocols: &[&str]) -> Vec<Vec<u8>> {
 }
 
 fn trusted(settings: &Settings) -> Result<Trusted, String> {
-    let mut trusted = Trusted::nobody();
+    let mut trusted = Trusted::empty();
     if let Some(ca) = &settings.ca {
         add(&mut trusted, ca)?;
     }
@@ -385,7 +385,7 @@ fn certified(
     let is_its_own = |old: &Certificate<'_>| key.public_key().is_none_or(|key| key == old.key());
     // rustls skips this check for X.509 v1 certificates, which it cannot parse.
     let old = chain.first().and_then(Certificate::parse);
-    let old = old.filter(|found| found.is_old).map(|old| is_its_own(&old));
+    let old = old.filter(|found| found.is_v1).map(|old| is_its_own(&old));
     let certified = CertifiedKey::new(chain, key);
     match (old, certified.keys_match()) {
         (Some(true), _)
@@ -558,7 +558,6 @@ fn schemes(provider: &CryptoProvider) -> Vec<SignatureScheme> {
         .signature_verification_algorithms
         .supported_schemes();
     schemes.extend([
-        SignatureScheme::ECDSA_NISTP521_SHA512,
         SignatureScheme::ECDSA_SHA1_Legacy,
         SignatureScheme::RSA_PKCS1_SHA1,
     ]);

@@ -73,7 +73,7 @@ pub(super) fn add(trusted: &mut Trusted, ca: &Pem) -> Result<(), String> {
 
 impl Trusted {
     /// Returns an empty set.
-    pub(super) fn nobody() -> Self {
+    pub(super) fn empty() -> Self {
         Self {
             roots: RootCertStore::empty(),
             named: Vec::new(),
@@ -199,8 +199,8 @@ struct Clients {
 
 impl Clients {
     /// Whether this is an X.509 v1 certificate that a trusted CA has signed.
-    fn is_old_and_signed(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
-        let Some(old) = Certificate::parse(shown).filter(|found| found.is_old) else {
+    fn is_signed_v1(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
+        let Some(old) = Certificate::parse(shown).filter(|found| found.is_v1) else {
             return Ok(false);
         };
         let algorithms = &self.signatures.0.signature_verification_algorithms;
@@ -232,7 +232,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if is_named(&self.named, end_entity, now)? || self.is_old_and_signed(end_entity, now)? {
+        if is_named(&self.named, end_entity, now)? || self.is_signed_v1(end_entity, now)? {
             return Ok(ClientCertVerified::assertion());
         }
         self.webpki
@@ -274,7 +274,7 @@ mod tests {
     use crate::net::{
         client_certificates::ClientCertificates,
         tls::{ClientTls, ServerTls, Settings},
-        x509::tests::{Issuer, in_old_form, issuer},
+        x509::tests::{Issuer, issuer, to_v1},
     };
 
     /// PEM with these certificates.
@@ -291,7 +291,7 @@ mod tests {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         let new = params.signed_by(&key, issuer).unwrap();
-        let old = in_old_form(new.der(), issuer.key());
+        let old = to_v1(new.der(), issuer.key());
         (pem(&[old]), Pem::Text(key.serialize_pem()))
     }
 
@@ -384,6 +384,26 @@ mod tests {
                 let met = meet(&server, &client.unwrap()).await;
                 assert_eq!(met.is_ok(), skips, "{version}: {met:?}");
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn p521_certificates_are_accepted() {
+        let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+        let key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap();
+        let (leaf_params, leaf_key) = (params.clone(), key());
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let ca = Issuer::self_signed(params, key()).unwrap();
+        let leaf = leaf_params.signed_by(&leaf_key, &ca).unwrap();
+        for version in ["1.2", "1.3"] {
+            let identity = (
+                pem(&[leaf.der().clone()]),
+                Pem::Text(leaf_key.serialize_pem()),
+            );
+            let server = settings(None, Some(identity), version);
+            let server = ServerTls::new(server, ClientCertificates::Unasked, &[]).unwrap();
+            let client = ClientTls::new(settings(Some(&ca), None, version), false, &[]).unwrap();
+            assert_eq!(meet(&server, &client).await, Ok(()), "{version}");
         }
     }
 }

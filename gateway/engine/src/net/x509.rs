@@ -26,7 +26,7 @@ pub(super) struct Certificate<'a> {
     /// The part that the issuer signed (`tbsCertificate`).
     signed: &'a [u8],
     /// Whether this is a v1 certificate, which has no extensions.
-    pub(super) is_old: bool,
+    pub(super) is_v1: bool,
     issuer: &'a [u8],
     /// The validity period, in Unix seconds.
     good: (i64, i64),
@@ -53,7 +53,7 @@ impl<'a> Certificate<'a> {
         let algorithm = outer.take(SEQUENCE)?.content;
         let signature = outer.take(BITS)?.bits()?;
         let mut parts = Values(body.content);
-        let is_old = parts.take(VERSION).is_none();
+        let is_v1 = parts.take(VERSION).is_none();
         parts.take(INTEGER)?;
         parts.take(SEQUENCE)?;
         let issuer = parts.take(SEQUENCE)?.content;
@@ -62,7 +62,7 @@ impl<'a> Certificate<'a> {
         parts.take(SEQUENCE)?;
         Some(Self {
             signed: body.whole,
-            is_old,
+            is_v1,
             issuer,
             good,
             key: Key::parse(parts.take(SEQUENCE)?.whole)?,
@@ -237,7 +237,7 @@ pub(super) mod tests {
     }
 
     /// Converts a certificate to X.509 v1, signed with `key`.
-    pub(crate) fn in_old_form(new: &CertificateDer<'_>, key: &KeyPair) -> CertificateDer<'static> {
+    pub(crate) fn to_v1(new: &CertificateDer<'_>, key: &KeyPair) -> CertificateDer<'static> {
         let sequence = |parts: &[&[u8]]| {
             let content = parts.concat();
             let [high, low] = u16::try_from(content.len()).unwrap().to_be_bytes();
@@ -263,12 +263,12 @@ pub(super) mod tests {
         params.not_after = rcgen::date_time_ymd(2050, 1, 1);
         let made = params.signed_by(&KeyPair::generate().unwrap(), &ours);
         let new = made.unwrap().der().clone();
-        let old = in_old_form(&new, ours.key());
+        let old = to_v1(&new, ours.key());
         let at = |seconds| UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
         let algorithms = default_provider().signature_verification_algorithms;
-        for (certificate, is_old) in [(new, false), (old, true)] {
+        for (certificate, is_v1) in [(new, false), (old, true)] {
             let found = Certificate::parse(&certificate).unwrap();
-            assert_eq!(found.is_old, is_old);
+            assert_eq!(found.is_v1, is_v1);
             assert_eq!(found.good, (946_598_400, 2_524_608_000));
             let times = [946_598_399, 946_598_400, 2_524_608_001];
             let verdicts = times.map(|now| found.check_time(at(now)).is_ok());

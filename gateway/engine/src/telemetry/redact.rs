@@ -114,13 +114,13 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
             hidden.push((span, format!("\"{HIDDEN}\"{lines}")));
         } else {
             // The string may itself be a configuration document.
-            let inside = notes(written, false, authenticates).into_iter();
+            let inside = secret_ranges(written, false, authenticates).into_iter();
             hidden.extend(inside.map(|note| (moved(note, span.start), HIDDEN.to_owned())));
         }
     }
     for comment in lexed.comments.iter().flat_map(|group| &group.comments) {
         let span = range(comment.span);
-        let found = notes(file.slice(comment.span), true, is_secret).into_iter();
+        let found = secret_ranges(file.slice(comment.span), true, is_secret).into_iter();
         hidden.extend(found.map(|note| (moved(note, span.start), HIDDEN.to_owned())));
     }
     hidden.sort_by_key(|(span, _)| span.start);
@@ -230,7 +230,11 @@ const ENDS: [char; 6] = ['\n', '\r', '"', '`', ',', '}'];
 
 /// Finds the values after secret names in a comment or in a document of any language. In a
 /// document, an unquoted value after `=` may be an expression, and is kept.
-fn notes(text: &str, is_comment: bool, is_secret: impl Fn(&str) -> bool) -> Vec<Range<usize>> {
+fn secret_ranges(
+    text: &str,
+    is_comment: bool,
+    is_secret: impl Fn(&str) -> bool,
+) -> Vec<Range<usize>> {
     let (mut found, mut at) = (Vec::new(), 0);
     while let Some(sign) = text[at..].find(['=', ':']).map(|sign| at + sign) {
         at = sign + 1;
@@ -291,7 +295,7 @@ pub fn json(value: &mut Json) {
                 || found.contains("\\n")
                 || found.trim_start_matches([' ', '"']).starts_with('{');
             if is_document {
-                for note in notes(found, false, authenticates).into_iter().rev() {
+                for note in secret_ranges(found, false, authenticates).into_iter().rev() {
                     found.replace_range(note, HIDDEN);
                 }
             }

@@ -28,13 +28,13 @@ const RATIO_GUESS: u64 = 4;
 /// Minimum initial buffer size, so that tiny bodies do not cause repeated growth.
 const BUFFER_MIN: u64 = 512;
 
-/// Maximum initial buffer size for a body that declares a ratio above [`RATIO_BELIEVED`]. A false
+/// Maximum initial buffer size for a body that declares a ratio above [`TRUSTED_RATIO_MAX`]. A false
 /// declaration must not take memory from other requests.
-const BUFFER_BELIEVED: u64 = 1 << 20;
+const UNTRUSTED_BUFFER_MAX: u64 = 1 << 20;
 
 /// The highest declared compression ratio for which the whole buffer is allocated at once.
 /// Telemetry usually reaches 3 to 30, and a flood of identical stack traces several hundred.
-const RATIO_BELIEVED: u64 = 100;
+const TRUSTED_RATIO_MAX: u64 = 100;
 
 /// The highest ratio that Snappy can reach: 64 bytes take at least 3.
 const SNAPPY_RATIO_MAX: u64 = 22;
@@ -103,7 +103,7 @@ struct Output<'a> {
     bytes: Vec<u8>,
     guess: u64,
     /// The upper limit for `guess`.
-    believed: u64,
+    guess_max: u64,
     cap: u64,
     /// The number of copies of each output byte in memory.
     copies: u64,
@@ -117,7 +117,9 @@ impl<'a> Output<'a> {
             codec,
             bytes: Vec::new(),
             guess,
-            believed: packed.saturating_mul(RATIO_BELIEVED).max(BUFFER_BELIEVED),
+            guess_max: packed
+                .saturating_mul(TRUSTED_RATIO_MAX)
+                .max(UNTRUSTED_BUFFER_MAX),
             cap: limit,
             copies: 1,
             admit,
@@ -144,7 +146,7 @@ impl<'a> Output<'a> {
             return Ok(());
         }
         let wanted = if capacity == 0 {
-            self.guess.clamp(BUFFER_MIN, self.believed)
+            self.guess.clamp(BUFFER_MIN, self.guess_max)
         } else {
             capacity * 2
         };

@@ -258,3 +258,22 @@ async fn certificate_change_replaces_connections() {
         assert_eq!(connections.load(Ordering::Relaxed), expected);
     }
 }
+
+#[tokio::test]
+async fn unusual_response_headers_are_accepted() {
+    let many = "Set-Cookie: c=1\r\n".repeat(150);
+    for headers in ["X-Folded: a;\r\n  b\r\n", "X-Space : a\r\n", &many] {
+        let response = format!("HTTP/1.1 200 OK\r\n{headers}Content-Length: 0\r\n\r\n");
+        let address = listen(move |mut stream, _| {
+            let response = response.clone();
+            async move {
+                read(&mut stream).await;
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+        })
+        .await;
+        let request = request(Method::GET, &format!("http://{address}/"));
+        let status = ask(&pool(dial::Settings::default()), request).await;
+        assert_eq!(status, Ok(StatusCode::OK), "{headers}");
+    }
+}

@@ -90,11 +90,11 @@ impl<C: Consumer> Consumer for PerRecord<C> {
                 let payload = Payload::Otlp(request);
                 match self.next.consume(Batch { context, payload }).await {
                     Ok(next) => {
-// `merge` is for copies of the same items, so it does not add up rejections.
-let rejected = staged.rejected + next.rejected;
-staged.merge(next);
-staged.rejected = rejected;
-}
+                        // `merge` is for copies of the same items, so it does not add up rejections.
+                        let rejected = staged.rejected + next.rejected;
+                        staged.merge(next);
+                        staged.rejected = rejected;
+                    }
                     Err(refusal) if refusal.is_retryable() => return Err(refusal),
                     // One bad record must not drop the others.
                     Err(refusal) => staged.reject(part.items, refusal.message),

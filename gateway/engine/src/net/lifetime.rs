@@ -32,7 +32,7 @@ pub(super) enum Verdict {
 }
 
 /// Tracks the deadlines of one connection.
-pub(super) struct Watch<'a> {
+pub(super) struct ConnectionLifetime<'a> {
     limits: &'a Limits,
     activity: &'a Activity,
     /// When the connection reaches its maximum age.
@@ -43,7 +43,7 @@ pub(super) struct Watch<'a> {
     stopping: bool,
 }
 
-impl<'a> Watch<'a> {
+impl<'a> ConnectionLifetime<'a> {
     pub(super) fn new(limits: &'a Limits, activity: &'a Activity) -> Self {
         // Jitter keeps clients that connected together from reconnecting together.
         let spread = rand::random_range(0.9..1.1);
@@ -181,14 +181,14 @@ mod tests {
             (700, 1, Verdict::Leave),
         ] {
             let activity = connection(age * SECOND, requests);
-            let mut watch = Watch::new(&limits, &activity);
+            let mut watch = ConnectionLifetime::new(&limits, &activity);
             assert_eq!(watch.verdict(), verdict, "{age} s, {requests} requests");
             assert!(watch.next() <= Instant::now() + 61 * SECOND);
         }
         for (age, verdict) in [(11, Verdict::Stay), (61, Verdict::Leave)] {
             let activity = connection(age * SECOND, 0);
             activity.greet();
-            let mut watch = Watch::new(&limits, &activity);
+            let mut watch = ConnectionLifetime::new(&limits, &activity);
             assert_eq!(watch.verdict(), verdict, "{age} s after HTTP/2 began");
             assert!(watch.next() <= Instant::now() + 61 * SECOND);
         }
@@ -197,13 +197,19 @@ mod tests {
             ..Limits::default()
         };
         let activity = connection(3600 * SECOND, 1);
-        assert_eq!(Watch::new(&for_ever, &activity).verdict(), Verdict::Stay);
+        assert_eq!(
+            ConnectionLifetime::new(&for_ever, &activity).verdict(),
+            Verdict::Stay
+        );
         let once = Limits {
             keep_alive: false,
             ..Limits::default()
         };
         let activity = connection(SECOND, 1);
-        assert_eq!(Watch::new(&once, &activity).verdict(), Verdict::Leave);
+        assert_eq!(
+            ConnectionLifetime::new(&once, &activity).verdict(),
+            Verdict::Leave
+        );
     }
 
     #[test]
@@ -214,12 +220,15 @@ mod tests {
         };
         let activity = connection(500 * SECOND, 1);
         let _request = activity.begin();
-        assert_eq!(Watch::new(&limits, &activity).verdict(), Verdict::Stay);
+        assert_eq!(
+            ConnectionLifetime::new(&limits, &activity).verdict(),
+            Verdict::Stay
+        );
         // Without a grace period, an old connection is shut down gracefully and never closed
         // forcibly.
         let activity = connection(700 * SECOND, 1);
         let _request = activity.begin();
-        let mut watch = Watch::new(&limits, &activity);
+        let mut watch = ConnectionLifetime::new(&limits, &activity);
         assert_eq!(watch.verdict(), Verdict::Leave);
         assert_eq!(watch.verdict(), Verdict::Stay);
         // The deadline does apply when the server stops.
@@ -235,7 +244,7 @@ mod tests {
         let limits = Limits::default();
         for (requests, verdict) in [(0, Verdict::Stay), (1, Verdict::Leave)] {
             let activity = connection(SECOND, requests);
-            let mut watch = Watch::new(&limits, &activity);
+            let mut watch = ConnectionLifetime::new(&limits, &activity);
             watch.stop();
             assert_eq!((watch.is_stopping(), watch.verdict()), (true, verdict));
             assert_eq!(watch.verdict(), Verdict::Stay);
@@ -248,7 +257,7 @@ mod tests {
             assert_eq!(watch.verdict(), next);
         }
         let activity = connection(SECOND, 0);
-        let mut watch = Watch::new(&limits, &activity);
+        let mut watch = ConnectionLifetime::new(&limits, &activity);
         watch.stop();
         assert_eq!(watch.verdict(), Verdict::Stay);
         let _request = activity.begin();
