@@ -195,7 +195,7 @@ async fn refusals_before_there_is_a_batch_are_counted() {
                 authorization: Basic Ym9iOnNlc2FtZQ==\r\ncontent-length: 1000\r\n\r\nabc";
     stream.write_all(head.as_bytes()).await.unwrap();
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(5);
-    while refused("", "slow") == 0 {
+    while refused("bob", "slow") == 0 {
         assert!(tokio::time::Instant::now() < deadline, "not counted");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }

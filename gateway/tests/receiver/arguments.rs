@@ -67,7 +67,7 @@ async fn what_cannot_be_honoured_is_refused_with_its_reason() {
             "",
             "cors { exposed_headers = [\"a b\"] }",
             "",
-            "not the name of a header",
+            "not a valid header name",
         ),
         (
             "",

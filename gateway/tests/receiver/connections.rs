@@ -284,3 +284,63 @@ async fn other_protocols_on_a_port_are_no_danger() {
     assert_eq!(response.status(), 404, "gRPC on the HTTP port");
     assert!(sends(&gateway).await);
 }
+
+/// Sends a request for an unknown path, and returns the response. It is empty if the connection is closed.
+async fn probe(stream: &mut TcpStream) -> String {
+    let _ = stream.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await;
+    let mut response = Vec::new();
+    while !response.ends_with(b"no such path\n")
+        && let Ok(byte) = stream.read_u8().await
+    {
+        response.push(byte);
+    }
+    String::from_utf8(response).unwrap()
+}
+
+#[tokio::test]
+async fn idle_connection_is_replaced_at_max_connections() {
+    let setup = Setup {
+        http: "max_connections = 1",
+        ..Setup::default()
+    };
+    let gateway = Gateway::start("max_connections", setup).await;
+    let connect = async || loop {
+        let mut stream = TcpStream::connect(gateway.http).await.unwrap();
+        if !probe(&mut stream).await.is_empty() {
+            return stream;
+        }
+        sleep(Duration::from_millis(50)).await;
+    };
+    let mut first = connect().await;
+    let _second = timeout(10 * PATIENCE, connect())
+        .await
+        .expect("the idle connection is evicted");
+    assert!(rest(&mut first).await.is_empty());
+}
+
+#[tokio::test]
+async fn old_http1_connection_ends_with_a_response() {
+    let setup = Setup {
+        http: "max_connection_age = \"500ms\"",
+        ..Setup::default()
+    };
+    let gateway = Gateway::start("http_age", setup).await;
+    let mut stream = TcpStream::connect(gateway.http).await.unwrap();
+    let aged = async {
+        loop {
+            let response = probe(&mut stream).await;
+            assert!(
+                response.starts_with("HTTP/1.1 404"),
+                "closed without notice"
+            );
+            if response.contains("connection: close") {
+                return;
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(10 * PATIENCE, aged)
+        .await
+        .expect("the connection reaches its age");
+    assert!(rest(&mut stream).await.is_empty());
+}

@@ -144,3 +144,52 @@ async fn an_invalid_tenant_is_refused() {
     }
     assert!(gateway.arrived().is_empty());
 }
+
+#[tokio::test]
+async fn login_determines_the_tenant() {
+    let (bob, edge) = ("Basic Ym9iOnNlc2FtZQ==", "Basic ZWRnZTpzZXNhbWU=");
+    let listed = "delegates = [\"edge\"]";
+    let auth = "auth = otelcol.auth.basic.logins.handler\ninclude_metadata = true";
+    for (arguments, login, header, expected) in [
+        ("", bob, "", Some("bob")),
+        ("", bob, "edge", None),
+        ("", bob, "team", Some("team")),
+        (listed, bob, "team", None),
+        (listed, edge, "bob", Some("bob")),
+        ("users_are_tenants = false", bob, "", Some("")),
+        ("users_are_tenants = false", bob, "edge", Some("edge")),
+    ] {
+        let components = format!(
+            "otelcol.auth.basic \"logins\" {{\n{arguments}\n\
+             htpasswd {{ inline = \"bob:sesame\\nedge:sesame\" }}\n}}"
+        );
+        let setup = Setup {
+            grpc: auth,
+            http: auth,
+            components: &components,
+            ..Setup::default()
+        };
+        let gateway = Gateway::start("logins", setup).await;
+        let (headers, body) = (
+            [("authorization", login), ("x-scope-orgid", header)],
+            request(Signal::Logs, 1),
+        );
+        let status = post(gateway.http, "/v1/logs", &headers, body.clone())
+            .await
+            .status;
+        let result = call(gateway.grpc, Signal::Logs, &headers, false, body).await;
+        let outcome = expected.map_or((403, Code::PermissionDenied), |_| (200, Code::Ok));
+        assert_eq!(
+            (status.as_u16(), code(&result)),
+            outcome,
+            "{arguments} {header}"
+        );
+        let arrived = gateway.arrived();
+        let tenants = arrived.iter().map(|batch| batch.context.tenant.as_str());
+        assert!(
+            tenants.eq([expected; 2].into_iter().flatten()),
+            "{arguments} {header}"
+        );
+        gateway.stop().await;
+    }
+}
