@@ -73,7 +73,7 @@ async fn what_cannot_be_honoured_is_refused_with_its_reason() {
             "",
             "",
             "tenant { header = \"a b\" }",
-            "not the name of a header",
+            "not a valid header name",
         ),
         ("", "", "debug_metrics { level = \"some\" }", "\"detailed\""),
         ("", "endpiont = \"x\"", "", "unknown attribute"),

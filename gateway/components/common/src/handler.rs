@@ -1,5 +1,5 @@
-//! `otelcol.Handler`: what `otelcol.auth` and `otelcol.storage` components export, for others to
-//! take as an argument.
+//! `otelcol.Handler`, the value that `otelcol.auth` and `otelcol.storage` components export for use
+//! as an argument.
 
 use std::{
     any::Any,
@@ -13,23 +13,23 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
-/// Says to a backend who we are.
+/// Authenticates an exporter to its backend.
 pub trait ClientAuth: Send + Sync + 'static {
-    /// Puts credentials into the headers of a request that sends a batch with this metadata.
+    /// Adds credentials to the headers of a request for a batch with this metadata.
     ///
     /// # Errors
-    /// Why there are no credentials at the moment; a later attempt may have them.
+    /// If no credentials are available yet. A retry may succeed.
     fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String>;
 
-    /// The metadata that `apply` looks at, which must stay with the batch through the log.
+    /// The metadata keys that `apply` reads. They are stored in the WAL with the batch.
     fn context_keys(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// Whether what `apply` adds must not be sent unencrypted.
+    /// Whether the credentials must only be sent over TLS.
     fn is_secret(&self) -> bool;
 
-    /// What signs each request, where that is how we say who we are. Only HTTP allows it.
+    /// The request signer, if this method uses signatures. Only HTTP exporters support that.
     fn signer(&self) -> Option<&dyn RequestSigner> {
         None
     }
@@ -37,7 +37,8 @@ pub trait ClientAuth: Send + Sync + 'static {
 
 /// Signs requests.
 pub trait RequestSigner: Send + Sync {
-    /// The headers that sign a `POST` of `body` to `url`, or why there are none at the moment.
+    /// Returns the signature headers for a `POST` of `body` to `url`, or why they are not available
+    /// yet.
     fn sign<'a>(&'a self, url: &'a Uri, body: &'a [u8])
     -> BoxFuture<'a, Result<HeaderMap, String>>;
 }
@@ -67,16 +68,16 @@ pub trait ServerAuth: Send + Sync + 'static {
     }
 }
 
-/// What is known of an authenticated client, as metadata for the batch. Its names begin with a
-/// colon, which no header's name can, so that no client can claim them.
+/// The attributes of an authenticated client, as batch metadata. The names start with a colon,
+/// which is invalid in header names, so clients cannot forge them.
 pub type Identity = Vec<(String, String)>;
 
-/// The name under which an authenticated client's attribute stays with the batch.
+/// Returns the metadata key for an attribute of an authenticated client.
 pub fn attribute_key(attribute: &str) -> String {
     format!(":auth.{attribute}")
 }
 
-/// A handler as a value of the language.
+/// A handler, as a value in the configuration language.
 #[derive(Clone)]
 pub struct Handler(Arc<Sides>);
 
@@ -84,12 +85,14 @@ struct Sides {
     component: Arc<str>,
     client: Option<Arc<dyn ClientAuth>>,
     server: Option<Arc<dyn ServerAuth>>,
-    /// The folder of its files, if it is a storage; nothing where nothing runs.
+    /// The directory of a storage handler. The inner `None` means that the configuration is only
+    /// being validated.
     storage: Option<Option<PathBuf>>,
 }
 
 impl Handler {
-    /// The handler of an authentication component, with the sides that it has.
+    /// Creates the handler of an authentication component, which supports exporters, receivers or
+    /// both.
     pub fn auth(
         component: &Arc<str>,
         client: Option<Arc<dyn ClientAuth>>,
@@ -103,7 +106,7 @@ impl Handler {
         }))
     }
 
-    /// The handler of a storage component, which would have its files in this folder.
+    /// Creates the handler of a storage component.
     pub fn of_storage(component: &Arc<str>, folder: Option<PathBuf>) -> Self {
         let component = component.clone();
         Self(Arc::new(Sides {
@@ -114,10 +117,10 @@ impl Handler {
         }))
     }
 
-    /// The side that an exporter needs.
+    /// Returns the authenticator for exporters.
     ///
     /// # Errors
-    /// If the component has none.
+    /// If the component does not support client authentication.
     pub fn client(&self) -> Result<Arc<dyn ClientAuth>, String> {
         self.0
             .client
@@ -125,10 +128,10 @@ impl Handler {
             .ok_or_else(|| self.lacks("client authentication"))
     }
 
-    /// The side that a receiver needs.
+    /// Returns the authenticator for receivers.
     ///
     /// # Errors
-    /// If the component has none.
+    /// If the component does not support server authentication.
     pub fn server(&self) -> Result<Arc<dyn ServerAuth>, String> {
         self.0
             .server
@@ -136,10 +139,10 @@ impl Handler {
             .ok_or_else(|| self.lacks("server authentication"))
     }
 
-    /// Where a storage would have its files, if that is known.
+    /// Returns the storage directory, if it is known.
     ///
     /// # Errors
-    /// If it is no storage.
+    /// If this is not a storage handler.
     pub fn storage(&self) -> Result<Option<&Path>, String> {
         let storage = self.0.storage.as_ref();
         let folder = storage.ok_or_else(|| self.lacks("storage"))?;
@@ -193,10 +196,10 @@ impl FromValue for Handler {
     }
 }
 
-/// What every component that is a handler exports.
+/// The exports of every handler component.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct HandlerExports {
-    /// Lets other components use it.
+    /// The handler to pass to other components.
     #[attr]
     pub handler: Handler,
 }

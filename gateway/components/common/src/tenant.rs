@@ -4,11 +4,11 @@ use std::str::FromStr;
 
 use http::HeaderName;
 
-/// Where the tenant's name comes from. Corten's own block.
+/// Configures how clients name their tenant. Specific to Corten.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Tenant {
-    /// The header, or gRPC metadata key, with the name.
+    /// The HTTP header or gRPC metadata key that contains the tenant name.
     #[attr(default = "X-Scope-OrgID")]
     pub header: String,
 }
@@ -18,12 +18,12 @@ impl Tenant {
         self.name().map(drop).map_err(|why| ("header", why))
     }
 
-    /// The header.
+    /// Parses the header name.
     ///
     /// # Errors
-    /// If it can be none.
+    /// If it is invalid.
     pub fn name(&self) -> Result<HeaderName, String> {
         HeaderName::from_str(&self.header)
-            .map_err(|_| format!("is not the name of a header: {:?}", self.header))
+            .map_err(|_| format!("is not a valid header name: {:?}", self.header))
     }
 }

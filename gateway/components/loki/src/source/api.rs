@@ -1,7 +1,7 @@
-//! Takes lines that are pushed to it as to Loki, and answers when they are on disk.
+//! Receives log entries over Loki's push API, and responds once they are in the WAL.
 //!
-//! It has the paths of Loki: `/loki/api/v1/push` for push requests, `/otlp/v1/logs` for OTLP, which Alloy's has
-//! not; and `/loki/api/v1/raw` for lines of text.
+//! It serves `/loki/api/v1/push` for push requests, `/loki/api/v1/raw` for plain text lines, and
+//! `/otlp/v1/logs` for OTLP, which Alloy's component does not support.
 //!
 //! ```alloy
 //! loki.source.api "pushes" {
@@ -42,33 +42,36 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{LogsReceiver, fanout};
 
-/// Where to listen, and what is done to what comes.
+/// The arguments of `loki.source.api`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// The receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// How long requests under way may take to end when the component stops.
-    #[attr(default = "30s", unused = "requests under way always end")]
+    /// How long to wait for requests in flight when the component stops.
+    #[attr(
+        default = "30s",
+        unused = "requests in flight always get 5 s to finish"
+    )]
     graceful_shutdown_timeout: Duration,
-    /// Labels that each stream gets.
+    /// Labels to add to every stream.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// Bytes that a request may have once it is decompressed.
+    /// Maximum size of a request after decompression.
     #[attr(default = "100MiB")]
     max_send_message_size: ByteSize,
-    /// What is done to the labels of each stream.
+    /// Relabeling rules to apply to every stream.
     #[attr(default)]
     relabel_rules: Rules,
-    /// Whether the times in requests count, instead of the time at which they come.
+    /// Whether to keep the timestamps in requests instead of using the time of arrival.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
-    /// The server.
+    /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,
-    /// A second server.
-    #[block(unused = "nothing would be served over gRPC")]
+    /// Configures the gRPC server.
+    #[block(unused = "no API is served over gRPC")]
     grpc: Option<GrpcServer>,
     /// The header that names the tenant. Without this block it is `X-Scope-OrgID`. Specific to Corten.
     #[block]
@@ -78,17 +81,20 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.max_send_message_size.0 == 0 {
-            return Err(("max_send_message_size", "must be above zero".to_owned()));
+            return Err((
+                "max_send_message_size",
+                "must be greater than zero".to_owned(),
+            ));
         }
         Ok(())
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A server.
+/// The `loki.source.api` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -100,7 +106,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load the certificates now, so that an invalid one fails the reload.
         arguments.http.server()?;
         arguments.http.address()?;
         Ok(Self { arguments, ctx })
@@ -128,7 +134,7 @@ impl graph::Component for Component {
             written: counter(
                 &self.ctx,
                 "loki_source_api_entries_written",
-                "Log entries that were taken and handed on",
+                "Number of log entries accepted and forwarded",
             ),
         };
         http.serve(&self.ctx, service, stop).await

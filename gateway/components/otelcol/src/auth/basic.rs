@@ -1,4 +1,6 @@
-//! Authenticates by user name and password: adds them to requests, or demands them of clients.
+//! HTTP basic authentication. Exporters send a user name and password, and receivers require them.
+//!
+//! On a receiver, the user name is also the tenant of the data, so each user has its own queues.
 //!
 //! ```alloy
 //! otelcol.auth.basic "backend" {
@@ -38,14 +40,14 @@ use super::{
     users::{self, TenantRules, Users},
 };
 
-/// How long the content of a credentials file is used before the file is looked at again: soon
-/// enough for a rotation, seldom enough to cost nothing.
+/// How long the content of a credentials file is cached. It is short enough for rotation, and long
+/// enough to make the reads negligible.
 const FILE_AGE: Duration = Duration::from_secs(5);
 
 /// How often the htpasswd file is checked for changes.
 const HTPASSWD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The credentials of exporters and those that receivers demand.
+/// The arguments of `otelcol.auth.basic`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
@@ -57,37 +59,39 @@ pub struct Arguments {
     /// Deprecated: the password of `username`.
     #[attr]
     password: Option<Secret>,
-    /// Deprecated: a user for both sides. Use `client_auth` and `htpasswd` instead.
+    /// Deprecated: a user for both exporters and receivers. Use `client_auth` and `htpasswd`
+    /// instead.
     #[attr]
     username: Option<String>,
     /// Whether the user name is the tenant of the data that a client sends. If false, a login only grants access, and
     /// the tenant comes from the tenant header alone. Specific to Corten.
     #[attr(default = true)]
     users_are_tenants: bool,
-    /// What exporters send.
+    /// The credentials that exporters send.
     #[block]
     client_auth: Option<ClientBlock>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
-    /// Whom receivers let in.
+    /// The users that receivers accept.
     #[block]
     htpasswd: Option<Htpasswd>,
 }
 
-/// The credentials that exporters send. Files are read again when they change, and win over values.
+/// The credentials that exporters send. Files take precedence over values, and are read again when
+/// they change.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct ClientBlock {
     /// The password.
     #[attr]
     password: Option<Secret>,
-    /// Path of a file with the password.
+    /// Path of a file that contains the password.
     #[attr(file)]
     password_file: Option<String>,
-    /// The user's name.
+    /// The user name.
     #[attr]
     username: Option<String>,
-    /// Path of a file with the user's name.
+    /// Path of a file that contains the user name.
     #[attr(file)]
     username_file: Option<String>,
 }
@@ -104,24 +108,26 @@ impl ClientBlock {
     }
 }
 
-/// Users and passwords in the format of `htpasswd`, one `name:password` a line. Passwords may stand in plain text
-/// or as hashes: bcrypt, MD5, SHA-1, and those of `crypt` by SHA-256 and SHA-512.
+/// Users in `htpasswd` format, one `name:password` per line. Passwords can be plain text, or
+/// bcrypt, MD5, SHA-1, SHA-256 crypt or SHA-512 crypt hashes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Htpasswd {
     /// Path of an htpasswd file. Changes take effect within a few seconds, without a reload.
     #[attr(file)]
     file: Option<String>,
-    /// The lines themselves, which win over those of the file.
+    /// The htpasswd content itself. Its entries take precedence over those in `file`.
     #[attr]
     inline: Option<Secret>,
 }
 
 impl Htpasswd {
-    /// Why nobody would be let in.
+    /// The error for an htpasswd block without users.
     fn nobody(&self) -> String {
         match self.file.as_ref().filter(|path| !path.is_empty()) {
-            Some(path) => format!("htpasswd: {path} names no user, it needs a line name:password"),
-            None => "htpasswd names no user: set file, or inline to lines name:password".to_owned(),
+            Some(path) => format!("htpasswd: {path} has no users; add a line name:password"),
+            None => {
+                "htpasswd has no users: set file, or inline to lines of name:password".to_owned()
+            }
         }
     }
 }
@@ -146,7 +152,7 @@ impl Arguments {
                 format!("has the invalid pattern {pattern:?}: * is only allowed at the end");
             return Err(("delegates", reason));
         }
-        // A variable of the environment that is not set is an empty text.
+        // An unset environment variable evaluates to an empty string.
         let has_username = username.as_ref().is_some_and(|name| !name.is_empty());
         let has_password = expose(password.as_ref()).is_some_and(|text| !text.is_empty());
         if has_username && !has_password {
@@ -158,13 +164,13 @@ impl Arguments {
         match client_auth {
             None if !has_username => {
                 let reason = match username {
-                    Some(_) => "is empty, so nobody is named",
-                    None => "nobody is named: set a client_auth or htpasswd block",
+                    Some(_) => "is empty",
+                    None => "is not set: add a client_auth or htpasswd block",
                 };
                 Err(("username", reason.to_owned()))
             }
             Some(block) if block.is_empty() => {
-                let reason = "names nobody: username and password are empty";
+                let reason = "has no credentials: username and password are empty";
                 Err(("client_auth", reason.to_owned()))
             }
             _ => Ok(()),
@@ -331,7 +337,7 @@ impl ClientAuth for Client {
     }
 }
 
-/// A text that is given, or that stands in a file and may change there.
+/// A configured value, or the content of a file that may change.
 enum Text {
     Given(String),
     File(PathBuf, Mutex<Option<(Instant, String)>>),
@@ -365,7 +371,7 @@ impl Text {
                 *known = Some((Instant::now(), text.clone()));
                 Ok(text)
             }
-            // A file that is just being replaced must not cost a request.
+            // Use the previous content while the file is being replaced.
             Err(error) => known
                 .as_ref()
                 .map(|(_, text)| text.clone())
@@ -458,14 +464,14 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_are_not_set_name_nobody() {
+    fn empty_credentials_are_rejected() {
         for (text, words) in [
             ("username = \"\"\npassword = \"\"", "username is empty"),
             (
                 "client_auth {\nusername = \"\"\n}",
-                "client_auth names nobody",
+                "client_auth has no credentials",
             ),
-            ("", "nobody is named"),
+            ("", "add a client_auth or htpasswd block"),
         ] {
             let error = common::testing::decode::<Arguments>(text).unwrap_err();
             assert!(error.contains(words), "{text}: {error}");
@@ -473,10 +479,10 @@ mod tests {
     }
 
     #[test]
-    fn an_htpasswd_without_users_is_refused() {
+    fn htpasswd_without_users_is_rejected() {
         let empty = |text| build(arguments(None, Some(text))).unwrap_err();
         assert!(empty("").contains("set file, or inline"));
-        assert!(empty("\n# bob:sesame\n").contains("names no user"));
+        assert!(empty("\n# bob:sesame\n").contains("has no users"));
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("htpasswd");
         std::fs::write(&path, "\n").unwrap();
@@ -485,14 +491,14 @@ mod tests {
         arguments.htpasswd = Some(Htpasswd { file, inline: None });
         let refusal = build(arguments.clone()).unwrap_err();
         assert!(refusal.contains(path.to_str().unwrap()), "{refusal}");
-        // The deprecated pair is somebody.
+        // The deprecated `username` and `password` count as a user.
         arguments.username = Some("bob".to_owned());
         arguments.password = Some(Secret::new("sesame"));
         assert!(build(arguments).unwrap().handler.server().is_ok());
     }
 
     #[test]
-    fn somebody_must_be_named() {
+    fn incomplete_credentials_are_rejected() {
         assert_eq!(arguments(Some("bob"), None).check(), Ok(()));
         assert!(arguments(None, None).check().is_err());
         let lonely = Arguments {
@@ -514,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_when_they_are_needed() {
+    fn credential_files_are_read_on_demand() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("password");
         let text = Text::new(Some(&path.display().to_string()), Some("given")).unwrap();

@@ -1,4 +1,4 @@
-//! Authenticates by a bearer token: adds it to requests, or demands it of clients.
+//! Bearer token authentication. Exporters send the token, and receivers require it.
 //!
 //! ```alloy
 //! otelcol.auth.bearer "backend" {
@@ -28,24 +28,24 @@ use super::super::{
     handler::{ClientAuth, Handler, HandlerExports, Identity, ServerAuth},
 };
 
-/// The token and the way it is sent.
+/// The arguments of `otelcol.auth.bearer`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     /// The token.
     #[attr]
     token: Secret,
-    /// The header, or gRPC metadata key, that carries it.
+    /// The HTTP header or gRPC metadata key that carries the token.
     #[attr(default = "Authorization")]
     header: String,
-    /// The word in front of the token; empty for the token alone.
+    /// The authentication scheme before the token. If empty, the header contains only the token.
     #[attr(default = "Bearer")]
     scheme: String,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Holds the handler.
+/// Exports the handler.
 #[derive(Debug)]
 pub struct Component {
     handler: Handler,
@@ -87,11 +87,12 @@ impl Token {
             return Err("token is empty".to_owned());
         }
         let name = HeaderName::from_bytes(header.as_bytes())
-            .map_err(|_| format!("header {header:?} is not the name of a header"))?;
+            .map_err(|_| format!("header {header:?} is not a valid header name"))?;
         let text = format!("{scheme} {}", token.expose());
-        // A token read from a file ends with a line break more often than not.
+        // A token that is read from a file usually ends with a newline.
         let mut value = HeaderValue::from_str(text.trim()).map_err(|_| {
-            "token has a character that cannot be sent in a header, such as a line break".to_owned()
+            "token is not a valid header value: it contains a character such as a line break"
+                .to_owned()
         })?;
         value.set_sensitive(true);
         let token = Secret::new(token.expose().trim());
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_client_adds_a_server_knows() {
+    async fn server_accepts_what_the_client_sends() {
         for (header, scheme, sent) in [
             ("Authorization", "Bearer", "Bearer sesame"),
             ("X-Key", "", "sesame"),
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everything_else_is_refused() {
+    async fn invalid_tokens_are_refused() {
         let ours = token("sesame", "Authorization", "Bearer").unwrap();
         assert!(ours.authenticate(&HeaderMap::new()).await.is_err());
         for value in [
@@ -184,12 +185,12 @@ mod tests {
         headers.insert("authorization", "bEARER  sesame".parse().unwrap());
         assert!(
             ours.authenticate(&headers).await.is_ok(),
-            "a scheme has no case"
+            "the scheme is case-insensitive"
         );
     }
 
     #[test]
-    fn what_cannot_be_sent_is_refused_without_being_shown() {
+    fn invalid_arguments_are_rejected_without_revealing_the_token() {
         for (secret, header) in [
             ("", "Authorization"),
             ("a\nb", "Authorization"),

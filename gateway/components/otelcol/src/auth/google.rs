@@ -1,4 +1,4 @@
-//! Authenticates at Google Cloud with its Application Default Credentials.
+//! Authenticates exporters to Google Cloud with Application Default Credentials.
 //!
 //! ```alloy
 //! otelcol.auth.google "backend" {
@@ -35,35 +35,36 @@ use super::{
     Held,
 };
 
-/// How often it is looked whether the token is still good.
+/// How often the token's expiry is checked.
 const LOOK_INTERVAL: Duration = Duration::from_secs(4);
 
-/// A token is renewed so long before its end, or at half of its time if that is less.
+/// A token is renewed this long before it expires, or after half of its lifetime if that is later.
 const MARGIN: Duration = Duration::from_secs(225);
 
-/// Who pays for a request, and which project it is about.
+/// The headers for the billed project and the target project.
 const QUOTA_PROJECT: HeaderName = HeaderName::from_static("x-goog-user-project");
 const PROJECT: HeaderName = HeaderName::from_static("x-goog-project-id");
 
-/// What a token is for. The credentials are those in the file that `GOOGLE_APPLICATION_CREDENTIALS` of the environment
-/// names, those that `gcloud auth application-default login` has left, or those of the machine that Corten runs on.
+/// The arguments of `otelcol.auth.google`. Credentials come from the file in
+/// `GOOGLE_APPLICATION_CREDENTIALS`, from `gcloud auth application-default login`, or from the
+/// metadata server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The project that telemetry is sent to; without it, `GOOGLE_CLOUD_PROJECT` of the environment, or that of the
-    /// credentials.
+    /// The project that receives the telemetry. Defaults to `GOOGLE_CLOUD_PROJECT`, then to the
+    /// project of the credentials.
     #[attr(default)]
     project: String,
-    /// The project that pays; without it, the one that the credentials name, if they do.
+    /// The project that is billed for quota. Defaults to the one in the credentials, if any.
     #[attr(default)]
     quota_project: String,
     /// `access_token` or `id_token`.
     #[attr(default = TokenType::Access)]
     token_type: TokenType,
-    /// For whom an `id_token` is.
+    /// The audience of an `id_token`.
     #[attr(default)]
     audience: String,
-    /// What an `access_token` is good for.
+    /// The OAuth scopes of an `access_token`.
     #[attr(default = [
         "https://www.googleapis.com/auth/cloud-platform",
         "https://www.googleapis.com/auth/logging.write",
@@ -71,18 +72,18 @@ pub struct Arguments {
         "https://www.googleapis.com/auth/trace.append"
     ])]
     scopes: Vec<String>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A kind of token.
+/// The type of token.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenType {
-    /// For Google's own services.
+    /// An OAuth access token, for Google APIs.
     #[keyword("access_token")]
     Access,
-    /// For services that want to know who asks.
+    /// An OIDC ID token, for services that verify the caller's identity.
     #[keyword("id_token")]
     Id,
 }
@@ -103,7 +104,7 @@ impl Arguments {
     }
 }
 
-/// Holds the handler, and the token fresh.
+/// Exports the handler, and renews its token.
 #[derive(Debug)]
 pub struct Component {
     holder: Arc<Holder>,
@@ -142,7 +143,7 @@ impl graph::Component for Component {
     }
 }
 
-/// The token, and what goes with it.
+/// The current token and project headers.
 #[derive(Debug)]
 struct Holder {
     arguments: Arguments,
@@ -161,7 +162,7 @@ impl Holder {
         }
     }
 
-    /// Holds what a request is to carry that is sent now, and gives back when to renew it.
+    /// Fetches the token and project headers, and returns when to renew them.
     async fn renew(&self) -> SystemTime {
         let now = SystemTime::now();
         let found = self.ask().await;
@@ -188,7 +189,7 @@ impl Holder {
             .await?;
         let value = |text: &str| {
             let value = HeaderValue::from_str(text);
-            value.map_err(|_| "what the credentials say cannot stand in a header".to_owned())
+            value.map_err(|_| "the token or project ID is not a valid header value".to_owned())
         };
         let mut projects = HeaderMap::from_iter([(PROJECT, value(&project)?)]);
         if let Some(project) = quota_project {

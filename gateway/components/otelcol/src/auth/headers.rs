@@ -1,4 +1,4 @@
-//! Sets headers of requests: to fixed values, or to what the client sent with its data.
+//! Sets request headers to fixed values, or to values from the client's original request.
 //!
 //! ```alloy
 //! otelcol.auth.headers "tenant" {
@@ -30,53 +30,53 @@ use super::super::{
     handler::{ClientAuth, Handler, HandlerExports, attribute_key},
 };
 
-/// The headers, in the order in which they are set.
+/// The arguments of `otelcol.auth.headers`. Headers are applied in order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     /// A header to set.
     #[block(name = "header")]
     headers: Vec<Header>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A header, and exactly one place to take its value from.
+/// A header, with exactly one source for its value.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Header {
     /// The name of the header.
     #[attr]
     key: String,
-    /// What is done with it.
+    /// The action to perform on the header.
     #[attr(default = Action::Upsert)]
     action: Action,
-    /// What the receiver's `auth` found out about the client: `username`.
+    /// An attribute of the authenticated client. The only one is `username`.
     #[attr]
     from_attribute: Option<String>,
-    /// The header or gRPC metadata key of the client's own request, which the receiver keeps with
+    /// A header or gRPC metadata key of the client's request. The receiver must set
     /// `include_metadata = true`.
     #[attr]
     from_context: Option<String>,
-    /// The value itself.
+    /// A fixed value.
     #[attr]
     value: Option<OptionalSecret>,
 }
 
-/// What is done with a header.
+/// An action on a header.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 #[keyword(any_case)]
 pub enum Action {
-    /// Adds it where it is missing.
+    /// Adds the header if it is missing.
     #[keyword("insert")]
     Insert,
-    /// Changes it where it is there.
+    /// Replaces the header if it is present.
     #[keyword("update")]
     Update,
-    /// Sets it.
+    /// Adds or replaces the header.
     #[keyword("upsert")]
     Upsert,
-    /// Takes it away.
+    /// Removes the header.
     #[keyword("delete")]
     Delete,
 }
@@ -84,10 +84,7 @@ pub enum Action {
 impl Header {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if HeaderName::from_bytes(self.key.as_bytes()).is_err() {
-            return Err((
-                "key",
-                format!("is not the name of a header: {:?}", self.key),
-            ));
+            return Err(("key", format!("is not a valid header name: {:?}", self.key)));
         }
         let sources = [
             self.value.is_some(),
@@ -117,14 +114,14 @@ impl Header {
         let name = self.from_attribute.as_deref();
         let name = name.filter(|name| *name != "username")?;
         let reason = format!(
-            "is {name:?}, which no receiver finds out, so the header is sent empty; \"username\" is \
-             what otelcol.auth.basic finds out"
+            "is {name:?}, which no receiver provides, so the header is sent empty; \
+             otelcol.auth.basic provides \"username\""
         );
         Some(("from_attribute", reason))
     }
 }
 
-/// Holds the handler.
+/// Exports the handler.
 #[derive(Debug)]
 pub struct Component {
     handler: Handler,
@@ -175,11 +172,11 @@ impl Setter {
 impl Rule {
     fn new(header: &Header) -> Result<Self, String> {
         let name = HeaderName::from_bytes(header.key.as_bytes())
-            .map_err(|_| format!("{:?} is not the name of a header", header.key))?;
+            .map_err(|_| format!("{:?} is not a valid header name", header.key))?;
         let source = match (&header.value, &header.from_context, &header.from_attribute) {
             (Some(value), ..) => {
                 let mut fixed = HeaderValue::from_str(value.expose()).map_err(|_| {
-                    format!("the value of header {name} has a character that cannot be sent")
+                    format!("the value of header {name} contains an invalid character")
                 })?;
                 fixed.set_sensitive(value.is_secret);
                 Source::Fixed(fixed)
@@ -199,11 +196,11 @@ impl Rule {
     fn value(&self, metadata: &Metadata) -> Result<HeaderValue, String> {
         match &self.source {
             Source::Fixed(value) => Ok(value.clone()),
-            // Without a value the header is sent empty, as the Collector does: a backend that needs
-            // a tenant then says so, and one that does not is not asked for another.
+            // As in the Collector, a missing value is sent as an empty header. A backend that
+            // requires a tenant then rejects the request, instead of storing it under another one.
             Source::Metadata(key) => {
                 HeaderValue::from_str(metadata.values(key).next().unwrap_or_default())
-                    .map_err(|_| format!("metadata {key:?} has a character that cannot be sent"))
+                    .map_err(|_| format!("metadata {key:?} is not a valid header value"))
             }
         }
     }
@@ -272,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn actions_look_at_what_is_there() {
+    fn actions_depend_on_the_existing_header() {
         for (action, missing, present) in [
             (Action::Insert, Some("new"), Some("old")),
             (Action::Update, None, Some("new")),

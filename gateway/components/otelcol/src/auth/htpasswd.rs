@@ -1,5 +1,5 @@
-//! Passwords as they stand in an `htpasswd` file: in plain text, or as one of the hashes that the program of that
-//! name and `crypt` make.
+//! Verifies passwords against `htpasswd` entries, in plain text or in the hash formats of
+//! `htpasswd` and `crypt`.
 
 use std::{
     collections::VecDeque,
@@ -16,10 +16,10 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use super::equal;
 
-/// The letters of which `crypt` makes its hashes.
+/// The base64 alphabet of `crypt`.
 const LETTERS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// Bytes of an MD5 hash in the order in which they are written.
+/// The order in which MD5 crypt encodes the bytes of its digest.
 const MD5_ORDER: [[usize; 3]; 5] = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]];
 
 /// The number of wrong passwords that are cached for each user.
@@ -115,10 +115,10 @@ impl Password {
     }
 }
 
-/// How a password is compared with a hash.
+/// Verifies a password against a hash.
 type Check = fn(&str, &[u8]) -> bool;
 
-/// How a password is compared with this one if it is a hash.
+/// Returns the verifier for an entry, or `None` if the entry is plain text.
 fn hash_of(written: &str) -> Option<Check> {
     let checks: [(&str, Check); 9] = [
         ("$2a$", is_bcrypt),
@@ -145,7 +145,7 @@ fn is_sha_crypt(written: &str, sent: &[u8]) -> bool {
     ShaCrypt::default().verify_password(sent, written).is_ok()
 }
 
-/// SHA-1 in base64, with a salt behind it or without.
+/// Base64-encoded SHA-1, with an optional trailing salt.
 fn is_sha(prefix: &str, written: &str, sent: &[u8]) -> bool {
     let hash = written.strip_prefix(prefix).unwrap_or_default();
     let Ok(hash) = BASE64_STANDARD.decode(hash) else {
@@ -158,7 +158,7 @@ fn is_sha(prefix: &str, written: &str, sent: &[u8]) -> bool {
     equal(hash, &sum)
 }
 
-/// MD5 as `crypt` and Apache make it, which only differ in the mark.
+/// MD5 crypt and Apache's variant, which differ only in their prefix.
 fn is_md5(mark: &str, written: &str, sent: &[u8]) -> bool {
     let rest = written.strip_prefix(mark).unwrap_or_default();
     let Some((salt, hash)) = rest.split_once('$') else {

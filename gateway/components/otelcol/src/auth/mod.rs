@@ -1,4 +1,4 @@
-//! Components that say who we are, or find out who a client is.
+//! Components that authenticate exporters to backends, and clients to receivers.
 
 pub mod basic;
 pub mod bearer;
@@ -14,17 +14,17 @@ use std::sync::{Mutex, PoisonError};
 use engine::batch::{Refusal, RefusalKind};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-/// The refusal of a client that did not say who it is, or not credibly. It does not say which, so
-/// that nobody learns whether a name exists.
+/// The refusal for missing or invalid credentials. It does not say which, so that it does not
+/// reveal whether a user exists.
 fn unauthenticated() -> Refusal {
     Refusal {
         kind: RefusalKind::Unauthenticated,
         reason: "unauthenticated",
-        message: "credentials are missing or wrong".into(),
+        message: "credentials are missing or invalid".into(),
     }
 }
 
-/// The credentials that follow a scheme in a header; the scheme's case does not matter.
+/// Returns the credentials after `scheme` in a header. The scheme is case-insensitive.
 fn credentials<'a>(headers: &'a HeaderMap, name: &HeaderName, scheme: &str) -> Option<&'a str> {
     let value = headers.get(name)?.to_str().ok()?;
     if scheme.is_empty() {
@@ -34,15 +34,13 @@ fn credentials<'a>(headers: &'a HeaderMap, name: &HeaderName, scheme: &str) -> O
     head.eq_ignore_ascii_case(scheme).then(|| tail.trim_start())
 }
 
-/// A token that is renewed, as it stands in a header; or why there is none.
+/// The current `Authorization` value of a renewed token, or why there is none.
 #[derive(Debug)]
 struct Held(Mutex<Result<HeaderValue, String>>);
 
 impl Default for Held {
     fn default() -> Self {
-        Self(Mutex::new(
-            Err("no token has been given out yet".to_owned()),
-        ))
+        Self(Mutex::new(Err("no token has been issued yet".to_owned())))
     }
 }
 
@@ -58,7 +56,7 @@ impl Held {
     }
 }
 
-/// Compares secrets in a time that depends on their lengths only.
+/// Compares secrets in a time that depends only on their lengths.
 fn equal(one: &[u8], other: &[u8]) -> bool {
     let differences = one.iter().zip(other).fold(0, |sum, (a, b)| sum | (a ^ b));
     one.len() == other.len() && std::hint::black_box(differences) == 0

@@ -1,4 +1,5 @@
-//! Authenticates by a token that is fetched with client credentials, and renewed before it expires.
+//! Authenticates exporters with an OAuth 2.0 client credentials token, which is renewed before it
+//! expires.
 //!
 //! ```alloy
 //! otelcol.auth.oauth2 "backend" {
@@ -36,71 +37,79 @@ use super::{
     Held,
 };
 
-/// How often it is looked whether the token is still good. The client renews it 10 s before its end.
+/// How often the token's expiry is checked. The HTTP client renews it 10 s before it expires.
 const LOOK_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The one way to a token that is spoken.
+/// The only supported grant type.
 const CLIENT_CREDENTIALS: &str = "client_credentials";
 
-/// Who asks for a token, where, and for what.
+/// The arguments of `otelcol.auth.oauth2`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Name of the client.
+    /// The client ID.
     #[attr(default)]
     client_id: String,
-    /// Path of a file with that name, which counts before `client_id`.
+    /// Path of a file that contains the client ID. Takes precedence over `client_id`.
     #[attr(file, default)]
     client_id_file: String,
-    /// Secret of the client.
+    /// The client secret.
     #[attr]
     client_secret: Option<Secret>,
-    /// Path of a file with that secret, read for each token, which counts before `client_secret`.
+    /// Path of a file that contains the client secret, read for each token request. Takes
+    /// precedence over `client_secret`.
     #[attr(file, default)]
     client_secret_file: String,
-    /// Identifier of the key that signs.
-    #[attr(default, unused = "nothing is signed for client_credentials")]
+    /// The ID of the key that signs the JWT assertion.
+    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
     client_certificate_key_id: String,
-    /// The key that signs, in PEM form.
-    #[attr(unused = "nothing is signed for client_credentials")]
+    /// The PEM-encoded key that signs the JWT assertion.
+    #[attr(unused = "the client_credentials grant uses no JWT assertion")]
     client_certificate_key: Option<Secret>,
-    /// Path of the key that signs.
-    #[attr(file, default, unused = "nothing is signed for client_credentials")]
+    /// Path of the key that signs the JWT assertion.
+    #[attr(
+        file,
+        default,
+        unused = "the client_credentials grant uses no JWT assertion"
+    )]
     client_certificate_key_file: String,
-    /// The way to a token: `client_credentials`, the only one that is spoken.
+    /// The OAuth grant type. Only `client_credentials` is supported.
     #[attr(default = "client_credentials")]
     grant_type: String,
-    /// How it is signed.
-    #[attr(default, unused = "nothing is signed for client_credentials")]
+    /// The signature algorithm of the JWT assertion.
+    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
     signature_algorithm: String,
-    /// Who signs.
-    #[attr(default, unused = "nothing is signed for client_credentials")]
+    /// The issuer of the JWT assertion.
+    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
     iss: String,
-    /// For whom it is signed.
-    #[attr(default, unused = "nothing is signed for client_credentials")]
+    /// The audience of the JWT assertion.
+    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
     audience: String,
-    /// What else is signed.
-    #[attr(default, unused = "nothing is signed for client_credentials")]
+    /// Additional claims of the JWT assertion.
+    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
     claims: BTreeMap<String, syntax::Value>,
-    /// Where tokens are given out.
+    /// The URL of the token endpoint.
     #[attr]
     token_url: String,
-    /// Further parameters for the server that gives out tokens.
+    /// Additional parameters for the token request.
     #[attr(default)]
     endpoint_params: BTreeMap<String, Vec<String>>,
-    /// What the token is to be good for.
+    /// The scopes to request.
     #[attr(default)]
     scopes: Vec<String>,
-    /// Time for the answer of the server that gives out tokens; zero is 10 s.
+    /// Timeout of a token request; zero means 10 s.
     #[attr(default = "0s")]
     timeout: Duration,
-    /// How long before its end a token is renewed.
-    #[attr(default = "5m", unused = "a token is renewed 10 s before its end")]
+    /// How long before its expiry a token is renewed.
+    #[attr(
+        default = "5m",
+        unused = "a token is always renewed 10 s before it expires"
+    )]
     expiry_buffer: Duration,
-    /// Whom to trust, and which certificate to show, where tokens are given out.
+    /// Configures TLS for the token endpoint.
     #[block]
     tls: Option<ClientTlsBlock>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
@@ -131,7 +140,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// The same in the words of Prometheus's clients.
+    /// Converts the arguments to those of the Prometheus-style HTTP client.
     fn client(&self) -> Result<HttpClientArguments, String> {
         let client_id = match self.client_id_file.as_str() {
             "" => self.client_id.clone(),
@@ -184,7 +193,7 @@ fn tls_config(tls: &ClientTlsBlock) -> TlsConfig {
     }
 }
 
-/// Holds the handler, and the token fresh.
+/// Exports the handler, and renews its token.
 #[derive(Debug)]
 pub struct Component {
     holder: Arc<Holder>,
@@ -219,7 +228,7 @@ impl graph::Component for Component {
     }
 }
 
-/// Holds the token.
+/// The current token.
 #[derive(Debug)]
 struct Holder {
     client: HttpClient,
@@ -239,13 +248,16 @@ impl Holder {
         })
     }
 
-    /// Holds what a request is to carry that is sent now.
+    /// Fetches a token if the current one is about to expire.
     async fn renew(&self) {
         let found = match timeout(self.timeout, self.client.authorization()).await {
             Ok(Ok(Some(value))) => Ok(value),
-            Ok(Ok(None)) => Err("there is no token".to_owned()),
+            Ok(Ok(None)) => Err("the token endpoint returned no token".to_owned()),
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(format!("no token within {:?}", self.timeout)),
+            Err(_) => Err(format!(
+                "the token request timed out after {:?}",
+                self.timeout
+            )),
         };
         self.held.hold(found);
     }
@@ -270,7 +282,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn requests_carry_the_token_that_was_given_out() {
+    async fn requests_carry_the_issued_token() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let answer = |form: String| async move {
@@ -298,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leads_to_no_token_is_refused() {
+    fn incomplete_arguments_are_rejected() {
         let secret = "client_secret = \"b\"\ntoken_url = \"http://a/token\"";
         for (arguments, name) in [
             (secret, "client_id"),

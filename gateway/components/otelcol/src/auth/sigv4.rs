@@ -1,4 +1,4 @@
-//! Signs requests for Amazon Web Services.
+//! Signs requests with AWS Signature Version 4.
 //!
 //! ```alloy
 //! otelcol.auth.sigv4 "aws" {
@@ -29,39 +29,39 @@ use super::super::{
     handler::{ClientAuth, Handler, HandlerExports, RequestSigner},
 };
 
-/// What requests are signed for. The keys are those of the environment, of AWS's shared files, or of the pod, the
-/// task or the machine that Corten runs on. Only exporters that send by HTTP can use it.
+/// The arguments of `otelcol.auth.sigv4`. Credentials come from the environment, the shared AWS
+/// files, or the role of the pod, task or instance. Only HTTP exporters support signing.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Region; without it, that in the URL of the exporter, or `AWS_REGION` of the environment.
+    /// The AWS region. Defaults to the region in the exporter's URL, then to `AWS_REGION`.
     #[attr(default)]
     region: String,
-    /// Service; without it, that in the URL of the exporter.
+    /// The AWS service. Defaults to the service in the exporter's URL.
     #[attr(default)]
     service: String,
     /// A role to assume.
     #[block]
     assume_role: Option<AssumeRole>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A role.
+/// An IAM role to assume.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct AssumeRole {
-    /// Its Amazon Resource Name.
+    /// The ARN of the role.
     #[attr(default)]
     arn: String,
-    /// Under which its doings are logged; without it, `AWS_ROLE_SESSION_NAME` of the environment.
+    /// The session name. Defaults to `AWS_ROLE_SESSION_NAME`.
     #[attr(default)]
     session_name: String,
-    /// The region in which it is assumed; without it, `region`.
+    /// The region of the STS endpoint. Defaults to `region`.
     #[attr(default)]
     sts_region: String,
 }
 
-/// Holds the handler.
+/// Exports the handler.
 #[derive(Debug)]
 pub struct Component(Handler);
 
@@ -81,11 +81,11 @@ impl graph::Component for Component {
     }
 }
 
-/// Signs for what the arguments and the URL say.
+/// Signs requests for the region and service in the arguments or the URL.
 struct Signing {
     region: String,
     service: String,
-    /// The region of the environment.
+    /// The region from the environment.
     fallback: String,
     signer: Signer,
 }
@@ -118,7 +118,7 @@ impl Signing {
         })
     }
 
-    /// For what a request to this URL is signed.
+    /// Returns the region and service for a request to this URL.
     fn scope(&self, url: &Uri) -> Result<Scope, String> {
         let host = url.host().unwrap_or_default();
         let said = said_by(host);
@@ -136,13 +136,17 @@ impl Signing {
         };
         match (scope.service.is_empty(), scope.region.is_empty()) {
             (false, false) => Ok(scope),
-            (true, _) => Err(format!("sigv4: set service, {host} does not say it")),
-            (_, true) => Err(format!("sigv4: set region, {host} does not say it")),
+            (true, _) => Err(format!(
+                "sigv4: set service, because it cannot be derived from the host {host}"
+            )),
+            (_, true) => Err(format!(
+                "sigv4: set region, because it cannot be derived from the host {host}"
+            )),
         }
     }
 }
 
-/// The service and the region in the name of a host of Amazon's.
+/// Extracts the service and region from an AWS host name.
 fn said_by(host: &str) -> Option<(&str, &str)> {
     let (name, rest) = host.split_once('.')?;
     let (region, domain) = rest.split_once('.')?;
@@ -193,7 +197,7 @@ mod tests {
 
     use super::*;
 
-    /// For what a request is signed, with keys from the environment: region and service.
+    /// Signs a request with credentials from the environment, and returns its region and service.
     async fn signed(arguments: &str, url: &str, region: Option<&str>) -> Result<String, String> {
         let arguments: Arguments = decode(arguments).unwrap();
         let signing = Signing::new(&arguments, |name| match name {
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn region_and_service_are_those_of_the_arguments_or_the_url() {
+    async fn region_and_service_come_from_the_arguments_or_the_url() {
         let prometheus = "https://aps-workspaces.us-east-1.amazonaws.com/workspaces/w/api";
         let search = "https://search-x.eu-west-1.es.amazonaws.com/";
         let traces = "https://xray.us-west-2.amazonaws.com/v1/traces";

@@ -1,4 +1,5 @@
-//! From the bytes of a request to an accepted batch: memory, decompression, the check, the pipeline.
+//! Turns a request body into an accepted batch: decompression, translation, validation and the
+//! pipeline, all within the memory budget.
 
 use std::sync::Arc;
 
@@ -17,17 +18,17 @@ use protos::{Budget, FormatError, Signal, Translated, json};
 use super::identity::Sender;
 use crate::{Output, output::Outputs, sharing::Sharing};
 
-/// Why items are refused that no backend takes.
+/// The ledger reason for items that no backend would accept.
 pub(super) const INVALID: &str = "invalid";
 
-/// Items that are refused of a request of which others are taken, and why the first of them is.
+/// The number of invalid items in a partially accepted request, and the first reason.
 type Rejected = Option<(u64, String)>;
 
-/// What both servers do with a body.
+/// The request processing that all OTLP-producing receivers share.
 #[derive(Debug)]
 pub(super) struct Admission {
     pub(super) intake: Intake,
-    /// Whether data goes to other nodes of a cluster.
+    /// Routes data to other cluster nodes, if clustering is enabled.
     pub(super) sharing: Option<Sharing>,
     pub(super) outputs: Outputs,
     pub(super) memory: MemoryBudget,
@@ -37,7 +38,7 @@ pub(super) struct Admission {
 pub(super) type Translate =
     Arc<dyn Fn(&[u8], &Budget) -> Result<Translated, FormatError> + Send + Sync>;
 
-/// How a request is written.
+/// The format of a request body.
 #[derive(Clone)]
 pub(super) enum Form {
     /// OTLP in protobuf.
@@ -75,14 +76,14 @@ pub(super) struct Arrival {
     pub(super) codec: Codec,
     pub(super) body: Bytes,
     pub(super) form: Form,
-    /// Largest size after decompression, in bytes.
+    /// Maximum size after decompression, in bytes.
     pub(super) plain_max: u64,
-    /// The memory that reading it took.
+    /// The memory reserved for the body.
     pub(super) share: Share,
 }
 
 impl Admission {
-    /// The entrance of the component that stands here, whose data stays on this node.
+    /// Creates the admission for a component whose data stays on this node.
     pub(super) fn new(ctx: &ComponentContext, output: &Output) -> Self {
         Self {
             intake: Intake::new(ctx),
@@ -92,24 +93,22 @@ impl Admission {
         }
     }
 
-    /// A share of the memory budget for a new request.
+    /// Returns an empty memory reservation for a new request.
     pub(super) fn share(&self, tenant: &Tenant) -> Share {
         Share::for_tenant(self.memory.clone(), tenant)
     }
 
-    /// Refuses a request of a signal that nothing consumes, and says why: what is acknowledged
-    /// would vanish. In the Collector such a signal has no service, so clients hear the same here.
+    /// Returns an error message if the signal has no consumer, because acknowledged data would be
+    /// lost. The Collector does not serve such a signal either.
     pub(super) fn refuse_unrouted(&self, signal: Signal) -> Option<String> {
         self.outputs.of(signal).is_empty().then(|| {
             let nobody = Tenant::default();
             self.intake.refused(signal, &nobody, "no_consumer", 1);
-            format!(
-                "{signal} are not taken here: the receiver's output has no consumer of {signal}"
-            )
+            format!("{signal} are not accepted: the receiver's output has no consumer of {signal}")
         })
     }
 
-    /// Takes a request through the pipeline, and returns when it is durable.
+    /// Passes a request through the pipeline, and returns when it is durable.
     pub(super) fn admit(
         &self,
         arrival: Arrival,
@@ -128,12 +127,14 @@ impl Admission {
             .into_batch()
             .map_err(|refusal| self.refuse(signal, &tenant, refusal))?;
         let mut accepted = match (batch, &self.sharing) {
-            // Its future is several times as large as the other, and every request would move it.
+            // Boxed, because this future is several times larger than the other and would be moved
+            // for every request.
             (Some(batch), Some(sharing)) => Box::pin(sharing.submit(batch)).await?,
             (Some(batch), None) => self.intake.submit(consumer, batch).await?,
             (None, _) => Accepted::default(),
         };
-        // Counted when the others are taken: what comes again is refused again.
+        // Counted only after the rest is accepted, because a retried request would count them
+        // again.
         if let Some((items, reason)) = rejected {
             self.intake.refused(signal, &tenant, INVALID, items);
             accepted.rejected += items;
@@ -142,8 +143,8 @@ impl Admission {
         Ok(accepted)
     }
 
-    /// Counts a request that was refused before there was a batch. How many items are in it is not
-    /// known, as it was not decoded, so it counts as one: at least one item was lost or delayed.
+    /// Counts a request that was refused before it was decoded. Its number of items is unknown, so
+    /// it counts as one.
     pub(super) fn refuse(&self, signal: Signal, tenant: &Tenant, refusal: Refusal) -> Refusal {
         self.intake.refused(signal, tenant, refusal.reason, 1);
         refusal
@@ -151,7 +152,7 @@ impl Admission {
 }
 
 impl Arrival {
-    /// Makes a checked batch, or none of a request without items.
+    /// Builds a validated batch, or `None` if the request has no valid items.
     fn into_batch(self) -> Result<(Option<Batch>, Rejected), Refusal> {
         let Self {
             signal,
@@ -185,7 +186,7 @@ impl Arrival {
                 return Err(share.undo(&CodecError::TooLarge { limit: plain_max }));
             }
         }
-        // What was translated can be far larger than it came, and is no worse for it.
+        // The limits follow the translated size, which can be much larger than the original.
         let budget = Budget::for_bodies(plain.len() as u64);
         let accepted = protos::accept(signal, &plain, &budget)
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
@@ -195,8 +196,8 @@ impl Arrival {
         }
         let items = accepted.counts.items;
         if items == 0 {
-            // Also of these the sender hears by `partial_success`: who keeps an error's request would send
-            // it again and again.
+            // This is reported as a partial success too, because some clients retry errors
+            // indefinitely.
             return Ok((None, rejected));
         }
         let is_changed = is_translated || accepted.body.is_some();
@@ -204,7 +205,7 @@ impl Arrival {
             plain = body.into();
         }
         let plain_length = plain.len() as u64;
-        // Only the body as it came is stored, unless a reader could take a part for the whole.
+        // The compressed body is stored unchanged, unless some receivers could not read all of it.
         let as_it_came = codec != Codec::Identity && !is_changed && inflated.is_usual;
         let otlp = if as_it_came {
             let frame = Frame {
@@ -214,7 +215,7 @@ impl Arrival {
             };
             Otlp::new(signal, items, frame, Some(plain))
         } else {
-            // Without compression the two are one buffer.
+            // Without compression, `body` and `plain` share one buffer.
             drop(body);
             Otlp::plain(signal, items, in_own_buffer(plain))
         };

@@ -1,4 +1,5 @@
-//! Receives what Datadog's agents, tracers and libraries send, and answers when it is on disk.
+//! Receives traces, metrics and logs from Datadog agents, tracers and libraries, and responds once
+//! they are in the WAL.
 //!
 //! ```alloy
 //! otelcol.receiver.datadog "default" {
@@ -18,17 +19,18 @@
 //! }
 //! ```
 //!
-//! | what | paths |
+//! | data | paths |
 //! |---|---|
-//! | spans of tracers | `/v0.3/traces`, `/v0.4/traces`, `/v0.5/traces`, `/v0.7/traces` |
-//! | spans of an agent | `/api/v0.2/traces` |
+//! | spans from tracers | `/v0.3/traces`, `/v0.4/traces`, `/v0.5/traces`, `/v0.7/traces` |
+//! | spans from an agent | `/api/v0.2/traces` |
 //! | metrics | `/api/v1/series`, `/api/v2/series`, `/api/intake/metrics/v3/series`, `/api/v1/sketches`, `/api/beta/sketches` |
 //! | service checks | `/api/v1/check_run` |
 //! | logs | `/api/v2/logs` |
 //!
-//! They become OTLP with the names of OpenTelemetry's conventions. Trace ids have 128 bits where a tracer says both
-//! halves, so that spans of OpenTelemetry and of Datadog meet in one trace. Statistics that tracers and agents make of
-//! spans are not kept: all spans come instead, of which `otelcol.connector.spanmetrics` makes metrics.
+//! Data is converted to OTLP with OpenTelemetry's semantic conventions. Trace IDs have 128 bits if
+//! the tracer sends both halves, so Datadog and OpenTelemetry spans join the same trace. APM
+//! statistics are discarded. Clients send all spans instead, from which
+//! `otelcol.connector.spanmetrics` can derive metrics.
 
 mod intake;
 
@@ -53,42 +55,44 @@ use super::{
     settings::HttpSettings,
 };
 
-/// The server, and where everything goes.
+/// The arguments of `otelcol.receiver.datadog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = check)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "localhost:8126")]
     endpoint: String,
-    /// Whether the fields of a log message that is JSON become those of the record.
+    /// Whether to parse a JSON log message into the fields of the record.
     #[attr(default = true)]
     decode_json_message: bool,
-    /// Traces whose id of 128 bits is remembered for spans that come in later requests with its lower half alone.
+    /// The number of 128-bit trace IDs to cache, for spans in later requests that only have the
+    /// lower 64 bits.
     #[attr(default = 0)]
     trace_id_cache_size: usize,
-    /// How long series are remembered.
+    /// How long idle series are cached.
     #[attr(
         default = "0s",
-        unused = "points say by their interval when they began, so no series is remembered"
+        unused = "start times are derived from each point's interval, so no series is cached"
     )]
     idle_series_timeout: Duration,
-    /// How often series are looked through that may be forgotten.
-    #[attr(default = "5m", unused = "no series is remembered")]
+    /// How often idle series are removed from the cache.
+    #[attr(default = "5m", unused = "no series is cached")]
     idle_series_cleanup_interval: Duration,
     #[squash]
     settings: HttpSettings,
-    /// What becomes of what an agent says of its host. Without this block it is refused.
+    /// Configures the `/intake` endpoint for host metadata. Without this block, such requests are
+    /// refused.
     #[block]
     intake: Option<Intake>,
-    /// Where everything goes.
+    /// Configures where to send the received data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A server.
+/// The `otelcol.receiver.datadog` component.
 pub type Component = Served<Arguments>;
 
 impl HttpReceiver for Arguments {
@@ -114,7 +118,7 @@ impl HttpReceiver for Arguments {
     }
 }
 
-/// What senders take for an agent, and agents for Datadog.
+/// Acts as a Datadog agent towards tracers, and as the Datadog API towards agents.
 struct Agent {
     door: HttpIngest,
     trace_ids: Arc<TraceIds>,
@@ -122,7 +126,7 @@ struct Agent {
     forwarding: Option<Forwarding>,
 }
 
-/// What comes at a path.
+/// The type of data at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Traces(datadog::Traces),
@@ -130,7 +134,7 @@ enum Kind {
     Logs,
 }
 
-/// Every path that takes telemetry, what is there, and the answer when it is taken.
+/// The telemetry paths, each with its data type and its success response.
 const PATHS: [(&str, Kind, StatusCode, &str); 13] = {
     use datadog::{
         Metrics::{Checks, Series1, Series2Proto, Series3, Sketches},
@@ -162,7 +166,7 @@ const PATHS: [(&str, Kind, StatusCode, &str); 13] = {
             ACCEPTED,
             r#"{"errors":[]}"#,
         ),
-        // The same before it was called finished.
+        // The beta path of the same format.
         (
             "/api/intake/metrics/v3beta/series",
             Kind::Metrics(Series3),
@@ -186,7 +190,7 @@ const PATHS: [(&str, Kind, StatusCode, &str); 13] = {
     ]
 };
 
-/// Where senders ask whether there is a server, and say what only Datadog wants to know.
+/// Health checks and Datadog-specific data, which are acknowledged and discarded.
 const OTHERS: [&str; 7] = [
     "/",
     "/v0.6/stats",
@@ -226,23 +230,20 @@ impl Room for Agent {
                     ),
                 },
                 "/api/v1/distribution_points" => {
-                    let text =
-                        "distribution points are not taken, an agent sends them as sketches\n";
+                    let text = "distribution points are not supported; an agent sends them as \
+                         sketches\n";
                     plain(StatusCode::METHOD_NOT_ALLOWED, text)
                 }
                 _ if OTHERS.contains(&path) => say(StatusCode::OK, "{}"),
                 _ => plain(
                     StatusCode::NOT_FOUND,
-                    "no such path, /info says which there are\n",
+                    "no such path; /info lists the supported ones\n",
                 ),
             });
         };
-        // Tracers look whether a path is there before they use it.
+        // Tracers probe a path before they use it.
         if head.method == Method::GET || body.size_hint().exact() == Some(0) {
-            return Ok(plain(
-                StatusCode::BAD_REQUEST,
-                "there is nothing in the request\n",
-            ));
+            return Ok(plain(StatusCode::BAD_REQUEST, "the request is empty\n"));
         }
         let signal = kind.signal();
         if let Some(reason) = self.door.admission.refuse_unrouted(signal) {
@@ -260,7 +261,7 @@ impl Room for Agent {
 }
 
 impl Agent {
-    /// What a tracer asks for to know where it can send what.
+    /// Returns the `/info` document, from which tracers learn the supported endpoints.
     fn info(&self) -> String {
         let is_open = |kind: Kind| !self.door.admission.outputs.of(kind.signal()).is_empty();
         let paths = PATHS.iter().filter(|(_, kind, ..)| is_open(*kind));
@@ -276,7 +277,7 @@ impl Agent {
         info.to_string()
     }
 
-    /// How a request is translated.
+    /// Returns the translator for a request.
     fn form(&self, kind: Kind, head: &Parts) -> Form {
         match kind {
             Kind::Traces(format) => {
@@ -323,7 +324,7 @@ fn tracer(head: &Parts) -> Tracer {
     }
 }
 
-/// An answer that is JSON, or `OK`.
+/// Builds a response whose body is JSON or `OK`.
 fn say(status: StatusCode, text: impl Into<String>) -> Answer {
     let text = text.into();
     let is_json = text.starts_with('{');

@@ -1,7 +1,8 @@
-//! Reads log records from files, and takes them apart with the Collector's operators.
+//! Reads log records from files, and parses them with the Collector's operators.
 //!
-//! How far a file was read is on disk with its records: after a crash reading goes on with the first line that was
-//! not taken. An entry of which a part is still to come holds it back.
+//! File offsets are committed to the WAL together with the records, so after a crash reading
+//! resumes at the first line that was not accepted. An incomplete multiline entry holds the offset
+//! back.
 //!
 //! ```alloy
 //! otelcol.receiver.filelog "shop" {
@@ -56,142 +57,141 @@ use super::{
     operators::{Multiline, RetryOnFailure, Text, Trimming, pipeline},
 };
 
-/// How seldom quiet files are looked at, at most.
+/// The longest polling interval for idle files.
 const QUIET_PAUSE: Duration = Duration::from_secs(1);
 
-/// Which files to read, and what is made of their lines.
+/// The arguments of `otelcol.receiver.filelog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Patterns of the paths of files that are read.
+    /// Glob patterns of the files to read.
     #[attr]
     include: Vec<String>,
-    /// Patterns of paths that are left out.
+    /// Glob patterns of the files to exclude.
     #[attr(default)]
     exclude: Vec<String>,
-    /// The age of the last change of a file above which it is passed by; `"0s"` is never.
+    /// Excludes files that were last modified longer ago than this. `"0s"` disables the check.
     #[attr(default = "0s")]
     exclude_older_than: Duration,
     /// Whether files are locked while they are read.
     #[attr(
         default = false,
-        unused = "writers need not be kept out: a line counts when it has its end"
+        unused = "no lock is needed, because a line is only read once it is complete"
     )]
     acquire_fs_lock: bool,
-    /// Attributes of all records. `EXPR(...)` in a value is an expression.
+    /// Attributes to add to every record. `EXPR(...)` in a value is evaluated as an expression.
     #[attr(default)]
     attributes: BTreeMap<String, String>,
-    /// `"gzip"` if all files are packed so, `"auto"` if those are whose names end with `.gz`.
+    /// `"gzip"` if all files are gzip-compressed, or `"auto"` to decompress those whose names end
+    /// in `.gz`.
     #[attr(default = Compression::None)]
     compression: Compression,
-    /// Whether a file is removed when all of it was taken. It needs `start_at = "beginning"`.
+    /// Whether to delete a file after all of its records are accepted. Requires
+    /// `start_at = "beginning"`.
     #[attr(default = false)]
     delete_after_read: bool,
-    /// The encoding of the files by its name at IANA; `"nop"` makes bytes of each line. A mark at the beginning of a
-    /// file wins.
+    /// The IANA name of the files' encoding. `"nop"` keeps each line as bytes. A byte order mark
+    /// takes precedence.
     #[attr(default = "utf-8")]
     encoding: String,
-    /// Whether the system is told that files are read from front to back.
-    #[attr(default = false, unused = "the system finds that out by itself")]
+    /// Whether to advise the kernel that files are read sequentially.
+    #[attr(default = false, unused = "the kernel detects sequential reads")]
     file_cache_advise: bool,
-    /// How many bytes tell one file from another.
+    /// The number of bytes that identify a file.
     #[attr(
         default = "1KiB",
-        unused = "files are known by their first bytes and by the last ones that were read"
+        unused = "files are identified by their first bytes and by the last bytes read"
     )]
     fingerprint_size: ByteSize,
-    /// How long after the last change what is left at the end of a file is an entry, whether it is whole or not;
-    /// `"0s"` is never.
+    /// How long after a file's last change an incomplete entry at its end is flushed. `"0s"`
+    /// disables flushing.
     #[attr(default = "500ms")]
     force_flush_period: Duration,
     #[squash]
     about: FileAttributes,
-    /// Files that are read at the same time.
-    #[attr(
-        default = 1024,
-        unused = "few files are read at the same time, and each has its turn"
-    )]
+    /// Maximum number of files that are read concurrently.
+    #[attr(default = 1024, unused = "files are read in turn, a few at a time")]
     max_concurrent_files: i64,
-    /// Groups of files that are read in one go.
-    #[attr(
-        default = 0,
-        unused = "few files are read at the same time, and each has its turn"
-    )]
+    /// Maximum number of batches of files per poll.
+    #[attr(default = 0, unused = "files are read in turn, a few at a time")]
     max_batches: i64,
-    /// Bytes above which an entry is cut in two.
+    /// Maximum size of an entry. Longer entries are split.
     #[attr(default = "1MiB")]
     max_log_size: ByteSize,
-    /// What is done to entries: a list of the Collector's operators, each with its `type` and its settings.
+    /// The Collector operators to apply to entries, each with its `type` and settings.
     #[attr(default)]
     operators: Vec<Object>,
-    /// How often to look for new files and new lines.
+    /// How often to check for new files and new lines.
     #[attr(default = "200ms")]
     poll_interval: Duration,
-    /// Attributes of the resource of all records. `EXPR(...)` in a value is an expression.
+    /// Resource attributes to add to every record. `EXPR(...)` in a value is evaluated as an
+    /// expression.
     #[attr(default)]
     resource: BTreeMap<String, String>,
-    /// Where files begin that are there when the configuration first names them: at their `"end"` or at their
-    /// `"beginning"`. New files are read whole.
+    /// Where to start in files that already exist when the component first runs: `"end"` or
+    /// `"beginning"`. New files are always read from the beginning.
     #[attr(default = StartAt::End)]
     start_at: StartAt,
-    /// A handler of `otelcol.storage.file`. How far files were read is durable with and without it; files that a Collector
-    /// or Alloy has read go on where that ended.
+    /// The handler of an `otelcol.storage.file` component, from which the offsets of a Collector or
+    /// Alloy are imported. Offsets are durable with or without it.
     #[attr]
     storage: Option<Handler>,
     #[squash]
     trimming: Trimming,
-    /// Lines at the beginning of a file that say something about all others.
+    /// Configures header lines at the start of a file, whose metadata applies to all of its
+    /// records.
     #[block]
     header: Option<Header>,
-    /// Where an entry ends that is not a line.
+    /// Configures entries that span several lines.
     #[block]
     multiline: Option<Multiline>,
-    /// Which of the files are read that patterns find.
+    /// Selects a subset of the matching files by sorting them.
     #[block]
     ordering_criteria: Option<OrderingCriteria>,
-    /// What the Collector does with entries that components downstream do not take.
-    #[block(unused = "lines wait in their files until they are taken")]
+    /// Configures retries when downstream components refuse entries.
+    #[block(unused = "lines stay in their files until they are accepted")]
     retry_on_failure: Option<RetryOnFailure>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
-    /// Where the records go.
+    /// Configures where to send the records.
     #[block]
     output: Output,
 }
 
-/// How files are packed.
+/// The compression of files.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[keyword("")]
     None,
-    /// RFC 1952.
+    /// gzip (RFC 1952).
     #[keyword("gzip")]
     Gzip,
-    /// As their names say.
+    /// Detected from the file name.
     #[keyword("auto")]
     Auto,
 }
 
-/// Where files begin.
+/// Where to start reading existing files.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartAt {
-    /// With their first line.
+    /// At the first line.
     #[keyword("beginning")]
     Beginning,
-    /// With the next line that is written.
+    /// At the next line that is written.
     #[keyword("end")]
     End,
 }
 
-/// Lines at the beginning of a file that say something about all others. They are no records.
+/// Header lines at the start of a file, whose metadata applies to all of its records. They are not
+/// emitted as records.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Header {
-    /// A regular expression that such a line matches.
+    /// A regular expression that matches header lines.
     #[attr]
     pattern: String,
-    /// Operators that make attributes of them, which all records of the file get.
+    /// Operators that parse header lines into attributes for every record of the file.
     #[attr]
     metadata_operators: Vec<Object>,
 }
@@ -199,7 +199,7 @@ pub struct Header {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if let Err((place, why)) = pipeline(&self.operators) {
-            let why = format!("cannot be used: the operator at place {}: {why}", place + 1);
+            let why = format!("is invalid: operator {}: {why}", place + 1);
             return Err(("operators", why));
         }
         let is_below = |number: i64, least: i64| number < least;
@@ -225,11 +225,11 @@ impl Arguments {
                 self.header.is_some() && from_end,
                 "cannot be used with start_at = \"end\"",
             ),
-            ("include", self.include.is_empty(), "must name a pattern"),
+            ("include", self.include.is_empty(), "must not be empty"),
             (
                 "poll_interval",
                 self.poll_interval.is_zero(),
-                "must be above zero",
+                "must be greater than zero",
             ),
         ];
         if let Some((name, _, why)) = wrong.into_iter().find(|(_, is_wrong, _)| *is_wrong) {
@@ -252,12 +252,12 @@ impl Arguments {
     }
 }
 
-/// What is made of the lines of all files.
+/// The compiled settings that all files share.
 struct Settings {
     split: Split,
     text: Text,
     pipeline: Pipeline,
-    /// What every record has.
+    /// The attributes of every record.
     attributes: Attributes,
     header: Option<(regex::Regex, Pipeline)>,
     about: FileAttributes,
@@ -269,7 +269,7 @@ impl Settings {
     fn new(arguments: &Arguments) -> Result<Self, (&'static str, String)> {
         let bytes_max = usize::try_from(arguments.max_log_size.bytes()).unwrap_or(usize::MAX);
         if bytes_max == 0 {
-            return Err(("max_log_size", "must be above zero".to_owned()));
+            return Err(("max_log_size", "must be greater than zero".to_owned()));
         }
         let split = arguments
             .trimming
@@ -284,15 +284,16 @@ impl Settings {
         });
         let header = arguments.header.as_ref().map(|header| {
             let pattern = search(&header.pattern)
-                .map_err(|error| ("header", format!("has a pattern that is none: {error}")))?;
+                .map_err(|error| ("header", format!("has an invalid pattern: {error}")))?;
             if header.metadata_operators.is_empty() {
                 return Err((
                     "header",
                     "requires at least one metadata_operator".to_owned(),
                 ));
             }
-            let operators = pipeline(&header.metadata_operators)
-                .map_err(|(_, why)| ("header", format!("has a bad metadata_operator: {why}")))?;
+            let operators = pipeline(&header.metadata_operators).map_err(|(_, why)| {
+                ("header", format!("has an invalid metadata_operator: {why}"))
+            })?;
             Ok((pattern, operators))
         });
         Ok(Self {
@@ -308,11 +309,11 @@ impl Settings {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A reader of files.
+/// The `otelcol.receiver.filelog` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -375,16 +376,16 @@ struct Files {
     settings: Arc<Settings>,
     outlet: Outlet,
     compression: Compression,
-    /// Files that were made before are read from their end on, if they were not read before.
+    /// Files created before this time are read from their end, unless they have a stored offset.
     from_end_before: Option<u64>,
-    /// Files that a Collector has read before.
+    /// Offsets imported from a Collector.
     known: KnownFiles,
     component: Arc<str>,
     failures: Arc<Failures>,
 }
 
 impl Files {
-    /// Finds what the patterns mean.
+    /// Compiles the include and exclude patterns.
     fn found(arguments: &Arguments) -> Result<(Search, Vec<Glob>), String> {
         let include = arguments.include.iter();
         let include: Vec<Target> = include

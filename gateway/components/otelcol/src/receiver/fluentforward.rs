@@ -1,7 +1,8 @@
-//! Receives events of Fluentd and Fluent Bit by the Forward protocol.
+//! Receives events from Fluentd and Fluent Bit over the Forward protocol.
 //!
-//! Senders that want to hear it (`require_ack_response` of Fluentd, `Require_ack_response` of Fluent Bit) are told when
-//! their events are on disk. For the others events are on disk before more is read from a connection.
+//! Senders that request acknowledgements (`require_ack_response` in Fluentd, `Require_ack_response`
+//! in Fluent Bit) get them once their events are in the WAL. For other senders, events are written
+//! before more is read from the connection.
 //!
 //! ```alloy
 //! otelcol.receiver.fluentforward "default" {
@@ -41,38 +42,39 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::{ConsumerHandle, DebugMetrics, Output, failures::Failures};
 
-/// Bytes that an event may have, compressed and not.
+/// Maximum size of an event, before and after decompression.
 const EVENT_BYTES_MAX: u64 = 64 << 20;
 
-/// Bytes of an event for which no memory is asked.
+/// The size up to which an incomplete event is not charged to the memory budget.
 const FREE_BYTES: usize = 1 << 20;
 
 /// An event of up to `FREE_BYTES` may use this multiple of its size without a reservation. Most senders do not wait
 /// for an acknowledgement, so closing their connection when memory is short would lose data.
 const FREE_GROWTH: usize = 16;
 
-/// How long a connection may be silent.
+/// How long a connection may be idle.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Where to listen.
+/// The arguments of `otelcol.receiver.fluentforward`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// `host:port`, or `unix://` and the path of a socket. Heartbeats are answered at the same port.
+    /// `host:port`, or `unix://` followed by a socket path. UDP heartbeats are answered on the same
+    /// port.
     #[attr]
     endpoint: String,
-    /// Where the records go.
+    /// Configures where to send the records.
     #[block]
     output: Logs,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Where the records go.
+/// The consumers of the records.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Logs {
-    /// Who takes them.
+    /// The consumers to send logs to.
     #[attr(default)]
     logs: Vec<ConsumerHandle>,
 }
@@ -81,7 +83,7 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.address() {
             Address::Tcp(address) if !has_port(&address) => {
-                let why = format!("is {address:?}, and neither host:port nor unix://PATH");
+                let why = format!("is {address:?}, but must be host:port or unix://PATH");
                 Err(("endpoint", why))
             }
             _ => Ok(()),
@@ -97,11 +99,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A listener.
+/// The `otelcol.receiver.fluentforward` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -155,12 +157,12 @@ impl graph::Component for Component {
     }
 }
 
-/// Tells senders that somebody is there.
+/// Responds to UDP heartbeats.
 async fn beat(socket: &UdpSocket) {
     let mut buffer = [0; 16];
     loop {
         match socket.recv_from(&mut buffer).await {
-            // Who does not hear it asks again.
+            // A sender that gets no response tries again.
             Ok((_, sender)) => drop(socket.send_to(&[0], sender).await),
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
@@ -200,18 +202,18 @@ impl Service for Listener {
     }
 }
 
-/// Events of one connection.
+/// The state of one connection.
 struct Connection {
     listener: Arc<Listener>,
     buffer: Vec<u8>,
-    /// The memory of a large event that is not there as a whole.
+    /// The memory of a large, incomplete event.
     buffered: Share,
     /// The memory of `body`, as far as it exceeds `FREE_GROWTH`. It is released once the records are durable.
     translated: Share,
     /// The number of invalid records that were skipped and have not been counted yet.
     dropped: u64,
     scan: Scan,
-    /// A request with the records that were not handed on yet.
+    /// An OTLP request with the records that are not forwarded yet.
     body: Vec<u8>,
     records: u64,
     answer: Vec<u8>,
@@ -219,7 +221,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Reads the events that are there as a whole.
+    /// Translates all complete events in the buffer.
     fn events(&mut self) -> Result<(), String> {
         let mut start = 0;
         loop {
@@ -242,8 +244,10 @@ impl Connection {
         let bytes = self.buffer.len();
         self.buffer.shrink_to(FREE_BYTES.max(2 * bytes));
         if bytes as u64 > EVENT_BYTES_MAX {
-            let why =
-                format!("an event has more than {EVENT_BYTES_MAX} bytes: make chunks smaller");
+            let why = format!(
+                "an event is larger than {EVENT_BYTES_MAX} bytes: reduce the sender's \
+                     chunk size"
+            );
             return Err(why);
         }
         if bytes > FREE_BYTES {
@@ -301,7 +305,7 @@ impl Reader for Connection {
             } = &*self.listener;
             if let Some(times) = failures.count("events", tokio::time::Instant::now()) {
                 let component = &**component;
-                tracing::warn!(component, times, "a connection is closed: {why}");
+                tracing::warn!(component, times, "closing a connection: {why}");
             }
             self.is_lost = true;
         }
@@ -337,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_sockets_of_both_kinds() {
+    fn endpoint_is_tcp_or_a_unix_socket() {
         let read = |endpoint: &str| {
             decode::<Arguments>(&format!("endpoint = \"{endpoint}\"\noutput {{ }}"))
         };

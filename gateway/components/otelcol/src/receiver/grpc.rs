@@ -21,10 +21,10 @@ use super::{
     settings::GrpcSettings,
 };
 
-/// The encodings that a client may use, as it is told with a refusal.
+/// The supported encodings, which are advertised in error responses.
 const ENCODINGS: HeaderValue = HeaderValue::from_static("identity,gzip,zstd,deflate,snappy,lz4");
 
-/// A method with one message and one answer.
+/// A unary method.
 pub(super) struct Method {
     pub(super) path: &'static str,
     pub(super) signal: Signal,
@@ -60,7 +60,8 @@ impl GrpcService {
         let refuse = |tenant: &Tenant, refusal| {
             grpc::status(&self.admission.refuse(method.signal, tenant, refusal))
         };
-        // What an unknown client says of its tenant is not to be believed.
+        // A refusal is counted without a tenant, because an unauthenticated client's header is not
+        // trusted.
         let sender = self
             .identification
             .identify_headers(&call.head.headers)
@@ -106,14 +107,15 @@ impl Service for GrpcService {
             return grpc::refuse(Status::unimplemented(message));
         }
         let timeout = grpc::timeout(&head.headers);
-        // Pinned, so that it stands once in this future, which is moved for every call.
+        // Pinned in place, so that it is not stored twice in this future, which is moved for every
+        // call.
         let taken = pin!(self.take(method, call));
         let result = match timeout {
             Ok(None) => taken.await,
             Ok(Some(timeout)) => match tokio::time::timeout(timeout, taken).await {
                 Ok(result) => result,
                 Err(_) => Err(Status::deadline_exceeded(
-                    "not durable before the call's deadline",
+                    "the data was not written to the WAL before the call's deadline",
                 )),
             },
             Err(error) => Err(grpc::invalid(&error.to_string())),
@@ -131,7 +133,7 @@ impl Service for GrpcService {
     }
 }
 
-/// The service in the path of a method.
+/// Returns the service name in a method path.
 fn service_of(path: &str) -> &str {
     path.trim_start_matches('/')
         .split('/')
@@ -139,23 +141,23 @@ fn service_of(path: &str) -> &str {
         .unwrap_or_default()
 }
 
-/// Whether a request is a call of gRPC.
+/// Whether a request has a gRPC content type.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let content_type = headers
         .get(CONTENT_TYPE)
         .map(HeaderValue::as_bytes)
         .unwrap_or_default();
     let rest = content_type.strip_prefix(b"application/grpc");
-    // With nothing behind it, or with protobuf named.
+    // Only protobuf messages are supported, which is also the default.
     rest.is_some_and(|rest| {
         rest.is_empty() || rest.starts_with(b";") || rest.starts_with(b"+proto")
     })
 }
 
-/// How the message of a call is compressed.
+/// Parses the `grpc-encoding` of a call.
 ///
 /// # Errors
-/// What its client is to hear if that is not taken.
+/// `UNIMPLEMENTED` if the encoding is not supported.
 pub(crate) fn encoding(headers: &HeaderMap) -> Result<Codec, Status> {
     let Some(value) = headers.get(grpc::ENCODING) else {
         return Ok(Codec::Identity);
@@ -166,7 +168,7 @@ pub(crate) fn encoding(headers: &HeaderMap) -> Result<Codec, Status> {
         .and_then(Codec::from_grpc_encoding)
         .ok_or_else(|| {
             Status::unimplemented(
-                "grpc-encoding is not supported, grpc-accept-encoding says which are",
+                "grpc-encoding is not supported; grpc-accept-encoding lists the supported ones",
             )
         })
 }
@@ -182,7 +184,7 @@ fn reply(accepted: Accepted) -> Bytes {
     })
 }
 
-/// What a client is told of the items that were refused for good.
+/// Builds the partial success for permanently rejected items.
 pub(super) fn partial_success(accepted: Accepted) -> PartialSuccess {
     PartialSuccess {
         rejected: i64::try_from(accepted.rejected).unwrap_or(i64::MAX),

@@ -1,5 +1,5 @@
-//! What the HTTP servers of receivers have in common: who may send, in which compression, how much, and how
-//! long it may take.
+//! The request handling that the HTTP servers of receivers share: authentication, CORS,
+//! compression, size limits and timeouts.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -33,11 +33,11 @@ use super::{
     settings::{Cors, HttpSettings},
 };
 
-/// A server behind a door.
+/// The routes of one HTTP receiver.
 pub(super) trait Room: Send + Sync + 'static {
     fn door(&self) -> &HttpIngest;
 
-    /// Answers a request, in either case.
+    /// Handles a request. Both variants of the result are sent as the response.
     fn answer(
         &self,
         head: &Parts,
@@ -45,7 +45,7 @@ pub(super) trait Room: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Answer, Box<Answer>>> + Send;
 }
 
-/// Lets clients in.
+/// Builds the service for a receiver's routes.
 pub(super) fn service(
     room: impl Room,
 ) -> impl Service<Request<Incoming>, Response = Answer, Error = Infallible, Future: Send> + Clone {
@@ -74,19 +74,19 @@ pub(super) struct Received {
 }
 
 impl Received {
-    /// What came, as it was on the wire.
+    /// The body as it was received.
     pub(super) fn body(&self) -> &Bytes {
         &self.body
     }
 }
 
-/// The entrance of a server.
+/// Reads, authenticates and admits the requests of one server.
 #[derive(Debug)]
 pub(super) struct HttpIngest {
     pub(super) admission: Admission,
     identification: Identification,
     codecs: Vec<Codec>,
-    /// The codecs as a client is told with a refusal.
+    /// The `Accept-Encoding` value for error responses.
     accept_encoding: HeaderValue,
     cors: cors::Cors,
     body_max: u64,
@@ -96,7 +96,7 @@ pub(super) struct HttpIngest {
 }
 
 impl HttpIngest {
-    /// The entrance for data that stays on this node, with the tenant in the usual header.
+    /// Creates the ingest for data that stays on this node, with the tenant in `X-Scope-OrgID`.
     pub(super) fn of(
         settings: &HttpSettings,
         ctx: &ComponentContext,
@@ -133,7 +133,7 @@ impl HttpIngest {
         })
     }
 
-    /// Answers with `route`, and what browsers want to know beside that.
+    /// Handles a request with `route`, and adds CORS handling.
     pub(super) async fn answer<B>(
         &self,
         request: Request<B>,
@@ -148,7 +148,7 @@ impl HttpIngest {
         answer
     }
 
-    /// What a browser hears that asks whether a page may send something.
+    /// Returns the response to a CORS preflight request.
     fn preflight(&self, head: &Parts) -> Option<Answer> {
         let (status, headers) = self.cors.preflight(&head.method, &head.headers)?;
         let mut answer = Response::new(Full::default());
@@ -162,7 +162,7 @@ impl HttpIngest {
         self.identification.add_challenge(answer);
     }
 
-    /// Takes a request through the pipeline.
+    /// Reads a request and passes it through the pipeline.
     pub(super) async fn take<B: Body<Data = Bytes> + Unpin>(
         &self,
         signal: Signal,
@@ -175,7 +175,7 @@ impl HttpIngest {
         self.submit(signal, form, received).await
     }
 
-    /// Reads a request. If that fails, it counts as one of `signal`.
+    /// Reads a request. A failure is counted under `signal`.
     pub(super) async fn receive<B: Body<Data = Bytes> + Unpin>(
         &self,
         signal: Signal,
@@ -184,7 +184,8 @@ impl HttpIngest {
         body: B,
     ) -> Result<Received, Refusal> {
         let refuse = |tenant: &Tenant, refusal| self.admission.refuse(signal, tenant, refusal);
-        // What an unknown client says of its tenant is not to be believed.
+        // A refusal is counted without a tenant, because an unauthenticated client's header is not
+        // trusted.
         let sender = self.identification.identify(head).await;
         let sender = sender.map_err(|refusal| refuse(&Tenant::default(), refusal))?;
         let mut share = self.admission.share(&sender.tenant);
@@ -199,7 +200,7 @@ impl HttpIngest {
         })
     }
 
-    /// The same request once more, for another signal in it.
+    /// Copies a request, for a second signal that it contains.
     pub(super) fn again(&self, received: &Received) -> Result<Received, Refusal> {
         let mut share = self.admission.share(&received.sender.tenant);
         share.reserve(received.body.len() as u64)?;
@@ -211,7 +212,7 @@ impl HttpIngest {
         })
     }
 
-    /// Takes what was read through the pipeline.
+    /// Passes a received request through the pipeline.
     pub(super) async fn submit(
         &self,
         signal: Signal,
@@ -240,18 +241,19 @@ impl HttpIngest {
         tokio::time::timeout(timeout, admitted)
             .await
             .unwrap_or_else(|_| {
-                let message = "not durable before the server's write_timeout";
+                let message = "the data was not written to the WAL within write_timeout";
                 Err(Refusal::unavailable("timeout", message))
             })
     }
 
-    /// How a body is compressed.
+    /// Parses the `Content-Encoding` of a request.
     ///
     /// # Errors
-    /// What its client is to hear if that is not taken.
+    /// A 415 response if the encoding is not supported.
     pub(super) fn codec(&self, headers: &HeaderMap) -> Result<Codec, Box<Answer>> {
         self.find_codec(headers).ok_or_else(|| {
-            let message = "content-encoding is not supported, accept-encoding says which are\n";
+            let message =
+                "content-encoding is not supported; accept-encoding lists the supported ones\n";
             let mut answer = plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
             let headers = answer.headers_mut();
             headers.insert(ACCEPT_ENCODING, self.accept_encoding.clone());
@@ -265,12 +267,12 @@ impl HttpIngest {
             None => Codec::Identity,
             Some(value) => Codec::from_content_encoding(value.to_str().ok()?)?,
         };
-        // One compression inside another has no honest use, and would be inflated uncounted.
+        // Nested compression has no legitimate use, and would bypass the size limits.
         (values.next().is_none() && self.codecs.contains(&codec)).then_some(codec)
     }
 }
 
-/// The type of a body, without parameters and in small letters.
+/// Returns the lowercase `Content-Type` without its parameters.
 pub(super) fn content_type(headers: &HeaderMap) -> Option<String> {
     let content_type = headers.get(CONTENT_TYPE)?.to_str().ok()?;
     let kind = content_type.split(';').next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Receives metrics as InfluxDB does, in its line protocol, and answers when they are on disk.
+//! Receives metrics in the InfluxDB line protocol, and responds once they are in the WAL.
 //!
 //! ```alloy
 //! otelcol.receiver.influxdb "default" {
@@ -42,10 +42,10 @@ use super::{
     settings::HttpSettings,
 };
 
-/// Clients ask for the version, and some write nothing without one.
+/// The reported InfluxDB version. Some clients do not write without one.
 const VERSION: &str = "1.8.10";
 
-/// The server, and where the metrics go.
+/// The arguments of `otelcol.receiver.influxdb`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = check)]
 pub struct Arguments {
@@ -54,15 +54,15 @@ pub struct Arguments {
     endpoint: String,
     #[squash]
     settings: HttpSettings,
-    /// Where the metrics go.
+    /// Configures where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A server.
+/// The `otelcol.receiver.influxdb` component.
 pub type Component = Served<Arguments>;
 
 impl HttpReceiver for Arguments {
@@ -83,7 +83,7 @@ impl HttpReceiver for Arguments {
     }
 }
 
-/// What clients take for a database.
+/// The subset of the InfluxDB API that writing clients need.
 struct Database(HttpIngest);
 
 impl Room for Database {
@@ -104,12 +104,12 @@ impl Database {
     async fn write(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
         match head.uri.path() {
             "/ping" => return Ok(plain(StatusCode::NO_CONTENT, "")),
-            // Proxmox asks so before it takes a server.
+            // Proxmox checks this before it uses a server.
             "/health" => {
                 let pass = json!({"name": "influxdb", "status": "pass", "version": VERSION});
                 return Ok(say(&pass));
             }
-            // Telegraf creates a database first. Whoever wants to read asks by GET, and there is nothing to read.
+            // Telegraf first creates a database with a POST. Reads use GET, and are not supported.
             "/query" if head.method == Method::POST => {
                 return Ok(say(&json!({"results": [{"statement_id": 0}]})));
             }
@@ -148,10 +148,10 @@ impl Database {
     }
 }
 
-/// The first line that was left out of a request.
+/// The error of the first invalid line in a request.
 type Wrong = Arc<OnceLock<FormatError>>;
 
-/// An answer with the reason in the words by which Telegraf knows what it would send in vain again.
+/// Adds an error message in InfluxDB's format. Telegraf matches its wording to decide not to retry.
 fn fail(mut answer: Answer, why: &str) -> Answer {
     let (parts, body) = say(&json!({"error": why})).into_parts();
     answer.headers_mut().extend(parts.headers);
@@ -166,7 +166,7 @@ fn say(what: &serde_json::Value) -> Answer {
     answer
 }
 
-/// How the lines of a request are translated, whose query says in which unit times are.
+/// Returns the translator for a request, with the timestamp precision from its query string.
 fn form(query: &str, wrong: Wrong) -> Result<Form, String> {
     let precision = query_pairs(query).find(|(name, _)| name == "precision");
     let (_, precision) = precision.unwrap_or_default();
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_unit_of_times_stands_in_the_query() {
+    fn precision_comes_from_the_query() {
         for (query, is_known) in [
             ("", true),
             ("db=a&precision=ms", true),

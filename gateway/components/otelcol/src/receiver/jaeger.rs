@@ -1,7 +1,8 @@
-//! Receives Jaeger's spans as its collector and its agent do, and answers when they are on disk.
+//! Receives spans over the protocols of the Jaeger collector and agent, and responds once they are
+//! in the WAL.
 //!
-//! Who sends datagrams hears nothing: what comes while spans are written to disk waits in the kernel, as far as
-//! that has room.
+//! UDP clients get no response. Packets that arrive during a WAL write wait in the kernel's receive
+//! buffer, and are lost if it is full.
 //!
 //! ```alloy
 //! otelcol.receiver.jaeger "default" {
@@ -53,34 +54,34 @@ use super::{
     spans::Spans,
 };
 
-/// The servers, and where the spans go.
+/// The arguments of `otelcol.receiver.jaeger`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// What is spoken.
+    /// Configures the protocols to serve.
     #[block]
     protocols: Protocols,
-    /// Where the spans go.
+    /// Configures where to send the spans.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What is spoken: at least one of them.
+/// The protocols to serve. At least one is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Protocols {
     /// The collector's gRPC server.
     #[block]
     grpc: Option<Grpc>,
-    /// The collector's HTTP server, which takes Thrift at `/api/traces`.
+    /// The collector's HTTP server, which accepts Thrift at `/api/traces`.
     #[block]
     thrift_http: Option<ThriftHttp>,
-    /// The agent's port for datagrams in the binary encoding of Thrift.
+    /// The agent's UDP server for binary Thrift.
     #[block]
     thrift_binary: Option<Binary>,
-    /// The agent's port for datagrams in the compact encoding of Thrift.
+    /// The agent's UDP server for compact Thrift.
     #[block]
     thrift_compact: Option<Compact>,
 }
@@ -105,12 +106,12 @@ pub struct ThriftHttp {
     endpoint: String,
     #[squash]
     settings: HttpSettings,
-    /// How connections are kept and closed.
-    #[block(unused = "connections are kept as idle_timeout and keep_alives_enabled say")]
+    /// Configures keepalive.
+    #[block(unused = "use idle_timeout and keep_alives_enabled instead")]
     keepalive: Option<Keepalive>,
 }
 
-/// A port for datagrams in the binary encoding.
+/// The UDP server for binary Thrift.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Binary {
@@ -121,7 +122,7 @@ pub struct Binary {
     settings: agent::Settings,
 }
 
-/// A port for datagrams in the compact encoding.
+/// The UDP server for compact Thrift.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Compact {
@@ -182,11 +183,11 @@ impl Compact {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Up to four servers in front of one pipeline.
+/// The `otelcol.receiver.jaeger` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -199,7 +200,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let component = Self { arguments, ctx };
-        // Certificates and handlers are tried here, so that a bad one changes nothing.
+        // Load certificates and handlers now, so that an invalid one fails the reload.
         let protocols = &component.arguments.protocols;
         if let Some(grpc) = &protocols.grpc {
             grpc.settings
@@ -311,10 +312,10 @@ impl Component {
     }
 }
 
-/// How the spans of a request are written.
+/// Returns the translator for a request.
 ///
 /// # Errors
-/// What its sender is to hear if that is not known.
+/// A 400 response if the content type is not supported.
 fn form(head: &Parts) -> Result<Form, Box<Answer>> {
     let kind = content_type(&head.headers).unwrap_or_default();
     if ![

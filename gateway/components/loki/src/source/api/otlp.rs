@@ -1,7 +1,7 @@
-//! The bodies of OTLP requests with log records, as Loki's own OTLP endpoint makes streams of them.
+//! Converts OTLP logs to streams, as Loki's own OTLP endpoint does.
 //!
-//! Some attributes of a resource are labels; all else that is known of a record is its structured metadata,
-//! and the line is its body.
+//! Certain resource attributes become labels, the body becomes the line, and everything else
+//! becomes structured metadata.
 
 use engine::batch::{Entry, Labels, SERVICE_NAME, Stream};
 use protos::{
@@ -11,7 +11,7 @@ use protos::{
 
 use super::push::{ENTRY_BYTES, PAIR_BYTES, Push};
 
-/// Attributes of a resource that are labels where Loki is not told otherwise.
+/// The resource attributes that Loki indexes as labels by default.
 const INDEXED: [&str; 18] = [
     "service.name",
     "service.namespace",
@@ -43,18 +43,18 @@ pub(super) fn read_json(body: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatE
     Ok(json::to_protobuf(Signal::Logs, body, budget)?)
 }
 
-/// A request as Loki takes it.
+/// Validates a request, and removes invalid records.
 ///
 /// # Errors
-/// If it is no request with log records.
+/// If it is not an OTLP logs request.
 pub(super) fn accept(body: &[u8]) -> Result<Accepted, String> {
     let budget = Budget::for_bodies(body.len() as u64);
     let accepted = protos::accept(Signal::Logs, body, &budget);
     accepted.map_err(|error| error.to_string())
 }
 
-/// Memory that the lines of an accepted request will take, in bytes. What is known of a resource is repeated
-/// in each, so that a small request can become a very large one.
+/// Returns the memory, in bytes, that the entries of a validated request need. Resource and scope
+/// attributes are copied into every entry, so a small request can expand greatly.
 pub(super) fn weigh(body: &[u8]) -> u64 {
     let mut weight = body.len() as u64;
     for resource in resources(body) {
@@ -72,7 +72,7 @@ pub(super) fn weigh(body: &[u8]) -> u64 {
     weight
 }
 
-/// The streams of a request that was weighed.
+/// Converts a validated request to streams.
 pub(super) fn read(body: &[u8], now: i64) -> Push {
     let streams = resources(body).map(|resource| {
         let (labels, of_resource) = labels(resource);
@@ -104,7 +104,7 @@ pub(super) fn read(body: &[u8], now: i64) -> Push {
     }
 }
 
-/// The labels of a resource, and what else is known of it.
+/// Splits the attributes of a resource into labels and structured metadata.
 fn labels(resource: Resource<'_>) -> (Labels, Pairs) {
     let (mut indexed, mut metadata) = (Vec::new(), Vec::new());
     for attribute in resource.attributes() {
@@ -142,7 +142,7 @@ fn about_record(record: LogRecord<'_>) -> Pairs {
     let mut pairs = Vec::new();
     let event = record.event_name();
     for attribute in record.attributes() {
-        // The field counts where an attribute has its name.
+        // The `event_name` field takes precedence over an attribute of that name.
         if event.is_empty() || attribute.key != "event_name" {
             add(&mut pairs, "", attribute.key, &attribute.value);
         }
@@ -167,7 +167,7 @@ fn about_record(record: LogRecord<'_>) -> Pairs {
     pairs
 }
 
-/// A number; nothing if it is zero.
+/// Formats a number, or returns an empty string for zero.
 fn number(number: u64) -> String {
     match number {
         0 => String::new(),
@@ -175,7 +175,7 @@ fn number(number: u64) -> String {
     }
 }
 
-/// An id; nothing if it is none.
+/// Formats an ID, or returns an empty string if it is all zeros.
 fn hex(id: &[u8]) -> String {
     match id.iter().all(|byte| *byte == 0) {
         true => String::new(),
@@ -189,8 +189,8 @@ fn put(pairs: &mut Pairs, name: &str, value: &str) {
     }
 }
 
-/// Adds an attribute; of one that is a map, its members under its name and theirs. One whose name has no
-/// letter or digit is left out.
+/// Adds an attribute. A map is flattened, with its name as the prefix of its members. Names without
+/// a letter or digit are skipped.
 fn add(pairs: &mut Pairs, prefix: &str, key: &str, value: &AttributeValue<'_>) {
     let name = match prefix {
         "" => label_name(key),
@@ -209,7 +209,8 @@ fn add(pairs: &mut Pairs, prefix: &str, key: &str, value: &AttributeValue<'_>) {
     }
 }
 
-/// The name that an attribute has in Loki: an underscore for whatever stands between letters and digits.
+/// Normalizes an attribute name as Loki does: each run of other characters than letters and digits
+/// becomes one underscore.
 fn label_name(key: &str) -> Option<String> {
     let inner = key
         .strip_prefix("__")
@@ -261,7 +262,7 @@ mod tests {
         {"scopeLogs": [{"logRecords": []}]}]}"#;
 
     #[test]
-    fn records_become_lines_as_loki_makes_them() {
+    fn records_are_converted_as_in_loki() {
         let body = read_json(REQUEST.as_bytes(), &Budget::default()).unwrap();
         let push = read(&body, 99);
         let labels: Vec<String> = push.streams.iter().map(|s| s.labels.to_string()).collect();
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_repeated_in_each_line_is_weighed_for_each() {
+    fn weight_includes_every_copy_of_an_attribute() {
         let request = |records: usize| {
             let value = "x".repeat(10_000);
             let records = vec!["{}"; records].join(",");
@@ -315,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_that_loki_gives() {
+    fn names_are_normalized_as_in_loki() {
         for (key, expected) in [
             ("http.method", Some("http_method")),
             ("a..b__c", Some("a_b_c")),

@@ -1,7 +1,7 @@
-//! The bodies of push requests: protobuf in snappy, and JSON in the present and the old form.
+//! Parses push requests: Snappy-compressed protobuf, and JSON in the current and the legacy format.
 //!
-//! Loki refuses a request as a whole if it cannot read the labels of one stream, and by then the request has
-//! lines of others in it. So such a stream is refused here, as in Alloy.
+//! Loki rejects a whole request if one stream has invalid labels, and by then that request contains
+//! other clients' entries. Such streams are therefore refused here, as in Alloy.
 
 use std::{borrow::Cow, fmt};
 
@@ -14,38 +14,38 @@ use serde_json::value::RawValue;
 
 use crate::{labels, text};
 
-/// Bytes that an entry takes in memory beside its texts.
+/// Memory per entry, without its strings.
 pub(super) const ENTRY_BYTES: u64 = std::mem::size_of::<Entry>() as u64;
 
-/// Bytes that a pair of texts takes in memory beside them.
+/// Memory per name-value pair, without its strings.
 pub(super) const PAIR_BYTES: u64 = 48;
 
-/// Bytes that a list or an object of JSON takes in memory at most, beside its texts.
+/// Maximum memory per JSON array or object, without its strings.
 const JSON_BYTES: u64 = 128;
 
-/// What a request holds.
+/// The contents of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Push {
     pub(super) streams: Vec<Stream>,
-    /// What is wrong with the streams that were left out; of several faults, the first.
+    /// The first reason for which a stream was refused.
     pub(super) fault: Option<String>,
-    /// Lines of the streams that were left out.
+    /// The number of entries in refused streams.
     pub(super) refused: u64,
-    /// Lines that rules have dropped.
+    /// The number of entries dropped by relabeling.
     pub(super) dropped: u64,
 }
 
-/// Memory that the streams of a protobuf request will take, in bytes.
+/// Returns the memory, in bytes, that the streams of a protobuf request need.
 ///
 /// # Errors
-/// If it is no push request.
+/// If it is not a valid push request.
 pub(super) fn weigh_protobuf(body: &[u8]) -> Result<u64, String> {
     let counts = protos::loki::check(body).map_err(|error| error.to_string())?;
     let beside = counts.entries * ENTRY_BYTES + (counts.pairs + counts.streams) * PAIR_BYTES;
     Ok(body.len() as u64 + beside)
 }
 
-/// Memory that the streams of a JSON request will take at most, in bytes.
+/// Returns the maximum memory, in bytes, that the streams of a JSON request need.
 pub(super) fn weigh_json(body: &[u8]) -> u64 {
     let (mut weight, mut in_string, mut is_escaped) = (body.len() as u64, false, false);
     for byte in body {
@@ -73,7 +73,7 @@ pub(super) fn weigh_raw(body: &[u8]) -> u64 {
     body.len() as u64 * copies + lines * 2 * ENTRY_BYTES
 }
 
-/// The streams of a protobuf request that was weighed.
+/// Parses a protobuf request that [`weigh_protobuf`] has validated.
 pub(super) fn read_protobuf(body: &[u8]) -> Push {
     let mut push = Push::default();
     for stream in protos::loki::streams(body) {
@@ -91,15 +91,15 @@ pub(super) fn read_protobuf(body: &[u8]) -> Push {
     push
 }
 
-/// The streams of a JSON request.
+/// Parses a JSON request.
 ///
 /// # Errors
-/// If it is none.
+/// If it is not a valid push request.
 pub(super) fn read_json(body: &[u8]) -> Result<Push, String> {
-    // A broken byte inside of a line is no reason to refuse it.
+    // Invalid UTF-8 in a line is replaced instead of failing the request.
     let text = String::from_utf8_lossy(body);
     let request: Request = serde_json::from_str(&text)
-        .map_err(|error| format!("the push request is not JSON of Loki's form: {error}"))?;
+        .map_err(|error| format!("the request is not valid Loki push JSON: {error}"))?;
     let mut push = Push::default();
     for stream in request.streams.unwrap_or_default() {
         let labels = match stream.labels {
@@ -128,14 +128,14 @@ impl Push {
         }
     }
 
-    /// Leaves out a stream with so many lines.
+    /// Records a refused stream with this many entries.
     pub(super) fn refuse(&mut self, lines: usize, fault: impl Into<String>) {
         self.refused += lines as u64;
         self.fault.get_or_insert_with(|| fault.into());
     }
 }
 
-/// Whether every Loki reads a label of that name.
+/// Checks that a label name is valid in every Loki version.
 fn check_name(name: &str) -> Result<(), String> {
     let is_letter = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
     let is_good = name.bytes().next().is_some_and(is_letter)
@@ -145,8 +145,8 @@ fn check_name(name: &str) -> Result<(), String> {
     match is_good {
         true => Ok(()),
         false => Err(format!(
-            "{name:?} cannot be the name of a label: only letters, digits and underscores can be in it, and no \
-             digit at its beginning"
+            "invalid label name {name:?}: only letters, digits and underscores are allowed, \
+             and it must not start with a digit"
         )),
     }
 }
@@ -161,13 +161,13 @@ struct Request {
 struct JsonStream {
     stream: Option<JsonLabels>,
     values: Option<Vec<Option<Value>>>,
-    /// The old form of `stream`.
+    /// The legacy form of `stream`.
     labels: Option<String>,
-    /// The old form of `values`.
+    /// The legacy form of `values`.
     entries: Option<Vec<OldValue>>,
 }
 
-/// Names, and values of any type: clients send numbers, and Loki takes all of them as the text that they are.
+/// Labels with values of any JSON type. Some clients send numbers, and Loki uses their JSON text.
 #[derive(Default)]
 struct JsonLabels(Vec<(String, String)>);
 
@@ -187,7 +187,7 @@ impl<'de> Deserialize<'de> for JsonLabels {
     }
 }
 
-/// A value as the text that it is: a string without its quotes.
+/// Returns a string's content, or the JSON text of any other value.
 fn plain(value: &RawValue) -> Result<String, serde_json::Error> {
     match value.get() {
         string if string.starts_with('"') => serde_json::from_str(string),
@@ -195,12 +195,12 @@ fn plain(value: &RawValue) -> Result<String, serde_json::Error> {
     }
 }
 
-/// A value that has to be a string.
+/// Parses a value that must be a string.
 fn string(value: &RawValue) -> Result<String, serde_json::Error> {
     serde_json::from_str(value.get())
 }
 
-/// Names and values, which this reads.
+/// Deserializes an object into pairs, and converts the values with the given function.
 struct Pairs(fn(&RawValue) -> Result<String, serde_json::Error>);
 
 impl<'de> Visitor<'de> for Pairs {
@@ -248,7 +248,9 @@ impl<'de> Deserialize<'de> for Value {
                 let metadata: Option<Metadata> = parts.next_element()?;
                 while parts.next_element::<IgnoredAny>()?.is_some() {}
                 let timestamp_nanoseconds = time.parse().map_err(|_| {
-                    A::Error::custom(format!("{time:?} is no number of nanoseconds since 1970"))
+                    A::Error::custom(format!(
+                        "timestamp {time:?} is not a number of Unix nanoseconds"
+                    ))
                 })?;
                 Ok(Entry {
                     timestamp_nanoseconds,
@@ -274,8 +276,9 @@ impl<'de> Deserialize<'de> for OldValue {
             line: String,
         }
         let Fields { ts, line } = Fields::deserialize(deserializer)?;
-        let timestamp_nanoseconds = common::time::parse_rfc3339(&ts)
-            .ok_or_else(|| D::Error::custom(format!("{ts:?} is no time of RFC 3339")))?;
+        let timestamp_nanoseconds = common::time::parse_rfc3339(&ts).ok_or_else(|| {
+            D::Error::custom(format!("timestamp {ts:?} is not in RFC 3339 format"))
+        })?;
         Ok(Self(Entry {
             timestamp_nanoseconds,
             line,
@@ -288,7 +291,7 @@ impl<'de> Deserialize<'de> for OldValue {
 mod tests {
     use super::*;
 
-    /// A time, a line, and structured metadata.
+    /// A timestamp, a line, and structured metadata.
     type Shown<'a> = (i64, &'a str, &'a [(&'a str, &'a str)]);
 
     fn stream(labels: &[(&str, &str)], lines: &[Shown<'_>]) -> Stream {
@@ -312,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_read_in_both_forms() {
+    fn current_and_legacy_json_are_parsed() {
         let new = r#"{"streams": [{"stream": {"job": "a", "none": ""}, "other": [1],
             "values": [["7", "one\n"], ["8", "two", {"trace": "x\"y"}]]}]}"#;
         let expected = stream(
@@ -329,14 +332,14 @@ mod tests {
     }
 
     #[test]
-    fn json_of_another_form_is_refused_with_words() {
+    fn invalid_json_is_reported() {
         for (body, words) in [
-            ("[]x", "not JSON of Loki's form"),
+            ("[]x", "not valid Loki push JSON"),
             (r#"{"streams": 1}"#, "expected a sequence"),
             (r#"{"streams": [{"values": [[1, "x"]]}]}"#, "expected"),
             (
                 r#"{"streams": [{"values": [["x", "y"]]}]}"#,
-                "no number of nanoseconds",
+                "not a number of Unix nanoseconds",
             ),
             (r#"{"streams": [{"values": [[]]}]}"#, "invalid length"),
             (r#"{"streams": [{"stream": [1]}]}"#, "an object with names"),
@@ -350,9 +353,9 @@ mod tests {
         }
     }
 
-    /// pino's level is a number, and programs in Go write `null` for what is empty.
+    /// pino sends its level as a number, and Go clients write `null` for empty values.
     #[test]
-    fn json_is_read_as_loki_reads_it() {
+    fn json_is_as_lenient_as_loki() {
         let body = r#"{"streams": [{"stream": {"level": 30, "ok": true, "big": 12345678901234567890,
             "share": 1.50, "none": null, "list": [1, "a"], "text": "a\"b"}, "values": [null, ["7"]]}]}"#;
         let expected = stream(
@@ -374,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_whose_labels_loki_cannot_read_is_refused() {
+    fn streams_with_invalid_label_names_are_refused() {
         for stream in [
             r#""stream": {"app.name": "a"}"#,
             r#""stream": {"app.name": ""}"#,
@@ -421,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_text_is_marked_and_not_lost() {
+    fn invalid_utf8_is_replaced() {
         assert_eq!(text(b"a\xffb"), "a\u{fffd}b");
         let push = read_json(b"{\"streams\":[{\"values\":[[\"1\",\"a\xffb\"]]}]}").unwrap();
         assert_eq!(push.streams[0].entries[0].line, "a\u{fffd}b");

@@ -1,4 +1,4 @@
-//! The paths of Loki's push API.
+//! The HTTP routes of `loki.source.api`.
 
 use std::time::Duration;
 
@@ -40,10 +40,10 @@ use crate::{
     relabel::relabel,
 };
 
-/// Why lines are refused that nobody could ever find.
+/// The error for a stream without labels, which could never be queried.
 const NO_LABELS: &str = "a stream has no labels, and needs at least one";
 
-/// What is done with requests.
+/// Handles requests.
 pub(super) struct Service {
     pub(super) identification: Identification,
     pub(super) intake: Intake,
@@ -51,7 +51,7 @@ pub(super) struct Service {
     pub(super) memory: MemoryBudget,
     pub(super) labels: Labels,
     pub(super) rules: Rules,
-    /// Whether the times in requests count.
+    /// Whether the timestamps in requests are kept.
     pub(super) keeps_time: bool,
     pub(super) body_max: u64,
     pub(super) read_timeout: Option<Duration>,
@@ -59,14 +59,14 @@ pub(super) struct Service {
     pub(super) written: Counter,
 }
 
-/// What a path takes.
+/// The request format of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// Push requests.
     Push,
-    /// Lines of text.
+    /// Plain text lines.
     Raw,
-    /// Log records of OpenTelemetry.
+    /// OTLP logs.
     Otlp,
 }
 
@@ -88,7 +88,7 @@ impl Receiver for Service {
                 *answer.status_mut() = StatusCode::NO_CONTENT;
                 answer
             }
-            // What was good is taken, as in Loki.
+            // As in Loki, the valid streams are accepted even though the response is an error.
             Ok(Accepted {
                 message: Some(message),
                 ..
@@ -153,7 +153,7 @@ impl Service {
         Ok(accepted)
     }
 
-    /// Counts a request that was refused before its lines were known.
+    /// Counts a request that was refused before it was parsed.
     fn refuse(&self, tenant: &Tenant, refusal: Refusal) -> Refusal {
         self.intake.refused(Signal::Logs, tenant, refusal.reason, 1);
         refusal
@@ -175,13 +175,13 @@ impl Service {
         let codecs: &[Codec] = match (form, is_json, codec) {
             (Form::Otlp, _, Codec::Identity) => &[],
             (Form::Otlp, ..) => &[codec],
-            // Protobuf is in snappy, whatever is around it.
+            // Protobuf is always Snappy-compressed, inside any other content encoding.
             (Form::Push, false, Codec::Identity | Codec::Snappy) => &[Codec::Snappy],
             (Form::Push, false, Codec::Gzip) => &[Codec::Gzip, Codec::Snappy],
             (Form::Push, false, _) => &[Codec::Deflate, Codec::Snappy],
             (_, _, Codec::Gzip) => &[Codec::Gzip],
             (_, _, Codec::Deflate) => &[Codec::Deflate],
-            // JSON and text that say so are not in snappy all the same, as in Alloy.
+            // As in Alloy, a declared Snappy encoding is ignored for JSON and text.
             _ => &[],
         };
         let mut plain = body;
@@ -230,7 +230,7 @@ impl Service {
         Ok((push, share))
     }
 
-    /// Gives streams their labels and times.
+    /// Adds the configured labels, applies relabeling, and sets timestamps.
     fn finish(&self, mut push: Push, tenant: &Tenant, mut times: Times) -> Push {
         let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
         let streams = std::mem::take(&mut push.streams);
@@ -259,7 +259,7 @@ impl Service {
         push
     }
 
-    /// Lines of text, each with the time at which it came.
+    /// Converts plain text to entries with the time of arrival.
     fn raw(&self, text: &[u8], mut times: Times) -> Push {
         let text = String::from_utf8_lossy(text);
         let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
@@ -282,7 +282,7 @@ impl Service {
     }
 }
 
-/// Labels without those that are for components alone.
+/// Removes the internal labels.
 fn shown(labels: &Labels) -> Labels {
     let shown = labels
         .iter()
@@ -290,7 +290,7 @@ fn shown(labels: &Labels) -> Labels {
     shown.collect()
 }
 
-/// Gives each line a time of its own.
+/// Gives each entry a distinct timestamp.
 fn stamp(entries: &mut [Entry], times: &mut Times) {
     for entry in entries {
         entry.timestamp_nanoseconds = times.next();
@@ -316,11 +316,11 @@ fn content_encoding(form: Form, headers: &HeaderMap) -> Result<Codec, Refusal> {
     }
 }
 
-/// A refusal as clients of the form read it.
+/// Builds the error response for a request format.
 fn refuse(form: Form, refusal: &Refusal) -> Answer {
     let mut answer = answer::refuse(refusal);
     if form == Form::Otlp {
-        // The code is in the answer's own status.
+        // The HTTP status carries the code.
         let words = Status::new(0, refusal.message.as_ref());
         *answer.body_mut() = Full::new(words.encode());
         let kind = HeaderValue::from_static("application/x-protobuf");

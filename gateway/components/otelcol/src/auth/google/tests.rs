@@ -1,4 +1,4 @@
-//! Tokens for all kinds of credentials, which a server on loopback gives out.
+//! Tests for all credential types, against a mock token server.
 
 use axum::{Router, extract::Request, routing::any};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 
 use super::*;
 
-/// A key that was made for these tests.
+/// A key that is only used in these tests.
 const KEY: &str = "-----BEGIN PRIVATE KEY-----\n\
 MIIEvQIBADANBgkqhkiG9w0BAQEFAASCBKcwggSjAgEAAoIBAQCMgZAACYhvJzAA\n\
 UMLuOAKRrG03GdFWU9VYjOFU2Kh1mankdZ4dwXKxwKFpJNL/NaiI5SkLA/WwddAN\n\
@@ -37,7 +37,7 @@ D2gNGU07GgOfjoTWxd4rAAn+BipkDpkXOzSb1RON3TC1O/wLF9Z+xOpAm02Pr9+G\n\
 +kFzlTY2Jzv6q/RMifnXTUg=\n\
 -----END PRIVATE KEY-----\n";
 
-/// Says who has asked for what in the token that it gives out.
+/// Issues a token that encodes the request, so that tests can check it.
 async fn answer(request: Request) -> String {
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
@@ -86,7 +86,7 @@ async fn answer(request: Request) -> String {
 }
 
 #[tokio::test]
-async fn all_kinds_of_credentials_become_tokens() {
+async fn all_credential_types_yield_tokens() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let server = format!("http://{address}");
@@ -178,7 +178,7 @@ async fn all_kinds_of_credentials_become_tokens() {
 }
 
 #[tokio::test]
-async fn what_cannot_become_a_token_is_explained() {
+async fn invalid_credentials_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("credentials");
     for (content, expected) in [

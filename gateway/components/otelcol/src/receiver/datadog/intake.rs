@@ -1,4 +1,4 @@
-//! What an agent says of its host: only Datadog can do something with it.
+//! The `/intake` endpoint for an agent's host metadata, which only Datadog can use.
 
 use std::time::Duration;
 
@@ -16,53 +16,53 @@ use syntax::Secret;
 
 use super::super::http::HttpIngest;
 
-/// How long Datadog may take to answer.
+/// Timeout of a request to Datadog.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What becomes of it.
+/// Configures the handling of host metadata.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct Intake {
-    /// Whether it is refused (`disable`) or goes on to Datadog (`proxy`).
+    /// Whether to refuse host metadata (`disable`) or forward it to Datadog (`proxy`).
     #[attr]
     behavior: Behavior,
-    /// Where it goes on to.
+    /// Configures forwarding.
     #[block]
     proxy: Option<Proxy>,
 }
 
-/// What becomes of it.
+/// The handling of host metadata.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Behavior {
-    /// It is refused.
+    /// Refuses it.
     #[keyword("disable")]
     Disable,
-    /// It goes on to Datadog.
+    /// Forwards it to Datadog.
     #[keyword("proxy")]
     Proxy,
 }
 
-/// Where it goes on to.
+/// Configures forwarding to Datadog.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Proxy {
-    /// Datadog's API.
+    /// Configures the Datadog API.
     #[block]
     api: Api,
 }
 
-/// Datadog's API.
+/// The Datadog API to forward to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Api {
-    /// The key that stands in the place of the agent's.
+    /// The API key, which replaces the agent's.
     #[attr]
     key: Secret,
-    /// The site of the account.
+    /// The Datadog site of the account.
     #[attr(default = "datadoghq.com")]
     site: String,
-    /// Whether a wrong key is found at the start.
+    /// Whether to validate the API key at startup.
     #[attr(
         default = false,
-        unused = "agents hear from Datadog that the key is wrong"
+        unused = "Datadog's response to an invalid key is passed on to the agent"
     )]
     fail_on_invalid_key: bool,
 }
@@ -82,7 +82,7 @@ impl Intake {
         }
     }
 
-    /// The way to Datadog, if requests go there.
+    /// Returns the forwarder, if `behavior` is `proxy`.
     pub(super) fn forwarding(&self) -> Option<Forwarding> {
         let proxy = self.proxy.as_ref()?;
         (self.behavior == Behavior::Proxy).then(|| Forwarding {
@@ -97,7 +97,7 @@ impl Api {
         let uri = format!("https://api.{}/intake/", self.site);
         let uri: Uri = uri.parse().map_err(|error| format!("site: {error}"))?;
         let key = HeaderValue::try_from(self.key.expose());
-        let mut key = key.map_err(|_| "key cannot stand in a header".to_owned())?;
+        let mut key = key.map_err(|_| "key is not a valid header value".to_owned())?;
         key.set_sensitive(true);
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = http::Method::POST;
@@ -107,14 +107,14 @@ impl Api {
     }
 }
 
-/// Hands requests on.
+/// Forwards requests to Datadog.
 pub(super) struct Forwarding {
     api: Api,
     client: Result<Client, String>,
 }
 
 impl Forwarding {
-    /// What Datadog answers to a request, as it says it.
+    /// Forwards a request, and returns Datadog's response.
     pub(super) async fn forward(&self, door: &HttpIngest, head: &Parts, body: Incoming) -> Answer {
         let codec = match door.codec(&head.headers) {
             Ok(codec) => codec,
@@ -142,8 +142,8 @@ impl Forwarding {
         match sent.await {
             Ok(answer) => plain(answer.status, answer.body),
             Err(reason) => {
-                tracing::warn!("what an agent says of its host did not reach Datadog: {reason}");
-                plain(StatusCode::BAD_GATEWAY, "Datadog did not answer\n")
+                tracing::warn!("failed to forward host metadata to Datadog: {reason}");
+                plain(StatusCode::BAD_GATEWAY, "Datadog did not respond\n")
             }
         }
     }
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_of_the_gateway_stands_in_the_place_of_the_agent_s() {
+    fn configured_key_replaces_the_agent_key() {
         let intake: Intake = decode(
             "behavior = \"proxy\"\nproxy { api { key = \"own\"\nsite = \"datadoghq.eu\" } }",
         )
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_arguments_are_explained() {
+    fn invalid_arguments_are_rejected() {
         for (arguments, expected) in [
             (
                 "behavior = \"proxy\"",
@@ -176,7 +176,7 @@ mod tests {
             ("behavior = \"bogus\"", "disable"),
             (
                 "behavior = \"proxy\"\nproxy { api { key = \"a\\nb\" } }",
-                "key cannot stand in a header",
+                "key is not a valid header value",
             ),
             (
                 "behavior = \"proxy\"\nproxy { api { key = \"a\"\nsite = \"a b\" } }",

@@ -1,4 +1,4 @@
-//! Which of the files are read that patterns find.
+//! Selects a subset of the matching files by sorting them.
 
 use std::{cmp::Ordering, collections::BTreeMap, fs, time::SystemTime};
 
@@ -7,64 +7,65 @@ use jiff::tz::TimeZone;
 use ottl::TimeFormat;
 use regex::Regex;
 
-/// Which of the files are read that patterns find: the first ones by some order.
+/// Reads only the first matching files in a given order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct OrderingCriteria {
-    /// A group of `regex`, or a regular expression with one: files for which it finds the same are ordered by
-    /// themselves.
+    /// The name of a capture group in `regex`, or a regular expression with one group. Files with
+    /// the same captured value are sorted as a separate group.
     #[attr(default)]
     group_by: String,
-    /// A regular expression with named groups, by which paths are ordered. Other files are not read.
+    /// A regular expression whose named groups are the sort keys. Files that do not match are not
+    /// read.
     #[attr(default)]
     regex: String,
-    /// How many files are read, of each group.
+    /// The number of files to read from each group.
     #[attr(default = 1)]
     top_n: i64,
-    /// An order. Of several the last counts most.
+    /// A sort rule. If there are several, the last has the highest priority.
     #[block(name = "sort_by", min = 1)]
     sort_by: Vec<SortBy>,
 }
 
-/// An order of files.
+/// A sort rule for files.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SortBy {
-    /// Whether the least comes first.
+    /// Whether to sort in ascending order.
     #[attr(default = false)]
     ascending: bool,
-    /// How a time is written, as in `%Y%m%d`.
+    /// The timestamp layout, such as `%Y%m%d`.
     #[attr(default)]
     layout: String,
-    /// The time zone of a time.
+    /// The time zone of timestamps.
     #[attr(default = "UTC")]
     location: String,
-    /// The group of `regex` that is compared.
+    /// The capture group of `regex` to sort by.
     #[attr(default)]
     regex_key: String,
-    /// What is compared: `numeric`, `lexicographic` and `timestamp` are ways to read a group, `mtime` is the time of the
-    /// last change.
+    /// `numeric`, `lexicographic` or `timestamp` to compare the captured value, or `mtime` to
+    /// compare modification times.
     #[attr]
     sort_type: SortType,
 }
 
-/// What is compared.
+/// The type of a sort key.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SortType {
-    /// Whole numbers.
+    /// Integers.
     #[keyword("numeric")]
     Numeric,
-    /// Texts.
+    /// Strings.
     #[keyword("lexicographic")]
     Lexicographic,
-    /// Times.
+    /// Timestamps.
     #[keyword("timestamp")]
     Timestamp,
-    /// The times of the last change.
+    /// Modification times.
     #[keyword("mtime")]
     Modified,
 }
 
-/// An order that was read.
+/// Compiled ordering criteria.
 pub(super) struct Order {
     regex: Option<Regex>,
     group: Option<Group>,
@@ -73,9 +74,9 @@ pub(super) struct Order {
 }
 
 enum Group {
-    /// By this name in the order's own expression.
+    /// By this named group of `regex`.
     Named(String),
-    /// By the first group of another one.
+    /// By the first group of a separate expression.
     Other(Regex),
 }
 
@@ -117,7 +118,7 @@ impl OrderingCriteria {
             let is_known = names.contains(&key.as_str()) || sort.sort_type == SortType::Modified;
             if !is_known {
                 return Err(format!(
-                    "needs a regex_key that is a group of regex, and not {key:?}"
+                    "has the regex_key {key:?}, which is not a group of regex"
                 ));
             }
             let made = match sort.sort_type {
@@ -140,7 +141,7 @@ impl OrderingCriteria {
         Ok(Order {
             sorts: sorts.collect::<Result<_, _>>()?,
             group,
-            // As the Collector does.
+            // As in the Collector, 0 means 1.
             most: usize::try_from(self.top_n).unwrap_or(1).max(1),
             regex,
         })
@@ -148,7 +149,7 @@ impl OrderingCriteria {
 }
 
 impl Order {
-    /// The paths that come first.
+    /// Returns the first paths of each group.
     pub(super) fn choose(&self, paths: Vec<String>) -> Vec<String> {
         let mut groups: BTreeMap<String, Vec<(Vec<Key>, String)>> = BTreeMap::new();
         for path in paths {
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_an_order_is_refused() {
+    fn invalid_criteria_are_rejected() {
         for (text, words) in [
             ("top_n = -3\nsort_by {\nsort_type = \"mtime\"\n}", "top_n"),
             ("sort_by {\nsort_type = \"std_dev\"\n}", "sort_type"),

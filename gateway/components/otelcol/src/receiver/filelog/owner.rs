@@ -1,4 +1,4 @@
-//! What records say of the file that they are from.
+//! The `log.file.*` attributes of records.
 
 use std::{
     fs,
@@ -8,37 +8,37 @@ use std::{
 
 use stanza::{FILE_PATH, Map, Value};
 
-/// What records say of the file that they are from.
+/// Selects the file attributes to add to records.
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
 pub(super) struct FileAttributes {
-    /// Whether records have the name of their file as `log.file.name`.
+    /// Whether to add the file name as `log.file.name`.
     #[attr(default = true)]
     include_file_name: bool,
-    /// Whether they have its name behind links as `log.file.name_resolved`.
+    /// Whether to add the file name after resolving symbolic links as `log.file.name_resolved`.
     #[attr(default = false)]
     include_file_name_resolved: bool,
-    /// Whether they have the group of the file as `log.file.owner.group.name`.
+    /// Whether to add the file's group as `log.file.owner.group.name`.
     #[attr(default = false)]
     include_file_owner_group_name: bool,
-    /// Whether they have the owner of the file as `log.file.owner.name`.
+    /// Whether to add the file's owner as `log.file.owner.name`.
     #[attr(default = false)]
     include_file_owner_name: bool,
-    /// Whether they have the path of their file as `log.file.path`.
+    /// Whether to add the file path as `log.file.path`.
     #[attr(default = false)]
     include_file_path: bool,
-    /// Whether they have its path behind links as `log.file.path_resolved`.
+    /// Whether to add the file path after resolving symbolic links as `log.file.path_resolved`.
     #[attr(default = false)]
     include_file_path_resolved: bool,
-    /// Whether they have the permissions of the file as `log.file.permissions`, as in `644`.
+    /// Whether to add the file's permissions, such as `644`, as `log.file.permissions`.
     #[attr(default = false)]
     include_file_permissions: bool,
-    /// Whether they have their number in the file as `log.file.record_number`.
+    /// Whether to add the record's number within the file as `log.file.record_number`.
     #[attr(default = false)]
     pub(super) include_file_record_number: bool,
 }
 
 impl FileAttributes {
-    /// The attributes of all records of a file. Blocks.
+    /// Returns the attributes for all records of a file. This performs blocking I/O.
     pub(super) fn of(self, path: &str) -> Map<String, Value> {
         let mut attributes = Map::new();
         let mut set = |name: &str, value: String| attributes.insert(name.to_owned(), value.into());
@@ -88,7 +88,7 @@ impl FileAttributes {
     }
 }
 
-/// The name of an id in one of the system's tables, or the id itself if it has none.
+/// Looks up an ID in `/etc/passwd` or `/etc/group`, and returns the ID itself if it has no name.
 fn named(table: &str, id: u32) -> String {
     let table = fs::read_to_string(table).unwrap_or_default();
     let id = id.to_string();

@@ -1,4 +1,4 @@
-//! The lines of a file on their way to become records.
+//! Turns the lines of one file into log records.
 
 use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 
@@ -18,13 +18,13 @@ use crate::{
     receiver::operators::{payload, tell},
 };
 
-/// Records that are handed on together.
+/// Maximum number of records per batch.
 const BATCH_RECORDS: usize = 2000;
 
-/// Bytes of lines that are handed on together, at about.
+/// Approximate maximum size of a batch, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Records of one file that were not taken yet.
+/// The records of one file that have not been accepted yet.
 pub(super) struct Records {
     settings: Arc<Settings>,
     outlet: Outlet,
@@ -33,18 +33,18 @@ pub(super) struct Records {
     failures: Arc<Failures>,
     path: Arc<str>,
     options: tail::Options,
-    /// What all records of the file have.
+    /// The attributes of all records of the file.
     attributes: Map<String, Value>,
-    /// What its first lines say.
+    /// The attributes from the file's header lines.
     header: Map<String, Value>,
-    /// Whether the next line may be one of these.
+    /// Whether the next line may be a header line.
     is_header: bool,
     splitter: Splitter,
     state: State,
-    /// How many lines came, and the places behind those that are not all taken.
+    /// The number of lines read. `ends` has the offsets after the lines that are not yet accepted.
     line: u64,
     ends: VecDeque<(u64, [u64; 5])>,
-    /// How many entries the file has had.
+    /// The number of entries in the file so far.
     record: u64,
     bytes: usize,
     news: Instant,
@@ -74,7 +74,8 @@ impl Records {
         }
     }
 
-    /// Finds out what was said of the file before the place where reading goes on.
+    /// Re-reads the file up to the stored offset, to restore the header attributes and the record
+    /// number.
     fn catch_up(&mut self, place: Place) {
         let counts = self.settings.about.include_file_record_number;
         if place.offset == 0 || !(counts || self.is_header) {
@@ -107,14 +108,14 @@ impl Records {
                 break;
             }
         }
-        // What is left is an entry: reading goes on with the next one.
+        // The offset is at an entry boundary, so the remainder is a complete entry.
         self.pieces(true);
         self.splitter = Splitter::default();
         self.ends.clear();
         self.bytes = 0;
     }
 
-    /// Finds out which entries end with a line.
+    /// Returns the entries that a line completes.
     fn split(&mut self, mut line: Line) -> Vec<Piece> {
         if line.is_first {
             self.record = 0;
@@ -143,7 +144,7 @@ impl Records {
         pieces
     }
 
-    /// Whether a line belongs to those at the beginning that say something about all others.
+    /// Parses a header line, and returns whether the line was one.
     fn take_header(&mut self, text: &str) -> bool {
         let Some((pattern, operators)) = &self.settings.header else {
             return false;
@@ -175,7 +176,11 @@ impl Records {
             if let Err(why) = self.settings.attributes.give(&mut entry)
                 && let Some(times) = self.failures.count("attributes", Instant::now())
             {
-                tracing::warn!(component = &*self.component, times, "no attribute: {why}");
+                tracing::warn!(
+                    component = &*self.component,
+                    times,
+                    "failed to evaluate an attribute: {why}"
+                );
             }
             if let Value::Object(attributes) = &mut entry.attributes {
                 let all = self.attributes.iter().chain(&self.header);
@@ -188,8 +193,7 @@ impl Records {
         }
     }
 
-    /// Hands on all records of which no line is still to come, and notes how far that is in the very commit with which
-    /// they are on disk.
+    /// Forwards all complete records, and commits their offset together with them.
     async fn offer(&mut self) {
         tell(&self.failures, &self.component, &mut self.state);
         let next = self.splitter.first_line().unwrap_or(self.line + 1);
@@ -284,13 +288,13 @@ impl Lines for Records {
         {
             tracing::error!(
                 path = &*self.path,
-                "cannot remove a file that was read: {error}"
+                "failed to delete a file after reading it: {error}"
             );
         }
     }
 }
 
-/// The path under which a file is now that was at this one.
+/// Returns the current path of a file that may have been renamed within its directory.
 fn path_of(path: &str, file: u64) -> Option<String> {
     let path = Path::new(path);
     let is_it = |path: &Path| System.stat(path).is_ok_and(|stat| stat.id == file);

@@ -5,7 +5,7 @@ use super::*;
 const LEAST: &str = "include = [\"/var/log/*.log\"]\noutput { }\n";
 
 #[test]
-fn defaults_are_those_of_alloy() {
+fn defaults_match_alloy() {
     let arguments: Arguments = decode(LEAST).unwrap();
     assert_eq!(arguments.start_at, StartAt::End);
     assert_eq!(arguments.poll_interval, Duration::from_millis(200));
@@ -17,7 +17,7 @@ fn defaults_are_those_of_alloy() {
 }
 
 #[test]
-fn a_configuration_with_everything_is_taken() {
+fn all_arguments_are_accepted() {
     let text = r#"
         include            = ["/var/log/*.log"]
         exclude            = ["/var/log/excluded.log"]
@@ -76,11 +76,11 @@ fn a_configuration_with_everything_is_taken() {
 }
 
 #[test]
-fn what_cannot_be_used_is_refused_by_name() {
+fn invalid_arguments_are_rejected() {
     let operators = "operators = [{ type = \"time_parser\", parse_from = \"timestamp\" }]";
     for (text, words) in [
         (operators, "'parse_from' unrecognized prefix"),
-        ("operators = [{ type = \"nonsense\" }]", "place 1"),
+        ("operators = [{ type = \"nonsense\" }]", "operator 1"),
         ("max_concurrent_files = 0", "max_concurrent_files"),
         ("max_batches = -3", "max_batches"),
         ("encoding = \"webdings\"", "unsupported encoding 'webdings'"),
@@ -114,7 +114,7 @@ fn what_cannot_be_used_is_refused_by_name() {
 }
 
 #[test]
-fn settings_that_no_operator_knows_are_named() {
+fn unknown_operator_settings_cause_warnings() {
     let text = format!("{LEAST}operators = [{{ type = \"noop\", fied = 1 }}]");
     let found = warnings::<Arguments>(&text);
     assert!(

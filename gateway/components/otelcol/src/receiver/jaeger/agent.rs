@@ -1,4 +1,4 @@
-//! A port of the agent: one datagram is one call with a batch of spans.
+//! The UDP server of the Jaeger agent protocol. Each packet is one call with a batch of spans.
 
 use std::time::Duration;
 
@@ -20,37 +20,37 @@ use super::super::{
     identity::Sender,
 };
 
-/// Bytes of datagrams that are handed on together.
+/// The size up to which packets are merged into one batch.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Memory for translating one UDP packet of at most 64 KiB. It is outside the memory budget, because packets are
 /// translated one at a time and a client cannot be told to retry.
 const PACKET_HEAP_MAX: u64 = 4 << 20;
 
-/// What both ports have in common.
+/// The settings of both UDP servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Settings {
-    /// Largest datagram taken.
+    /// Maximum size of a UDP packet.
     #[attr(default = "65KiB")]
     max_packet_size: ByteSize,
-    /// Datagrams that may wait.
+    /// Maximum number of queued packets.
     #[attr(
         default = 1000,
-        unused = "datagrams wait in the kernel, which holds 1 MiB of them"
+        unused = "packets are queued in the kernel's 1 MiB receive buffer"
     )]
     queue_size: u32,
-    /// The kernel's buffer.
-    #[attr(unused = "it is always 1 MiB, as far as the system allows")]
+    /// The size of the socket's receive buffer.
+    #[attr(unused = "it is always 1 MiB, or the kernel's maximum")]
     socket_buffer_size: Option<ByteSize>,
-    /// How many read at once.
+    /// The number of concurrent readers.
     #[attr(
         default = 10,
-        unused = "one reads all that is there and hands it on together"
+        unused = "one reader processes all queued packets as a batch"
     )]
     workers: u32,
 }
 
-/// Who reads a port.
+/// One UDP server.
 pub(super) struct Agent {
     protocol: Protocol,
     admission: Admission,
@@ -76,7 +76,7 @@ impl Agent {
         let place = Address::Udp(endpoint.to_owned());
         let listener = ctx.services().listeners().open(&place).await?;
         let Some(socket) = listener.datagrams() else {
-            return Err(format!("{endpoint} cannot be listened on for datagrams"));
+            return Err(format!("{endpoint} is not a UDP endpoint"));
         };
         let mut buffer = vec![0; usize::from(u16::MAX)];
         loop {
@@ -84,7 +84,7 @@ impl Agent {
                 () = stop.cancelled() => return Ok(()),
                 ready = socket.readable() => ready.map_err(|error| error.to_string())?,
             }
-            // Requests of OTLP one behind the other are one request.
+            // Concatenated OTLP requests are a valid request.
             let mut spans = Vec::new();
             while spans.len() < BATCH_BYTES
                 && let Ok((length, _)) = socket.try_recv_from(&mut buffer)
@@ -92,7 +92,7 @@ impl Agent {
                 match self.read(&buffer[..length]) {
                     Ok(read) => spans.extend(read),
                     Err(refusal) => {
-                        tracing::debug!(endpoint, "a datagram was refused: {}", refusal.message);
+                        tracing::debug!(endpoint, "refused a UDP packet: {}", refusal.message);
                         self.admission
                             .refuse(Signal::Traces, &Tenant::default(), refusal);
                     }
@@ -117,7 +117,8 @@ impl Agent {
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))
     }
 
-    /// Tries until it is taken, or refused for good: nobody else has these spans.
+    /// Retries until the spans are accepted or permanently rejected, because the client cannot
+    /// resend them.
     async fn forward(&self, spans: Bytes, stop: &CancellationToken) {
         loop {
             let arrival = Arrival {
