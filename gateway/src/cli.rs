@@ -185,6 +185,19 @@ pub struct RunOptions {
     )]
     pub no_support: bool,
 
+    /// Serve CPU and heap profiles under /debug/pprof
+    #[arg(
+        long = "server.http.enable-pprof",
+        default_value_t = true,
+        default_missing_value = "true",
+        num_args = 0..=1,
+        require_equals = true,
+        value_parser = BoolishValueParser::new(),
+        action = ArgAction::Set,
+        value_name = "BOOL"
+    )]
+    pub has_pprof: bool,
+
     /// Where the write-ahead log (WAL) is kept
     #[arg(
         long = "storage.path",
@@ -508,13 +521,10 @@ mod tests {
 
     #[test]
     fn what_has_no_effect_is_taken_with_a_reason() {
-        for (flag, reason) in [
-            (
-                "--cluster.discover-peers=provider=aws",
-                "--cluster.join-addresses",
-            ),
-            ("--server.http.enable-pprof=true", "Go profiles"),
-        ] {
+        for (flag, reason) in [(
+            "--cluster.discover-peers=provider=aws",
+            "--cluster.join-addresses",
+        )] {
             let warnings = read(flag).unwrap().warnings;
             assert!(warnings[0].contains(reason), "{flag}: {warnings:?}");
         }

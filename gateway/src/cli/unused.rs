@@ -71,11 +71,6 @@ const TABLE: &[Unused] = &[
     ),
     switch(false, "server.http.enable-graphql", GRAPHQL),
     switch(false, "server.http.enable-graphql-playground", GRAPHQL),
-    switch(
-        false,
-        "server.http.enable-pprof",
-        "Go profiles do not exist in this program",
-    ),
     text(
         "server.http.memory-addr",
         "components reach each other without HTTP here",
@@ -246,7 +241,6 @@ mod tests {
             "--feature.prometheus.metric-validation-scheme=utf8",
             "--server.http.enable-graphql",
             "--server.http.enable-graphql-playground=true",
-            "--server.http.enable-pprof=true",
         ] {
             for command in COMMANDS {
                 let (kept, warnings) = sifted(command, &[flag, "a.alloy"]);
@@ -261,7 +255,6 @@ mod tests {
             "--cluster.discover-peers=",
             "--cluster.enable-tls=false",
             "--disable-reporting",
-            "--server.http.enable-pprof=0",
         ] {
             let (kept, warnings) = sifted("run", &[flag, "a.alloy"]);
             assert_eq!((kept.len(), warnings.len()), (1, 0), "{flag}");

@@ -139,6 +139,7 @@ async fn serve(
         listen: address,
         prefix: &options.prefix,
         has_support: !options.no_support,
+        has_pprof: options.has_pprof,
     };
     let router = admin::router(app.clone(), pages);
     let stop_admin = CancellationToken::new();
@@ -151,6 +152,7 @@ async fn serve(
     tokio::select! {
         loaded = app.load() => {
             loaded.map_err(|error| error.to_string())?;
+            admin::warn_if_unprotected(&app, address);
             begin(&app, address, &options.storage, &options.prefix).await;
             signals.serve(&app).await;
         }

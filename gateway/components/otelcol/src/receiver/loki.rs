@@ -25,8 +25,9 @@ use common::{
     receivers::loki::{LogsReceiver, ReceiverExports},
 };
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload},
+    batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload, Stream},
     graph::{self, ComponentContext},
+    net::share::Share,
 };
 use protos::{
     Signal,
@@ -82,14 +83,28 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        let loki = batch.payload.loki();
-        let translated = loki.map(|loki| translate(loki, clock::nanoseconds()));
         Box::pin(async move {
-            let payload = Payload::Otlp(translated?);
+            let loki = batch.payload.loki()?;
+            let mut share = Share::new(self.ctx.services().memory().clone());
+            share.reserve(label_copy_bytes(loki.streams()))?;
+            let payload = Payload::Otlp(translate(loki, clock::nanoseconds()));
             let batch = Batch { payload, ..batch };
             self.outputs.consume(batch).await
         })
     }
+}
+
+/// Returns the memory needed to copy the labels of each stream into all its records, first as
+/// attributes and then encoded.
+fn label_copy_bytes(streams: &[Stream]) -> u64 {
+    let copies = streams.iter().map(|stream| {
+        let labels = stream.labels.iter();
+        // The name is repeated in the hint.
+        let text = labels.map(|(name, value)| 2 * name.len() + value.len());
+        let per_record: usize = text.map(|text| size_of::<KeyValue>() + 2 * text).sum();
+        per_record as u64 * stream.entries.len() as u64
+    });
+    copies.sum()
 }
 
 /// The lines of all streams as one request, observed at this time, in nanoseconds since 1970.
@@ -176,8 +191,6 @@ fn base_name(path: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use engine::batch::Stream;
-
     use super::*;
 
     const NOW: u64 = 1_700_000_000_000_000_000;
@@ -274,5 +287,19 @@ mod tests {
         ] {
             assert_eq!(base_name(path), expected, "{path:?}");
         }
+    }
+
+    #[test]
+    fn labels_are_charged_for_every_entry() {
+        let entry = Entry {
+            timestamp_nanoseconds: 1,
+            line: String::new(),
+            metadata: Vec::new(),
+        };
+        let stream = Stream {
+            labels: [("a".to_owned(), "x".repeat(10_000))].into_iter().collect(),
+            entries: vec![entry; 1000],
+        };
+        assert!(label_copy_bytes(&[stream]) > 2 * 1000 * 10_000);
     }
 }

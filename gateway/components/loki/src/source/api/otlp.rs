@@ -5,8 +5,8 @@
 
 use engine::batch::{Entry, Labels, SERVICE_NAME, Stream};
 use protos::{
-    Accepted, AttributeValue, Budget, FormatError, LogRecord, Resource, Scope, Signal, json,
-    resources,
+    Accepted, Attribute, AttributeValue, Budget, FormatError, LogRecord, Resource, Scope, Signal,
+    json, resources,
 };
 
 use super::push::{ENTRY_BYTES, PAIR_BYTES, Push};
@@ -58,18 +58,30 @@ pub(super) fn accept(body: &[u8]) -> Result<Accepted, String> {
 pub(super) fn weigh(body: &[u8]) -> u64 {
     let mut weight = body.len() as u64;
     for resource in resources(body) {
-        let of_resource =
-            resource.identity().len() as u64 + resource.attributes().count() as u64 * PAIR_BYTES;
+        let of_resource = resource.identity().len() as u64 + weigh_pairs(0, resource.attributes());
+        weight = weight.saturating_add(of_resource);
         for scope in resource.scopes() {
-            let of_scope =
-                scope.identity().len() as u64 + scope.attributes().count() as u64 * PAIR_BYTES;
+            let of_scope = scope.identity().len() as u64 + weigh_pairs(0, scope.attributes());
+            weight = weight.saturating_add(of_scope);
             for record in scope.entries() {
-                let own = LogRecord::new(record).attributes().count() as u64 * PAIR_BYTES;
+                let own = weigh_pairs(0, LogRecord::new(record).attributes());
                 weight = weight.saturating_add(ENTRY_BYTES + of_resource + of_scope + own);
             }
         }
     }
     weight
+}
+
+/// Returns the memory that flattened attributes need beyond their encoded size. Every member of a
+/// map repeats the name of the map, which has `prefix_bytes`.
+fn weigh_pairs<'a>(prefix_bytes: u64, attributes: impl Iterator<Item = Attribute<'a>>) -> u64 {
+    let weights = attributes.map(|attribute| match attribute.value {
+        AttributeValue::Map(members) => {
+            weigh_pairs(prefix_bytes + attribute.key.len() as u64 + 1, members)
+        }
+        _ => PAIR_BYTES + prefix_bytes,
+    });
+    weights.sum()
 }
 
 /// Converts a validated request to streams.
@@ -313,6 +325,18 @@ mod tests {
         assert!(weigh(&request(1000)) > 1000 * 10_000);
         assert!(accept(b"nonsense").is_err());
         assert!(read_json(b"[]", &Budget::default()).is_err());
+    }
+
+    #[test]
+    fn weight_includes_the_name_of_a_map_for_every_member() {
+        let name = "x".repeat(10_000);
+        let members = vec![r#"{"key": "a", "value": {"intValue": 1}}"#; 1000].join(",");
+        let json = format!(
+            r#"{{"resourceLogs": [{{"scopeLogs": [{{"logRecords": [{{"attributes": [{{"key": "{name}",
+                "value": {{"kvlistValue": {{"values": [{members}]}}}}}}]}}]}}]}}]}}"#
+        );
+        let request = read_json(json.as_bytes(), &Budget::default()).unwrap();
+        assert!(weigh(&request) > 1000 * 10_000);
     }
 
     #[test]
