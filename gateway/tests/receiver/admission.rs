@@ -1,4 +1,4 @@
-//! Hostile bodies: each gets its error, no memory stays taken, and honest traffic goes on.
+//! Malicious bodies get the right error, leak no memory, and do not affect valid traffic.
 
 use bytes::Bytes;
 use corten::batch::Codec;
@@ -14,7 +14,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn hostile_bodies_are_refused_for_good() {
+async fn malicious_bodies_are_refused_permanently() {
     let limits = (
         "max_recv_msg_size = \"16MiB\"",
         "max_request_body_size = \"16MiB\"",
@@ -76,7 +76,7 @@ async fn hostile_bodies_are_refused_for_good() {
 }
 
 #[tokio::test]
-async fn nesting_is_taken_as_deep_as_decoders_go() {
+async fn nesting_is_limited_to_what_decoders_support() {
     let gateway = Gateway::start("nesting", Setup::default()).await;
     for (levels, expected) in [
         (40, Code::Ok),
@@ -89,7 +89,7 @@ async fn nesting_is_taken_as_deep_as_decoders_go() {
 }
 
 #[tokio::test]
-async fn without_memory_a_client_is_told_to_come_back() {
+async fn exhausted_memory_is_a_retryable_error() {
     let gateway = Gateway::start("memory", Setup::default()).await;
     let free = gateway.memory.limit() - gateway.memory.used();
     let held = gateway.memory.reserve(free - 100).unwrap();
@@ -117,7 +117,7 @@ async fn without_memory_a_client_is_told_to_come_back() {
 }
 
 #[tokio::test]
-async fn what_never_fits_is_too_large_and_not_waited_for() {
+async fn request_larger_than_the_budget_is_refused_permanently() {
     let setup = Setup {
         http: "max_request_body_size = \"16MiB\"",
         grpc: "max_recv_msg_size = \"16MiB\"",
@@ -125,7 +125,7 @@ async fn what_never_fits_is_too_large_and_not_waited_for() {
     };
     let gateway = Gateway::start("never_fits", setup).await;
     gateway.memory.set_limit(1 << 20);
-    // The second fits as it comes, and not when it is decompressed.
+    // The second body fits while compressed, but not after decompression.
     let packed = Codec::Gzip.compress(&vec![0; 8 << 20]);
     for (body, encoding) in [
         (Bytes::from(vec![0; 2 << 20]), "identity"),
@@ -146,7 +146,7 @@ async fn what_never_fits_is_too_large_and_not_waited_for() {
 }
 
 #[tokio::test]
-async fn refusals_before_there_is_a_batch_are_counted() {
+async fn refusals_before_decoding_are_counted() {
     let setup = Setup {
         http: "auth = otelcol.auth.basic.counted.handler\ninclude_metadata = true\n\
                max_request_body_size = \"1MiB\"\nread_timeout = \"100ms\"",
@@ -170,7 +170,7 @@ async fn refusals_before_there_is_a_batch_are_counted() {
     call(gateway.grpc, signal, &[tenant], false, broken)
         .await
         .unwrap_err();
-    // Without its prefix it is no message.
+    // Too short for the gRPC message prefix.
     call_raw(gateway.grpc, method(signal), &[tenant], vec![0; 3])
         .await
         .unwrap_err();
@@ -180,7 +180,7 @@ async fn refusals_before_there_is_a_batch_are_counted() {
     post(gateway.http, "/v1/logs", &known, vec![0; 100]).await;
     drop(held);
     for (tenant, reason, count) in [
-        // A name that nobody vouched for is not a tenant.
+        // The tenant header of an unauthenticated request is not trusted.
         ("", "unauthenticated", 1),
         ("t", "unauthenticated", 0),
         ("t", "malformed", 3),
@@ -189,7 +189,7 @@ async fn refusals_before_there_is_a_batch_are_counted() {
     ] {
         assert_eq!(refused(tenant, reason), count, "{tenant:?} {reason}");
     }
-    // A sender that stops in the middle of its body.
+    // A client that stalls in the middle of its body.
     let mut stream = TcpStream::connect(gateway.http).await.unwrap();
     let head = "POST /v1/logs HTTP/1.1\r\nhost: x\r\ncontent-type: application/x-protobuf\r\n\
                 authorization: Basic Ym9iOnNlc2FtZQ==\r\ncontent-length: 1000\r\n\r\nabc";
@@ -202,7 +202,7 @@ async fn refusals_before_there_is_a_batch_are_counted() {
 }
 
 #[tokio::test]
-async fn what_a_console_does_not_take_is_no_affair_of_the_client() {
+async fn debug_exporter_failure_does_not_fail_the_request() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("absent/console");
     let components = format!(
@@ -240,7 +240,7 @@ async fn what_a_console_does_not_take_is_no_affair_of_the_client() {
 }
 
 #[tokio::test]
-async fn a_signal_without_a_consumer_is_refused_as_by_the_collector() {
+async fn signal_without_consumer_is_refused_as_in_the_collector() {
     let setup = Setup {
         to: "",
         ..Setup::default()
@@ -267,7 +267,7 @@ async fn a_signal_without_a_consumer_is_refused_as_by_the_collector() {
 }
 
 #[tokio::test]
-async fn processors_mark_and_refuse() {
+async fn batch_and_memory_limiter_apply_to_requests() {
     let setup = Setup {
         to: "otelcol.processor.memory_limiter.{name}.input",
         components: "otelcol.processor.memory_limiter \"{name}\" {\n\

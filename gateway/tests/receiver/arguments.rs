@@ -1,9 +1,9 @@
-//! What the receiver's block may say, and what it hears when it may not.
+//! Valid and invalid arguments of the receiver.
 
 use crate::gateway::{Gateway, Setup};
 
 #[tokio::test]
-async fn everything_in_the_reference_is_understood() {
+async fn accepts_all_documented_arguments() {
     let grpc = "transport = \"tcp\"\nmax_recv_msg_size = \"8MiB\"\nmax_concurrent_streams = 16\n\
                 read_buffer_size = \"64KiB\"\nwrite_buffer_size = \"64KiB\"\ninclude_metadata = true\n\
                 keepalive {\nserver_parameters {\nmax_connection_idle = \"1h\"\n\
@@ -41,7 +41,7 @@ async fn everything_in_the_reference_is_understood() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_honoured_is_refused_with_its_reason() {
+async fn rejects_invalid_arguments_with_a_reason() {
     let gateway = Gateway::start("refused_arguments", Setup::default()).await;
     let components =
         "otelcol.auth.headers \"{name}\" {\nheader {\nkey = \"a\"\nvalue = \"b\"\n}\n}";
@@ -89,13 +89,13 @@ async fn what_cannot_be_honoured_is_refused_with_its_reason() {
         let refused = gateway.load(setup).await.unwrap_err();
         assert!(
             refused.contains(expected),
-            "{refused} does not say {expected:?}"
+            "{refused} does not contain {expected:?}"
         );
     }
 }
 
 #[tokio::test]
-async fn an_address_that_is_taken_is_named_and_shows_as_health() {
+async fn address_in_use_is_reported_as_unhealthy() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut gateway = Gateway::start("taken", Setup::default()).await;
     gateway.http = taken.local_addr().unwrap();

@@ -1,4 +1,4 @@
-//! Requests, honest and hostile.
+//! Valid and malicious request bodies.
 
 use prost::Message;
 use protos::{
@@ -14,7 +14,7 @@ use protos::{
     },
 };
 
-/// A request of one signal with this many items.
+/// Builds a request with `items` items.
 pub(crate) fn request(signal: Signal, items: u64) -> Vec<u8> {
     match signal {
         Signal::Logs => {
@@ -92,7 +92,7 @@ pub(crate) fn request(signal: Signal, items: u64) -> Vec<u8> {
 pub(crate) const JSON_LOGS: &str = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[
     {"timeUnixNano":"1","body":{"stringValue":"line"}}]}]}]}"#;
 
-/// Field 1, length-delimited, around a message.
+/// Wraps a message in the length-delimited field 1.
 fn wrap(message: &[u8]) -> Vec<u8> {
     let mut wrapped = vec![0x0a];
     prost::encoding::encode_varint(message.len() as u64, &mut wrapped);
@@ -100,7 +100,7 @@ fn wrap(message: &[u8]) -> Vec<u8> {
     wrapped
 }
 
-/// Spans of no bytes each: two bytes on the wire, 264 in memory.
+/// Empty spans, which take two bytes each on the wire and 264 in memory.
 pub(crate) fn element_bomb() -> Vec<u8> {
     let spans = [0x12, 0x00].repeat(5 << 20);
     let mut scope = vec![0x12];
@@ -109,7 +109,7 @@ pub(crate) fn element_bomb() -> Vec<u8> {
     wrap(&scope)
 }
 
-/// A log record whose body is an array in an array in an array...
+/// A log record whose body is `levels` nested arrays.
 pub(crate) fn deep(levels: usize) -> Vec<u8> {
     let mut value = AnyValue {
         value: Some(Value::BoolValue(true)),

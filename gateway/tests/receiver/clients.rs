@@ -1,4 +1,4 @@
-//! Clients that send exactly the bytes that a test has.
+//! Low-level clients that send exactly the bytes a test gives them.
 
 use std::net::SocketAddr;
 
@@ -14,7 +14,7 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-/// An answer over HTTP.
+/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
@@ -28,10 +28,10 @@ impl Answer {
     }
 }
 
-/// Names and values.
+/// Header names and values.
 pub(crate) type Headers<'a> = &'a [(&'a str, &'a str)];
 
-/// Posts protobuf, unless a header says otherwise.
+/// Posts a body, as protobuf unless `headers` sets a content type.
 pub(crate) async fn post(
     address: SocketAddr,
     path: &str,
@@ -44,7 +44,7 @@ pub(crate) async fn post(
     send(address, Method::POST, path, &all, body).await
 }
 
-/// Sends one request over HTTP/1.1 on a connection of its own.
+/// Sends one HTTP/1.1 request on a new connection.
 pub(crate) async fn send(
     address: SocketAddr,
     method: Method,
@@ -93,7 +93,7 @@ pub(crate) async fn call(
     call_raw(address, method(signal), headers, framed).await
 }
 
-/// The path of a signal's method.
+/// Returns the gRPC method path for a signal.
 pub(crate) fn method(signal: Signal) -> &'static str {
     match signal {
         Signal::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
@@ -102,7 +102,7 @@ pub(crate) fn method(signal: Signal) -> &'static str {
     }
 }
 
-/// Calls a method with bytes that may not be a message.
+/// Calls a method with raw bytes, which need not be a valid message.
 pub(crate) async fn call_raw(
     address: SocketAddr,
     path: &str,
@@ -113,7 +113,7 @@ pub(crate) async fn call_raw(
     call_over(stream, path, headers, body).await
 }
 
-/// The same over any connection.
+/// Like [`call_raw`], but over an existing connection.
 pub(crate) async fn call_over(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     path: &str,
@@ -127,7 +127,7 @@ pub(crate) async fn call_over(
         .map(|message| message.bytes)
 }
 
-/// One request over HTTP/2, as a gRPC client makes it.
+/// Sends one HTTP/2 request with the headers of a gRPC client.
 pub(crate) async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     path: &str,
@@ -150,7 +150,7 @@ pub(crate) async fn exchange(
         .await
 }
 
-/// The code of a result.
+/// Returns the gRPC status code of a result.
 pub(crate) fn code(result: &Result<Bytes, Status>) -> Code {
     result.as_ref().err().map_or(Code::Ok, Status::code)
 }

@@ -1,4 +1,4 @@
-//! Connections that do not behave, and reloads that connections do not notice.
+//! Misbehaving connections, connection limits, and reloads under load.
 
 use std::{io::ErrorKind, net::SocketAddr, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a server sends until it closes.
+/// Reads until the server closes the connection.
 async fn rest(stream: &mut TcpStream) -> Vec<u8> {
     let mut bytes = Vec::new();
     match timeout(PATIENCE, stream.read_to_end(&mut bytes))
@@ -81,7 +81,7 @@ async fn silent_and_slow_clients_are_closed_and_others_served() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_in_the_middle_gives_its_memory_back() {
+async fn disconnect_during_a_request_releases_its_memory() {
     let setup = Setup {
         answer: "never",
         ..Setup::default()
@@ -102,7 +102,7 @@ async fn a_client_that_leaves_in_the_middle_gives_its_memory_back() {
 }
 
 #[tokio::test]
-async fn connections_end_after_one_request_where_they_should() {
+async fn connection_closes_after_one_request_without_keep_alive() {
     let http = "keep_alives_enabled = false";
     let gateway = Gateway::start(
         "keep_alive",
@@ -121,7 +121,7 @@ async fn connections_end_after_one_request_where_they_should() {
 }
 
 #[tokio::test]
-async fn old_grpc_connections_are_asked_to_go() {
+async fn old_grpc_connections_get_goaway() {
     let grpc = "keepalive { server_parameters {\nmax_connection_age = \"100ms\"\n\
                 max_connection_age_grace = \"1s\"\n} }";
     let gateway = Gateway::start(
@@ -202,7 +202,7 @@ async fn clients_that_ping_too_much_are_closed() {
                 .unwrap();
         }
         let mut bytes = Vec::new();
-        // A client is told first, and listened to for a second more.
+        // The server sends GOAWAY first, and keeps reading for another second.
         let limit = Duration::from_millis(if closed { 10_000 } else { 300 });
         let end = timeout(limit, stream.read_to_end(&mut bytes)).await;
         assert_eq!(end.is_ok(), closed, "{pings} pings");
@@ -213,7 +213,7 @@ async fn clients_that_ping_too_much_are_closed() {
 }
 
 #[tokio::test]
-async fn a_reload_refuses_nobody() {
+async fn reload_refuses_no_connections() {
     let gateway = Gateway::start("reload", Setup::default()).await;
     let (http, body) = (gateway.http, request(Signal::Logs, 1));
     let client = tokio::spawn(async move {
@@ -236,7 +236,7 @@ async fn a_reload_refuses_nobody() {
     }
     assert_eq!(client.await.unwrap(), 200);
     assert_eq!(gateway.arrived().len(), 200);
-    // And what is wrong changes nothing.
+    // An invalid configuration changes nothing.
     let wrong = Setup {
         http: "max_request_body_size = \"lots\"",
         ..Setup::default()
@@ -245,8 +245,7 @@ async fn a_reload_refuses_nobody() {
     assert!(sends(&gateway).await);
 }
 
-/// Whether a request is taken; a connection that is closed by a reload before it sent anything is
-/// opened again, as every client does, but must never be refused.
+/// Returns whether a request succeeds. The connection must never be refused, even during a reload.
 async fn post_patiently(address: SocketAddr, body: &[u8]) -> bool {
     let mut stream = TcpStream::connect(address).await.expect("never refused");
     let head = format!(
@@ -262,7 +261,7 @@ async fn post_patiently(address: SocketAddr, body: &[u8]) -> bool {
 }
 
 #[tokio::test]
-async fn other_protocols_on_a_port_are_no_danger() {
+async fn other_protocols_do_not_disturb_the_server() {
     let gateway = Gateway::start("noise", Setup::default()).await;
     for address in [gateway.grpc, gateway.http] {
         for noise in [

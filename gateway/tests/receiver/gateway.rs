@@ -1,4 +1,4 @@
-//! A gateway of one configuration, whose pipelines end in a sink that answers as it is told.
+//! A test gateway whose pipelines end in a sink with a configurable response.
 
 use std::{
     collections::HashMap,
@@ -37,7 +37,7 @@ static TABLE: &[Definition] = &[
     Definition::component::<Sink>("test.sink", STABLE),
 ];
 
-/// A running gateway; its sink is `test.sink.<name>`, so tests in one process do not meet.
+/// A running gateway. Its sink is `test.sink.<name>`, so tests in one process do not interfere.
 pub(crate) struct Gateway {
     pub(crate) grpc: SocketAddr,
     pub(crate) http: SocketAddr,
@@ -70,7 +70,7 @@ impl Gateway {
         gateway
     }
 
-    /// Runs another configuration in place of the present one, on the same ports.
+    /// Reloads with another configuration on the same ports.
     pub(crate) async fn load(&self, setup: Setup<'_>) -> Result<(), String> {
         let Setup {
             grpc,
@@ -108,7 +108,7 @@ impl Gateway {
             .unwrap_or_default()
     }
 
-    /// Opens a log, without which nothing is counted.
+    /// Opens a WAL, which the ledger needs in order to count.
     pub(crate) fn open_log(&self) -> tempfile::TempDir {
         let folder = tempfile::tempdir().unwrap();
         self.services
@@ -116,7 +116,7 @@ impl Gateway {
         folder
     }
 
-    /// Items of a tenant so far with this outcome, such as `refused/memory`.
+    /// Returns a tenant's item count for an outcome such as `refused/memory`.
     pub(crate) fn count(
         &self,
         component: &str,
@@ -135,7 +135,7 @@ impl Gateway {
         count.map_or(0, |count| count.parse().unwrap())
     }
 
-    /// What is wrong with the receiver, as soon as something is.
+    /// Waits until the receiver is unhealthy, and returns the message.
     pub(crate) async fn unhealthy(&self) -> String {
         loop {
             for node in self.engine.view().await {
@@ -183,20 +183,20 @@ fn free_port() -> SocketAddr {
     loadtest::ports::free(1).unwrap()[0]
 }
 
-// === the sink ===
+// The test sink.
 
 static ARRIVED: LazyLock<Mutex<HashMap<String, Vec<Batch>>>> = LazyLock::new(Mutex::default);
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(crate) struct Arguments {
-    /// What the sink answers.
+    /// How the sink responds.
     #[attr]
     answer: String,
 }
 
 #[derive(syntax::Exports, Clone, Debug)]
 pub(crate) struct Exports {
-    /// Takes batches.
+    /// Accepts batches.
     #[attr]
     input: ConsumerHandle,
 }
@@ -230,7 +230,7 @@ impl Component for Sink {
 
 impl Consumer for Sink {
     fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
-        // What has arrived is no longer in flight.
+        // A delivered batch no longer counts as in flight.
         batch.context.reservation = None;
         Box::pin(async move {
             let retry_after = Duration::from_millis(2500);

@@ -1,4 +1,4 @@
-//! What gRPC clients hear.
+//! Responses of the gRPC server.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn every_signal_goes_to_its_output() {
 }
 
 #[tokio::test]
-async fn a_frame_goes_on_as_it_came() {
+async fn compressed_frame_is_forwarded_unchanged() {
     let gateway = Gateway::start("grpc_frames", Setup::default()).await;
     let body = request(Signal::Traces, 100);
     for codec in Codec::ALL {
@@ -63,14 +63,14 @@ async fn a_frame_goes_on_as_it_came() {
         assert_eq!(otlp.bytes().unwrap(), body);
         assert_eq!(otlp.frame().plain_length, body.len() as u64);
     }
-    // A message may be sent plain although the call announces compression.
+    // A message may be uncompressed even though the call announces compression.
     let headers = [("grpc-encoding", "gzip")];
     let result = call(gateway.grpc, Signal::Traces, &headers, false, body).await;
     assert_eq!(code(&result), Code::Ok);
 }
 
 #[tokio::test]
-async fn refusals_are_in_the_words_of_the_specification() {
+async fn refusals_use_the_otlp_status_codes() {
     for (answer, expected, delay) in [
         ("unavailable", Code::Unavailable, true),
         ("throttled", Code::ResourceExhausted, true),
@@ -116,7 +116,7 @@ async fn refusals_are_in_the_words_of_the_specification() {
 }
 
 #[tokio::test]
-async fn a_part_is_told_from_the_whole() {
+async fn partial_success_is_reported() {
     let setup = Setup {
         answer: "partial",
         ..Setup::default()
@@ -135,7 +135,7 @@ async fn a_part_is_told_from_the_whole() {
 }
 
 #[tokio::test]
-async fn nothing_is_a_success() {
+async fn empty_request_succeeds() {
     let gateway = Gateway::start("grpc_empty", Setup::default()).await;
     for body in [Vec::new(), request(Signal::Logs, 0)] {
         assert_eq!(
@@ -147,7 +147,7 @@ async fn nothing_is_a_success() {
 }
 
 #[tokio::test]
-async fn what_is_no_call_is_named() {
+async fn malformed_calls_get_specific_errors() {
     let gateway = Gateway::start("grpc_calls", Setup::default()).await;
     let logs = method(Signal::Logs);
     let message = |bytes: &'static [u8], compressed| {
@@ -235,7 +235,7 @@ async fn what_is_no_call_is_named() {
 }
 
 #[tokio::test]
-async fn a_deadline_is_kept() {
+async fn grpc_timeout_is_honoured() {
     let setup = Setup {
         answer: "never",
         ..Setup::default()

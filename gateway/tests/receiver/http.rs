@@ -1,4 +1,4 @@
-//! What HTTP clients hear.
+//! Responses of the HTTP server.
 
 use bytes::Bytes;
 use corten::batch::Codec;
@@ -14,7 +14,7 @@ use crate::{
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 #[tokio::test]
-async fn every_signal_has_its_path_and_every_codec_is_kept() {
+async fn routes_each_signal_and_keeps_its_compression() {
     let gateway = Gateway::start("http_signals", Setup::default()).await;
     for (signal, path) in [
         (Signal::Logs, "/v1/logs"),
@@ -48,7 +48,7 @@ async fn every_signal_has_its_path_and_every_codec_is_kept() {
 }
 
 #[tokio::test]
-async fn json_goes_on_as_protobuf_and_is_answered_in_json() {
+async fn json_is_forwarded_as_protobuf_and_answered_in_json() {
     let gateway = Gateway::start("http_json", Setup::default()).await;
     let packed = Codec::Gzip.compress(JSON_LOGS.as_bytes());
     for (headers, body) in [
@@ -85,7 +85,7 @@ async fn json_goes_on_as_protobuf_and_is_answered_in_json() {
     assert_eq!(gateway.memory.used(), 0);
 }
 
-/// A request with a good span, and one of these fields.
+/// Builds a request with a valid span and the given encoded one.
 fn beside_a_good_span(span: &[u8]) -> Bytes {
     let wrap =
         |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8], content].concat();
@@ -94,7 +94,7 @@ fn beside_a_good_span(span: &[u8]) -> Bytes {
 }
 
 #[tokio::test]
-async fn what_no_backend_takes_is_refused_to_its_sender_alone() {
+async fn invalid_spans_are_rejected_as_partial_success() {
     let gateway = Gateway::start("http_invalid", Setup::default()).await;
     let trace = [&[0x0a, 16][..], &[7; 16]].concat();
     for (span, words) in [
@@ -117,7 +117,7 @@ async fn what_no_backend_takes_is_refused_to_its_sender_alone() {
         assert_eq!((otlp.items(), otlp.frame().codec), (1, Codec::Identity));
         assert_eq!(otlp.bytes().unwrap(), request(Signal::Traces, 1));
     }
-    // Nothing is left of these.
+    // A request with only an invalid span.
     let answer = post(
         gateway.http,
         "/v1/traces",
@@ -137,11 +137,11 @@ async fn what_no_backend_takes_is_refused_to_its_sender_alone() {
     assert_eq!(gateway.memory.used(), 0);
 }
 
-/// Clients in C send the bytes that they have, and the Collector takes them.
+/// C clients send arbitrary bytes in strings, and the Collector accepts them.
 #[tokio::test]
-async fn texts_that_are_not_utf_8_arrive() {
+async fn invalid_utf8_is_accepted() {
     let gateway = Gateway::start("http_text", Setup::default()).await;
-    // A log record whose severity has a byte too much.
+    // A log record with an invalid byte in its severity text.
     let body = b"\x0a\x09\x12\x07\x12\x05\x1a\x03a\xffb".to_vec();
     let answer = post(gateway.http, "/v1/logs", &[], body).await;
     assert_eq!((answer.status, answer.body), (StatusCode::OK, Bytes::new()));
@@ -151,7 +151,7 @@ async fn texts_that_are_not_utf_8_arrive() {
 }
 
 #[tokio::test]
-async fn refusals_are_in_the_words_of_the_specification() {
+async fn refusals_use_the_otlp_status_codes() {
     for (answer, http, code, delay) in [
         ("unavailable", 503, 14, true),
         ("throttled", 429, 8, true),
@@ -194,7 +194,7 @@ async fn refusals_are_in_the_words_of_the_specification() {
 }
 
 #[tokio::test]
-async fn a_part_is_told_from_the_whole() {
+async fn partial_success_is_reported() {
     let setup = Setup {
         answer: "partial",
         ..Setup::default()
@@ -215,7 +215,7 @@ async fn a_part_is_told_from_the_whole() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_is_named() {
+async fn malformed_requests_get_specific_errors() {
     let gateway = Gateway::start("http_requests", Setup::default()).await;
     let logs = "/v1/logs";
     let protobuf = ("content-type", "application/x-protobuf");
@@ -294,7 +294,7 @@ async fn paths_and_encodings_are_as_configured() {
 }
 
 #[tokio::test]
-async fn an_answer_is_never_late() {
+async fn write_timeout_returns_a_retryable_error() {
     let (http, answer) = ("write_timeout = \"30ms\"", "never");
     let gateway = Gateway::start(
         "http_late",
@@ -312,7 +312,7 @@ async fn an_answer_is_never_late() {
 }
 
 #[tokio::test]
-async fn pages_of_allowed_origins_may_send() {
+async fn cors_allows_only_configured_origins() {
     let http = "cors {\nallowed_origins = [\"https://*.example\"]\nmax_age = 600\n}";
     let gateway = Gateway::start(
         "http_cors",

@@ -1,4 +1,4 @@
-//! What a gRPC server does with streams, windows, frames and pings.
+//! HTTP/2 behaviour of the gRPC server: streams, flow control, frames and pings.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn export(client: &SendRequest<Bytes>, message: Bytes) {
     assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
 }
 
-/// A connection that has begun HTTP/2, and answers nothing.
+/// Opens a connection that sends the HTTP/2 preface and then nothing.
 async fn mute(gateway: &Gateway) -> TcpStream {
     let mut stream = TcpStream::connect(gateway.grpc).await.unwrap();
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -69,10 +69,10 @@ async fn mute(gateway: &Gateway) -> TcpStream {
 }
 
 #[tokio::test]
-async fn messages_of_all_sizes_arrive_as_they_were_sent_through_many_windows() {
+async fn messages_of_all_sizes_survive_flow_control() {
     let gateway = Gateway::start("http2_sizes", Setup::default()).await;
     let client = connect(&gateway).await;
-    // Requests behind each other are one request.
+    // Concatenated requests are a valid request.
     let one = request(Signal::Logs, 10);
     let sizes = [1, 60, 70, 400, 1000, 1100, 2500];
     let messages = sizes.map(|size| Bytes::from(one.repeat(size * 1024 / one.len() + 1)));
@@ -94,14 +94,14 @@ async fn messages_of_all_sizes_arrive_as_they_were_sent_through_many_windows() {
 }
 
 #[tokio::test]
-async fn a_call_that_is_given_up_gives_its_memory_back() {
+async fn cancelled_call_releases_its_memory() {
     let setup = Setup {
         answer: "never",
         ..Setup::default()
     };
     let gateway = Gateway::start("http2_reset", setup).await;
     let client = connect(&gateway).await;
-    // The first has a task of its own, the second has none.
+    // The first call runs in its own task, and the second does not.
     for _ in 0..2 {
         let (_response, mut stream) = begin(&client, request(Signal::Logs, 10).into()).await;
         eventually(async || gateway.memory.used() > 0).await;
@@ -111,7 +111,7 @@ async fn a_call_that_is_given_up_gives_its_memory_back() {
 }
 
 #[tokio::test]
-async fn of_silent_clients_those_stay_that_answer_pings() {
+async fn idle_clients_stay_connected_only_if_they_answer_pings() {
     let setup = Setup {
         grpc: PINGS,
         ..Setup::default()
@@ -131,7 +131,7 @@ async fn of_silent_clients_those_stay_that_answer_pings() {
 }
 
 #[tokio::test]
-async fn a_client_whose_answer_to_a_ping_stands_behind_a_slow_frame_stays() {
+async fn slow_frame_does_not_cause_a_ping_timeout() {
     let setup = Setup {
         grpc: PINGS,
         ..Setup::default()
@@ -139,7 +139,7 @@ async fn a_client_whose_answer_to_a_ping_stands_behind_a_slow_frame_stays() {
     let gateway = Gateway::start("http2_slow_frame", setup).await;
     let mut stream = mute(&gateway).await;
     stream.set_nodelay(true).unwrap();
-    // Of a type that has no meaning.
+    // A frame of an unknown type.
     stream.write_all(b"\0\0\x0c\x42\0\0\0\0\0").await.unwrap();
     for _ in 0..12 {
         sleep(Duration::from_millis(200)).await;
@@ -157,14 +157,14 @@ async fn a_client_whose_answer_to_a_ping_stands_behind_a_slow_frame_stays() {
 }
 
 #[tokio::test]
-async fn a_new_connection_is_idle_no_longer_than_an_old_one() {
+async fn idle_timeout_applies_to_new_connections() {
     let setup = Setup {
         grpc: "keepalive { server_parameters { max_connection_idle = \"100ms\" } }",
         ..Setup::default()
     };
     let gateway = Gateway::start("http2_idle", setup).await;
     let stream = TcpStream::connect(gateway.grpc).await.unwrap();
-    // The server has seen it silent.
+    // Let the server see the connection while it is silent.
     sleep(Duration::from_millis(50)).await;
     let (_client, connection) = h2::client::handshake(stream).await.unwrap();
     let ended = timeout(HEADER_TIMEOUT * 3 / 4, connection).await;

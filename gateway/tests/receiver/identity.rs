@@ -1,4 +1,4 @@
-//! Who may send, and whose data it then is.
+//! Authentication and tenant identification.
 
 use corten::batch::Batch;
 use protos::Signal;
@@ -14,7 +14,7 @@ const BASIC: &str = "otelcol.auth.basic \"{name}\" {\nhtpasswd { inline = \"bob:
 const BEARER: &str = "otelcol.auth.bearer \"{name}\" { token = \"sesame\" }";
 
 #[tokio::test]
-async fn only_those_who_are_known_get_in() {
+async fn requires_valid_credentials() {
     for (name, kind, components, good, challenge) in [
         (
             "basic",
@@ -75,7 +75,7 @@ fn metadata(batch: &Batch, name: &'static str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_tenant_is_named_where_clients_are_trusted_to() {
+async fn tenant_header_is_used_only_where_configured() {
     let headers = [
         ("x-scope-orgid", "team-a"),
         ("x-tenant", "team-b"),

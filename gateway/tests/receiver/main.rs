@@ -1,4 +1,4 @@
-//! `otelcol.receiver.otlp` on loopback: what clients send, what they hear, and what goes on.
+//! Tests `otelcol.receiver.otlp` over loopback: requests, responses and forwarded batches.
 
 #![cfg(test)]
 

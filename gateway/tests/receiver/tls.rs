@@ -1,4 +1,4 @@
-//! Encrypted servers, and those that ask for the client's certificate.
+//! TLS and mutual TLS.
 
 use std::{fs, net::SocketAddr, sync::Arc};
 
@@ -31,7 +31,7 @@ impl Authority {
         self.0.as_ref().pem()
     }
 
-    /// A certificate for a name, and its key.
+    /// Issues a certificate for `name`, and returns it with its key.
     fn issue(&self, name: &str) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
@@ -42,7 +42,7 @@ impl Authority {
     }
 }
 
-/// What a client trusts and shows.
+/// Builds client TLS settings that trust `ca` and optionally present a certificate.
 fn client(ca: &Authority, identity: Option<(String, String)>) -> ClientTls {
     let (certificate, key) = identity.unzip();
     let settings = Settings {
@@ -62,7 +62,8 @@ async fn connect(address: SocketAddr, tls: &ClientTls) -> std::io::Result<TlsStr
         .await
 }
 
-/// Whether a request gets through. Under TLS 1.3 a client learns only then that it was refused.
+/// Whether a request succeeds. With TLS 1.3, a client only learns of a rejected certificate when it
+/// sends one.
 async fn sends(address: SocketAddr, tls: &ClientTls) -> bool {
     let Ok(stream) = connect(address, tls).await else {
         return false;
@@ -78,7 +79,7 @@ async fn sends(address: SocketAddr, tls: &ClientTls) -> bool {
 }
 
 #[tokio::test]
-async fn certificates_are_shown_and_asked_for() {
+async fn server_and_client_certificates_are_verified() {
     let (ours, others) = (Arc::new(Authority::new()), Authority::new());
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
@@ -130,12 +131,12 @@ async fn certificates_are_shown_and_asked_for() {
     let stranger = client(&ours, Some(others.issue("client")));
     assert!(
         !sends(gateway.grpc, &stranger).await,
-        "a stranger's certificate"
+        "a certificate from another authority"
     );
 }
 
 #[tokio::test]
-async fn what_cannot_be_encrypted_is_refused_with_its_reason() {
+async fn invalid_tls_settings_are_rejected_with_a_reason() {
     let gateway = Gateway::start("tls_errors", Setup::default()).await;
     for (block, expected) in [
         (

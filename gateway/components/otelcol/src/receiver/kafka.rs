@@ -1,4 +1,9 @@
-//! Reads telemetry out of topics of Kafka, as a member of a consumer group.
+//! Consumes telemetry from Kafka topics as a member of a consumer group.
+//!
+//! An offset is committed once all records before it are on disk. An invalid record is skipped,
+//! counted and logged, and does not block its partition. A record's headers, and its `kafka.topic`,
+//! `kafka.partition` and `kafka.offset`, are available as metadata to
+//! `otelcol.processor.attributes` and to exporters.
 //!
 //! ```alloy
 //! otelcol.receiver.kafka "default" {
@@ -65,211 +70,226 @@ use super::{
     identity::Sender,
 };
 
-/// Bytes of records that are handed on together.
+/// Bytes of records that are forwarded together.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Estimated memory for the metadata of one record, which counts towards `BATCH_BYTES`.
 const METADATA_BYTES: usize = 256;
 
-/// Which topics are read, and where their records go.
+/// Arguments of `otelcol.receiver.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Brokers that are asked first, `host:port`; the others are found by them.
+    /// Bootstrap brokers, as `host:port`. The other brokers are discovered through them.
     #[attr]
     brokers: Vec<String>,
-    /// Needs no setting, but must be there: what is spoken is agreed on with each broker.
+    /// Required for compatibility with Alloy. The protocol version is negotiated with each broker.
     #[attr]
     protocol_version: String,
-    /// What we call ourselves, for the brokers' logs and quotas.
+    /// The client ID, which brokers use in logs and for quotas.
     #[attr(default = "otel-collector")]
     client_id: String,
-    /// After which silence a connection is not used again.
+    /// How long a connection may be idle before it is no longer reused.
     #[attr(default = "9m")]
     conn_idle_timeout: Duration,
-    /// How messages are written.
+    /// The message encoding.
     #[attr(
         default,
-        unused = "set encoding in the blocks logs, metrics and traces"
+        unused = "set encoding in the logs, metrics and traces blocks instead"
     )]
     encoding: String,
-    /// The group. Who reads in the same one shares the partitions.
+    /// The consumer group. Its members share the partitions.
     #[attr(default = "otel-collector")]
     group_id: String,
-    /// A name in the group that stays over restarts, so that it waits for us instead of sharing out anew.
+    /// The ID for static group membership, which avoids a rebalance when the process restarts.
     #[attr(default)]
     group_instance_id: String,
-    /// Ways to share partitions out, the best first: `range`, `roundrobin`, `sticky`, `cooperative-sticky`.
+    /// Partition assignment strategies, in order of preference: `range`, `roundrobin`, `sticky`,
+    /// `cooperative-sticky`.
     #[attr(default)]
     group_rebalance_strategies: Vec<String>,
-    /// The one way; `range`, if nothing is set.
+    /// A single partition assignment strategy. The default is `range`.
     #[attr(default)]
     group_rebalance_strategy: String,
-    /// How often the group hears that we are there.
+    /// How often to send a heartbeat to the group coordinator.
     #[attr(default = "3s")]
     heartbeat_interval: Duration,
-    /// Where to begin in a partition of which the group knows nothing: `latest` or `earliest`.
+    /// Where to start in a partition that has no committed offset: `latest` or `earliest`.
     #[attr(default = "latest")]
     initial_offset: String,
-    /// The most bytes that a broker gives at once; 0 is no bound.
+    /// Maximum bytes per fetch response; 0 means no limit.
     #[attr(default = 1048576)]
     max_fetch_size: i32,
     /// How long a broker waits for `min_fetch_size`.
     #[attr(default = "250ms")]
     max_fetch_wait: Duration,
-    /// The most bytes of each partition among them.
+    /// Maximum bytes per partition in a fetch response.
     #[attr(default = 1048576)]
     max_partition_fetch_size: i32,
-    /// Bytes for which a broker waits.
+    /// Minimum bytes that a broker collects before it responds to a fetch.
     #[attr(default = 1)]
     min_fetch_size: i32,
-    /// Where we stand: a broker nearby may have the same.
+    /// The rack of this client, for fetching from the closest replica.
     #[attr(default)]
     rack_id: String,
     /// Has no effect.
-    #[attr(
-        default = false,
-        unused = "names of brokers are looked up when they are connected to"
-    )]
+    #[attr(default = false, unused = "broker names are resolved when connecting")]
     resolve_canonical_bootstrap_servers_only: bool,
-    /// After which silence the group takes us for gone.
+    /// How long the group waits for a heartbeat before it removes this member.
     #[attr(default = "10s")]
     session_timeout: Duration,
     /// The record header that names the tenant. Each tenant has its own queues. If empty, records have no tenant.
     /// Specific to Corten.
     #[attr(default = "X-Scope-OrgID")]
     tenant_header: String,
-    /// The topic of each signal for which its own block names none.
+    /// The topic for signals whose own block sets none.
     #[attr(default)]
     topic: String,
-    /// Needs no setting: a log that was cut off is noticed by its offsets, also where brokers know no epochs.
+    /// Has no effect. Log truncation is detected from offsets, even with brokers that do not
+    /// support leader epochs.
     #[attr(default = true)]
     use_leader_epoch: bool,
-    /// How brokers know who we are.
+    /// How to authenticate to the brokers.
     #[block(default)]
     authentication: Authentication,
-    /// How often the group hears how far we are.
+    /// How often offsets are committed.
     #[block]
     autocommit: Option<Autocommit>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
-    /// What happens to records that are not taken.
+    /// How refused records are retried.
     #[block]
     error_backoff: Option<ErrorBackoff>,
-    /// Headers of records that become attributes.
+    /// Copies record headers to resource attributes.
     #[block]
     header_extraction: Option<HeaderExtraction>,
-    /// Topics with logs.
+    /// The topics to read logs from.
     #[block(default)]
     logs: TopicsBlock,
-    /// When a record counts as read.
+    /// When a record is marked as consumed.
     #[block]
     message_marking: Option<MessageMarking>,
-    /// How it is found out which topics there are.
+    /// How topic metadata is fetched.
     #[block]
     metadata: Option<Metadata>,
-    /// Topics with metrics.
+    /// The topics to read metrics from.
     #[block(default)]
     metrics: TopicsBlock,
-    /// Where records go. Topics of a signal for which there is nobody are not read.
+    /// Where to send the data. The topics of a signal without consumers are not read.
     #[block]
     output: Output,
-    /// Encryption. Without it there is none.
+    /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     tls: Option<ClientTlsBlock>,
-    /// Topics with traces.
+    /// The topics to read traces from.
     #[block(default)]
     traces: TopicsBlock,
 }
 
-/// Topics with telemetry of a signal.
+/// The topics of one signal.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct TopicsBlock {
-    /// How messages are written: `otlp_proto` or `otlp_json`; for traces also `jaeger_proto`, `zipkin_proto`,
-    /// `zipkin_json` and `zipkin_thrift`; for logs `raw`, `text`, which may name an encoding as in `text_shift_jis`,
-    /// and `json`.
+    /// The message encoding: `otlp_proto` or `otlp_json`. Traces also support `jaeger_proto`,
+    /// `zipkin_proto`, `zipkin_json` and `zipkin_thrift`. Logs also support `raw`, `json`, and
+    /// `text` with an optional character set, as in `text_shift_jis`.
     #[attr(default = "otlp_proto")]
     encoding: String,
-    /// Patterns of topics that are not read, though one of `topics` matches them.
+    /// Regular expressions for topics to skip even though a pattern in `topics` matches them.
     #[attr(default)]
     exclude_topics: Vec<String>,
-    /// The one topic, instead of `topics`.
+    /// A single topic, instead of `topics`.
     #[attr(default)]
     topic: String,
-    /// The topics: `otlp_logs`, `otlp_metrics` or `otlp_spans`, if none is set. One that begins with `^` is a pattern.
+    /// The topics to read; by default `otlp_logs`, `otlp_metrics` or `otlp_spans`. A name that
+    /// starts with `^` is a regular expression.
     #[attr(default)]
     topics: Vec<String>,
 }
 
-/// How often the group hears how far we are.
+/// How often offsets are committed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Autocommit {
-    /// Whether it does so by itself.
+    /// Whether offsets are committed automatically.
     #[attr(
         default = true,
-        unused = "the group always hears how far is on disk, and never more"
+        unused = "offsets are always committed, and only for records that are on disk"
     )]
     enable: bool,
-    /// How often.
+    /// The interval between commits.
     #[attr(default = "1s")]
     interval: Duration,
 }
 
-/// What happens to records that are not taken.
+/// How refused records are retried.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct ErrorBackoff {
-    /// Whether they are tried again.
+    /// Whether refused records are retried.
     #[attr(
         default = false,
-        unused = "records are offered again until they are taken"
+        unused = "records are always retried until they are accepted"
     )]
     enabled: bool,
-    /// The first pause.
-    #[attr(default = "0s", unused = "whoever does not take them says when")]
+    /// The delay before the first retry.
+    #[attr(
+        default = "0s",
+        unused = "the component that refuses the records sets the retry delay"
+    )]
     initial_interval: Duration,
-    /// When they are given up.
-    #[attr(default = "0s", unused = "they are never dropped")]
+    /// How long to retry before records are dropped.
+    #[attr(default = "0s", unused = "records are retried without a time limit")]
     max_elapsed_time: Duration,
-    /// The longest pause.
-    #[attr(default = "0s", unused = "whoever does not take them says when")]
+    /// The maximum delay between retries.
+    #[attr(
+        default = "0s",
+        unused = "the component that refuses the records sets the retry delay"
+    )]
     max_interval: Duration,
-    /// By how much pauses grow.
-    #[attr(default = 0.0, unused = "whoever does not take them says when")]
+    /// The factor by which the delay grows.
+    #[attr(
+        default = 0.0,
+        unused = "the component that refuses the records sets the retry delay"
+    )]
     multiplier: f64,
-    /// By how much they differ.
-    #[attr(default = 0.0, unused = "whoever does not take them says when")]
+    /// The jitter applied to the delay.
+    #[attr(
+        default = 0.0,
+        unused = "the component that refuses the records sets the retry delay"
+    )]
     randomization_factor: f64,
 }
 
-/// Headers of records that become attributes.
+/// Copies record headers to resource attributes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct HeaderExtraction {
-    /// Whether they do.
+    /// Whether to copy headers.
     #[attr(default = false)]
     extract_headers: bool,
-    /// Which ones. Each becomes the attribute `kafka.header.NAME` of the resource.
+    /// The headers to copy. Each becomes the resource attribute `kafka.header.NAME`.
     #[attr(default)]
     headers: Vec<String>,
 }
 
-/// When a record counts as read.
+/// When a record is marked as consumed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct MessageMarking {
-    /// Whether that is when it was handed on.
-    #[attr(default = true, unused = "a record counts as read when it is on disk")]
+    /// Whether a record is marked only after it has been forwarded.
+    #[attr(
+        default = true,
+        unused = "a record is marked as consumed when it is on disk"
+    )]
     after_execution: bool,
-    /// Whether one counts that was not taken.
+    /// Whether a refused record is marked too.
     #[attr(
         default = false,
-        unused = "records that cannot be read are skipped, and others are offered until they are taken"
+        unused = "invalid records are skipped, and all others are retried until they are accepted"
     )]
     include_unsuccessful: bool,
 }
 
 type Wrong = (&'static str, String);
 
-/// All signals, with the topics that they have where nothing is said.
+/// Each signal, with its block name and default topic.
 const SIGNALS: [(Signal, &str, &str); 3] = [
     (Signal::Logs, "logs", "otlp_logs"),
     (Signal::Metrics, "metrics", "otlp_metrics"),
@@ -284,7 +304,7 @@ impl TopicsBlock {
             (topic, _) => vec![topic.to_owned()],
         };
         let wanted = wanted(&topics).map_err(|why| format!("topics {why}"))?;
-        // Without a pattern nothing is to be left out, as in Alloy.
+        // As in Alloy, exclusions only apply to patterns.
         if wanted.names.is_some() || self.exclude_topics.is_empty() {
             return Ok(wanted);
         }
@@ -308,14 +328,15 @@ impl Arguments {
         check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
         if !self.group_rebalance_strategy.is_empty() && !self.group_rebalance_strategies.is_empty()
         {
-            let why = "and group_rebalance_strategies are both set, keep the latter";
+            let why = "and group_rebalance_strategies are both set; use only \
+                 group_rebalance_strategies";
             return Err(("group_rebalance_strategy", why.to_owned()));
         }
         let strategies = self.strategies();
         strategies.map_err(|why| ("group_rebalance_strategies", why))?;
         self.initial().map_err(|why| ("initial_offset", why))?;
         if self.heartbeat_interval.is_zero() || self.heartbeat_interval >= self.session_timeout {
-            let why = "must be above zero and below session_timeout";
+            let why = "must be greater than zero and below session_timeout";
             return Err(("heartbeat_interval", why.to_owned()));
         }
         for (signal, name, usual) in SIGNALS {
@@ -335,7 +356,7 @@ impl Arguments {
         }
     }
 
-    /// The topic of a signal whose block names none.
+    /// Returns the topic for a signal whose block sets none.
     fn usual<'a>(&'a self, usual: &'a str) -> &'a str {
         match self.topic.as_str() {
             "" => usual,
@@ -356,7 +377,7 @@ impl Arguments {
         let strategies = names.iter().map(|name| {
             Strategy::named(name).ok_or_else(|| {
                 let known = "\"range\", \"roundrobin\", \"sticky\" or \"cooperative-sticky\"";
-                format!("{name:?} is none: use {known}")
+                format!("unknown strategy {name:?}: expected {known}")
             })
         });
         strategies.collect()
@@ -366,7 +387,9 @@ impl Arguments {
         match self.initial_offset.as_str() {
             "latest" => Ok(End::Latest),
             "earliest" => Ok(End::Earliest),
-            other => Err(format!("{other:?} is neither \"latest\" nor \"earliest\"")),
+            other => Err(format!(
+                "invalid value {other:?}: expected \"latest\" or \"earliest\""
+            )),
         }
     }
 
@@ -389,7 +412,8 @@ impl Arguments {
         let interval = interval.filter(|interval| !interval.is_zero());
         Ok(Options {
             group: self.group_id.clone(),
-            // Each signal has a member of its own, and two of one name would drive each other out.
+            // Each signal is a separate group member, and members with the same instance ID would
+            // fence each other.
             instance: (!instance.is_empty()).then(|| format!("{instance}-{name}")),
             wanted: self.block(signal).wanted(self.usual(usual))?,
             strategies: self.strategies()?,
@@ -412,11 +436,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// The component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A member of a group, for each signal that somebody takes.
+/// Runs one group member for each signal that has consumers.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -427,7 +451,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are read here, so that a bad one changes nothing.
+        // Load the certificates now, so that an invalid one fails the reload.
         arguments.access()?;
         Ok(Self { arguments, ctx })
     }
@@ -447,7 +471,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Reads all signals until one of them fails.
+    /// Consumes all signals until one of them fails.
     async fn read(&self, stop: &CancellationToken) -> Result<(), String> {
         let cluster = self.arguments.access()?.cluster();
         let admission = Arc::new(Admission::new(&self.ctx, &self.arguments.output));
@@ -472,17 +496,17 @@ impl Component {
     }
 }
 
-/// From records to requests.
+/// Converts records to OTLP requests and forwards them.
 struct Records {
     signal: Signal,
     encoding: Encoding,
-    /// Headers that become attributes.
+    /// The headers to copy to resource attributes.
     headers: Vec<String>,
     tenant_header: String,
     admission: Arc<Admission>,
     ctx: ComponentContext,
     stop: CancellationToken,
-    /// Whether it was said that records cannot be read.
+    /// Whether an invalid record has been logged.
     was_said: AtomicBool,
 }
 
@@ -556,7 +580,8 @@ impl Records {
                         topic = &*partition.topic,
                         partition = partition.number,
                         offset = record.offset,
-                        "a record cannot be read and is skipped, as others will be without a word: {refusal}"
+                        "skipping an invalid record; further ones are counted but not logged: \
+                         {refusal}"
                     );
                 }
                 self.admission.refuse(self.signal, tenant, refusal);
@@ -583,7 +608,7 @@ impl Records {
         Some((request, items))
     }
 
-    /// Offers a request until it is taken, or refused for good.
+    /// Retries a group of records until it is accepted or permanently refused.
     async fn forward(&self, tenant: Tenant, group: RecordGroup) {
         let body = bytes::Bytes::from(group.body);
         let consumer = PerRecord {
@@ -609,7 +634,7 @@ impl Records {
                     RefusalKind::Unavailable { retry_after }
                     | RefusalKind::Throttled { retry_after } => retry_after,
                     _ => {
-                        tracing::error!("records are permanent error, dropped: {refusal}");
+                        tracing::error!("dropping records after a permanent error: {refusal}");
                         return;
                     }
                 },
@@ -617,7 +642,7 @@ impl Records {
             let pause = pause.max(Duration::from_millis(100));
             let _ = tokio::time::timeout(pause, self.stop.cancelled()).await;
         }
-        // They were not taken: they must not count as such.
+        // The records were not accepted. Returning would commit their offsets.
         std::future::pending::<()>().await;
     }
 
@@ -631,8 +656,8 @@ impl Records {
 impl Reader for Records {
     fn assigned(&self, member: &str, partitions: &[Partition]) {
         let (signal, partitions) = (self.signal, partitions.len());
-        tracing::info!(%signal, partitions, member, "reading as a member of the group");
-        let health = Health::healthy("reads as a member of the group");
+        tracing::info!(%signal, partitions, member, "joined the consumer group");
+        let health = Health::healthy("consuming as a member of the group");
         self.ctx.report(health);
     }
 
@@ -669,7 +694,7 @@ mod tests {
     const USUAL: &str = "brokers = [\"a:9092\"]\nprotocol_version = \"2.1.0\"\noutput { }\n";
 
     #[test]
-    fn arguments_are_those_of_alloy() {
+    fn arguments_match_alloy() {
         let arguments = decode::<Arguments>(USUAL).unwrap();
         let options = arguments.options(Signal::Traces, "traces", "otlp_spans");
         let options = options.unwrap();
@@ -701,7 +726,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_can_leave_topics_out() {
+    fn exclude_topics_filters_pattern_matches() {
         let block = TopicsBlock {
             topics: vec!["^log-.*".to_owned()],
             exclude_topics: vec!["^log-test".to_owned()],

@@ -1,4 +1,4 @@
-//! Log lines that come over connections and as datagrams, on their way to become records.
+//! Converts log lines from TCP connections and UDP datagrams to OTLP log records.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -29,38 +29,38 @@ use super::{
     operators::{Text, payload, tell},
 };
 
-/// How long a connection may be silent: senders of logs may have nothing to say for days.
+/// Effectively no idle timeout, because a log sender may be silent for days.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// How long the name of a sender may be looked for: its lines wait meanwhile.
+/// Timeout for the reverse DNS lookup of a sender, whose lines wait in the meantime.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Bytes of the largest datagram.
+/// The maximum size of a datagram.
 const DATAGRAM_BYTES: usize = 64 << 10;
 
-/// Datagrams that are taken in while those before them are written to disk.
+/// How many datagrams are buffered while earlier ones are written to disk.
 const WAITING_MAX: usize = 100;
 
-/// What is made of what senders write.
+/// How input is split, decoded and parsed.
 pub(super) struct Settings {
     pub(super) split: Split,
     pub(super) text: Text,
-    /// Whether what comes at once is one entry.
+    /// Whether each read is one entry.
     pub(super) is_whole: bool,
-    /// How messages of syslog are told apart, if that is what comes.
+    /// The syslog framing, if the input is syslog.
     pub(super) framing: Option<Framing>,
     pub(super) operators: Pipeline,
-    /// Whether records say over which addresses they came.
+    /// Whether to add the `net.*` address attributes to records.
     pub(super) adds_attributes: bool,
 }
 
-/// A listener.
+/// A listener for log lines.
 pub(super) struct Listener {
     settings: Settings,
     way: Way,
     component: Arc<str>,
     failures: Failures,
-    /// What a datagram came over, and a connection.
+    /// The value of the `net.transport` attribute.
     transport: &'static str,
 }
 
@@ -86,7 +86,7 @@ impl Listener {
         }
     }
 
-    /// Takes datagrams until told to stop.
+    /// Receives datagrams until `stop` is cancelled.
     pub(super) async fn receive(
         self: &Arc<Self>,
         socket: &engine::net::Listener,
@@ -121,7 +121,7 @@ impl Listener {
     }
 }
 
-/// The name of a machine, or its address if it has none.
+/// Returns the host name of an address, or the address if it has none.
 async fn name_of(address: IpAddr) -> String {
     let names = timeout(LOOKUP_TIMEOUT, names_of(address)).await;
     let name = names.unwrap_or_default().into_iter().next();
@@ -148,13 +148,13 @@ impl Service for Listener {
     }
 }
 
-/// Bytes of a sender that are no entries yet.
+/// Received bytes that have not been split into entries yet.
 enum Bytes {
     Syslog(Frames),
     Text {
         buffer: Vec<u8>,
         decoder: Decoder,
-        /// A line whose end has not come.
+        /// An incomplete line.
         rest: String,
         splitter: Splitter,
     },
@@ -180,7 +180,7 @@ impl Bytes {
         }
     }
 
-    /// The entries that are there; what is left is one if nothing more comes.
+    /// Returns the complete entries. At the end of the input, the remainder is an entry too.
     fn pieces(&mut self, settings: &Settings, has_more: bool, is_over: bool) -> Vec<String> {
         let (buffer, decoder, rest, splitter) = match self {
             Self::Syslog(frames) => {
@@ -242,10 +242,10 @@ impl Bytes {
     }
 }
 
-/// Entries that were read and not handed on yet.
+/// Entries that have been read but not forwarded yet.
 struct Records {
     listener: Arc<Listener>,
-    /// What all of them have.
+    /// The attributes that all entries get.
     attributes: Map<String, Value>,
     state: State,
 }
@@ -280,7 +280,7 @@ impl Records {
     }
 }
 
-/// Lines of one connection.
+/// Reads lines from one connection.
 pub(super) struct Connection {
     bytes: Bytes,
     records: Records,
@@ -314,11 +314,11 @@ impl Reader for Connection {
     }
 }
 
-/// Lines as datagrams.
+/// Reads lines from datagrams.
 struct Packets {
     records: Records,
     here: Option<SocketAddr>,
-    /// The last sender: the next datagram is mostly one of its.
+    /// The last sender, cached because the next datagram usually has the same one.
     known: Option<SocketAddr>,
 }
 

@@ -1,7 +1,7 @@
-//! Turns Loki's streams into OpenTelemetry logs.
+//! Converts Loki streams to OpenTelemetry logs.
 //!
-//! As in Alloy, each label becomes an attribute of each line's record, with a hint that says which
-//! attributes were labels, and so does structured metadata. The resource stays empty.
+//! As in Alloy, labels and structured metadata become attributes of each log record, and a hint
+//! attribute lists which of them were labels. The resource stays empty.
 //!
 //! ```alloy
 //! otelcol.receiver.loki "default" {
@@ -40,21 +40,21 @@ use protos::{
 
 use super::super::{Output, output::Outputs};
 
-/// The attribute that says which others become labels on the way back to Loki.
+/// The attribute that lists which attributes become labels again when exporting to Loki.
 const HINT: &str = "loki.attribute.labels";
 
-/// The label under which tailed files are known.
+/// The label with the path of a tailed file.
 const FILENAME: &str = "filename";
 
-/// Where the logs go.
+/// Arguments of `otelcol.receiver.loki`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Where the logs go.
+    /// Where to send the logs.
     #[block]
     output: Output,
 }
 
-/// A translator.
+/// The `otelcol.receiver.loki` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
@@ -107,7 +107,7 @@ fn label_copy_bytes(streams: &[Stream]) -> u64 {
     copies.sum()
 }
 
-/// The lines of all streams as one request, observed at this time, in nanoseconds since 1970.
+/// Converts all streams to one request, with `now_nanoseconds` as the observed time.
 fn translate(loki: &Loki, now_nanoseconds: u64) -> Otlp {
     let records = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
@@ -161,7 +161,7 @@ fn attributes(labels: &Labels, entry: &Entry) -> Vec<KeyValue> {
     attributes
 }
 
-/// An attribute of a name that is there already replaces it.
+/// Sets an attribute, replacing any with the same key.
 fn put(attributes: &mut Vec<KeyValue>, key: &str, value: &str) {
     match attributes.iter_mut().find(|present| present.key == key) {
         Some(present) => present.value = Some(text(value)),
@@ -179,7 +179,7 @@ fn text(text: &str) -> AnyValue {
     }
 }
 
-/// The last element of a path, as Go's `path.Base` finds it.
+/// Returns the last element of a path, like Go's `path.Base`.
 fn base_name(path: &str) -> &str {
     let trimmed = path.trim_end_matches('/');
     match (path, trimmed) {
@@ -195,7 +195,7 @@ mod tests {
 
     const NOW: u64 = 1_700_000_000_000_000_000;
 
-    /// Labels, the time, structured metadata, and the record's attributes and time.
+    /// Labels, timestamp and structured metadata, then the expected attributes and time.
     type Case<'a> = (
         &'a [(&'a str, &'a str)],
         i64,
@@ -205,7 +205,7 @@ mod tests {
     );
 
     #[test]
-    fn lines_become_records_as_alloy_makes_them() {
+    fn converts_entries_as_alloy_does() {
         let cases: [Case<'_>; 5] = [
             (&[], 5, &[], &[], 5),
             (&[], 0, &[], &[], NOW),
@@ -233,7 +233,7 @@ mod tests {
                 ],
                 7,
             ),
-            // Metadata that is called like a label takes its place.
+            // Structured metadata overrides a label of the same name.
             (
                 &[("app", "b")],
                 -1,
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_element_of_a_path_is_its_base_name() {
+    fn base_name_matches_go() {
         for (path, expected) in [
             ("/var/log/a.log", "a.log"),
             ("a.log", "a.log"),

@@ -1,4 +1,4 @@
-//! Components that take telemetry from clients.
+//! Components that receive telemetry from clients.
 
 mod admission;
 pub mod datadog;

@@ -1,5 +1,5 @@
-//! What receivers of log lines have in common: where entries begin and end, and the operators that take them
-//! apart.
+//! Settings shared by the log line receivers: splitting into entries, and the operators that parse
+//! them.
 
 use std::time::Duration;
 
@@ -16,45 +16,45 @@ use tokio::time::Instant;
 
 use super::super::failures::Failures;
 
-/// Where an entry ends that is not a line.
+/// How multi-line entries are delimited.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct Multiline {
-    /// A regular expression for what an entry ends with.
+    /// A regular expression that matches the end of an entry.
     #[attr(default)]
     line_end_pattern: String,
-    /// A regular expression for what an entry begins with.
+    /// A regular expression that matches the start of an entry.
     #[attr(default)]
     line_start_pattern: String,
-    /// Whether what the expression finds is left out of entries.
+    /// Whether to remove the matched text from entries.
     #[attr(default = false)]
     omit_pattern: bool,
 }
 
-/// Whether blanks around an entry are a part of it.
+/// Whether whitespace around an entry is kept.
 #[derive(syntax::Arguments, Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Trimming {
-    /// Whether blanks at the beginning of an entry stay.
+    /// Whether to keep leading whitespace.
     #[attr(default = false)]
     preserve_leading_whitespaces: bool,
-    /// Whether blanks at the end of an entry stay.
+    /// Whether to keep trailing whitespace.
     #[attr(default = false)]
     preserve_trailing_whitespaces: bool,
 }
 
-/// What the Collector does with entries that components downstream do not take.
+/// The Collector's retry settings for entries that downstream components refuse.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct RetryOnFailure {
-    /// Whether they are offered again.
+    /// Whether refused entries are retried.
     #[attr(default = false)]
     enabled: bool,
-    /// The pause before the second attempt.
+    /// The delay before the first retry.
     #[attr(default = "1s")]
     initial_interval: Duration,
-    /// After how long they are dropped.
+    /// How long to retry before entries are dropped.
     #[attr(default = "5m")]
     max_elapsed_time: Duration,
-    /// The longest pause.
+    /// The maximum delay between retries.
     #[attr(default = "30s")]
     max_interval: Duration,
 }
@@ -68,7 +68,7 @@ impl Multiline {
             )),
             [false, false] => Err((
                 "line_end_pattern",
-                "cannot be set beside line_start_pattern".to_owned(),
+                "cannot be set together with line_start_pattern".to_owned(),
             )),
             [is_end, _] => {
                 let name = ["line_start_pattern", "line_end_pattern"][usize::from(is_end)];
@@ -78,9 +78,9 @@ impl Multiline {
     }
 
     fn boundary(&self) -> Result<Boundary, String> {
-        // `^` and `$` stand for the ends of lines.
+        // `^` and `$` match at line boundaries.
         let compile = |source: &str| {
-            search(&format!("(?m){source}")).map_err(|error| format!("cannot be used: {error}"))
+            search(&format!("(?m){source}")).map_err(|error| format!("is invalid: {error}"))
         };
         match self.line_start_pattern.as_str() {
             "" => compile(&self.line_end_pattern).map(Boundary::End),
@@ -90,10 +90,10 @@ impl Multiline {
 }
 
 impl Trimming {
-    /// What is an entry, of so many bytes at most.
+    /// Returns the rules for splitting input into entries of at most `bytes_max`.
     ///
     /// # Errors
-    /// If the patterns are none.
+    /// If a pattern is invalid.
     pub(super) fn split(
         self,
         multiline: Option<&Multiline>,
@@ -110,17 +110,17 @@ impl Trimming {
     }
 }
 
-/// How text is encoded.
+/// The character encoding of the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Text {
     pub(super) charset: Charset,
-    /// Whether it is no text at all, and bodies are bytes.
+    /// Whether the input is binary, so that bodies are bytes.
     pub(super) is_bytes: bool,
 }
 
 impl Text {
     /// # Errors
-    /// If there is no such encoding.
+    /// If the encoding is unknown.
     pub(super) fn new(name: &str) -> Result<Self, String> {
         let (charset, is_bytes) = match name.to_ascii_lowercase().as_str() {
             "" | "utf-8" | "utf8" | "utf-8-raw" | "utf8-raw" | "ascii" | "us-ascii" => {
@@ -128,7 +128,7 @@ impl Text {
             }
             "utf-16" | "utf16" | "utf-16le" => (UTF_16LE.into(), false),
             "utf-16be" => (UTF_16BE.into(), false),
-            // Each byte has a letter of its own there, so that none is lost.
+            // This encoding maps every byte to a distinct character, so nothing is lost.
             "nop" => (X_USER_DEFINED.into(), true),
             other => {
                 let charset = Charset::named(other);
@@ -140,10 +140,10 @@ impl Text {
     }
 }
 
-/// The operators that a configuration names.
+/// Builds the configured operators.
 ///
 /// # Errors
-/// Which of them cannot be used, by its place, and why.
+/// The index of the invalid operator, and the reason.
 pub(super) fn pipeline(operators: &[Object]) -> Result<Pipeline, (usize, String)> {
     let operators = operators.iter().enumerate().map(|(place, operator)| {
         let json = json(&Value::Object(operator.clone()));
@@ -155,7 +155,7 @@ pub(super) fn pipeline(operators: &[Object]) -> Result<Pipeline, (usize, String)
     })
 }
 
-/// A value of the language as operators know it.
+/// Converts a configuration value to the JSON that operators are built from.
 fn json(value: &Value) -> Result<Json, String> {
     Ok(match value {
         Value::Null | Value::Unknown => Json::Null,
@@ -176,11 +176,16 @@ fn json(value: &Value) -> Result<Json, String> {
                 .map(|(name, value)| Ok((name.clone(), json(value)?)));
             Json::Object(fields.collect::<Result<Map<_, _>, String>>()?)
         }
-        other => return Err(format!("{} cannot be a setting", other.describe())),
+        other => {
+            return Err(format!(
+                "{} is not a valid operator setting",
+                other.describe()
+            ));
+        }
     })
 }
 
-/// Says what has gone wrong with entries, once in a while for each operator.
+/// Logs operator failures, rate-limited per operator.
 pub(super) fn tell(failures: &Failures, component: &str, state: &mut State) {
     for failure in state.take_failures() {
         let (operator, why) = (&failure.operator, &failure.why);
@@ -189,13 +194,13 @@ pub(super) fn tell(failures: &Failures, component: &str, state: &mut State) {
                 component,
                 operator,
                 times,
-                "an operator cannot handle an entry: {why}"
+                "an operator failed to process an entry: {why}"
             );
         }
     }
 }
 
-/// Entries as a payload.
+/// Encodes entries as an OTLP payload.
 pub(super) fn payload(entries: Vec<Entry>) -> Payload {
     let items = entries.len() as u64;
     let bytes = stanza::encode(entries);
@@ -210,7 +215,7 @@ mod tests {
 
     #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
     struct Operators {
-        /// Some.
+        /// The operators under test.
         #[attr]
         operators: Vec<Object>,
     }
@@ -245,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_have_the_names_that_the_collector_gives_them() {
+    fn encoding_names_match_the_collector() {
         for (name, expected) in [
             ("utf-8", Some(("UTF-8", false))),
             ("utf8-raw", Some(("UTF-8", false))),

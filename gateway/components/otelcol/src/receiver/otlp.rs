@@ -1,4 +1,4 @@
-//! Receives OTLP over gRPC and HTTP, and answers when the data is on disk.
+//! Receives OTLP over gRPC and HTTP, and responds once the data is on disk.
 //!
 //! ```alloy
 //! otelcol.receiver.otlp "default" {
@@ -45,7 +45,7 @@ use super::{
 pub use arguments::{Arguments, Clustering, Grpc, Http};
 pub use common::tenant::Tenant;
 
-/// The services of OTLP, each with its one method.
+/// The `Export` method of each OTLP service.
 const METHODS: [(&str, Signal); 3] = [
     (
         "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
@@ -61,11 +61,11 @@ const METHODS: [(&str, Signal); 3] = [
     ),
 ];
 
-/// Nothing can be referred to.
+/// The component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Up to two servers in front of one pipeline.
+/// The `otelcol.receiver.otlp` component: a gRPC server, an HTTP server, or both.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -78,7 +78,8 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let component = Self { arguments, ctx };
-        // Certificates, handlers and names are tried here, so that a bad one changes nothing.
+        // Check certificates, handlers and header names now, so that an invalid one fails the
+        // reload.
         component.grpc()?;
         component.http()?;
         Ok(component)
@@ -112,7 +113,7 @@ impl graph::Component for Component {
     }
 }
 
-/// A server that is ready to listen.
+/// A configured server that is not listening yet.
 type Ready<S> = (Address, Server, S);
 
 async fn open<S>(

@@ -1,7 +1,7 @@
-//! Turns Prometheus series into OpenTelemetry metrics.
+//! Converts Prometheus series to OpenTelemetry metrics.
 //!
-//! What a series is (a counter, a part of a histogram) is known from the target that was scraped, or
-//! from the sender's descriptions of its families; without either it is a gauge.
+//! The type of a series (a counter, part of a histogram) comes from the scraped target or from the
+//! sender's metric metadata. Without either, it is a gauge.
 //!
 //! ```alloy
 //! otelcol.receiver.prometheus "default" {
@@ -31,18 +31,18 @@ use protos::{
 
 use super::super::{DebugMetrics, Output, output::Outputs};
 
-/// Where the metrics go.
+/// Arguments of `otelcol.receiver.prometheus`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Where the metrics go.
+    /// Where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A translator.
+/// The `otelcol.receiver.prometheus` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
@@ -102,7 +102,7 @@ impl Component {
             (
                 "incomplete",
                 incomplete,
-                "a histogram or summary came without its count",
+                "a histogram or summary has no count series",
             ),
         ] {
             staged

@@ -1,4 +1,5 @@
-//! Receivers that are one HTTP server: what is left for them to say is what they do with a request.
+//! The component shared by receivers that consist of one HTTP server. They only supply the request
+//! handler.
 
 use std::sync::Arc;
 
@@ -14,34 +15,34 @@ use super::{
     settings::HttpSettings,
 };
 
-/// The arguments of such a receiver.
+/// The arguments of a receiver that consists of one HTTP server.
 pub(super) trait HttpReceiver:
     syntax::Arguments + Clone + PartialEq + Send + Sync + 'static
 {
     /// `host:port` to listen on.
     fn endpoint(&self) -> &str;
 
-    /// How it serves.
+    /// The server settings.
     fn settings(&self) -> &HttpSettings;
 
-    /// Where goes what it takes.
+    /// Where to send the data.
     fn output(&self) -> Output;
 
-    /// What answers the requests that come through `door`.
+    /// Creates the request handler.
     fn room(self, door: HttpIngest) -> impl Room;
 }
 
-/// What is wrong with the address, for the check of all arguments.
+/// Validates the listen address.
 pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), (&'static str, String)> {
     let address = Address::new("tcp", arguments.endpoint()).map(drop);
     address.map_err(|error| ("endpoint", error))
 }
 
-/// It exports nothing.
+/// The component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The server.
+/// Runs the HTTP server of a receiver.
 #[derive(Debug)]
 pub struct Served<A> {
     arguments: A,
@@ -54,7 +55,7 @@ impl<A: HttpReceiver> graph::Component for Served<A> {
 
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
         let component = Self { arguments, ctx };
-        // Certificates and handlers are tried here, so that a bad one changes nothing.
+        // Check certificates and auth handlers now, so that an invalid one fails the reload.
         component.arguments.settings().server()?;
         door(&component.arguments, &component.ctx)?;
         Ok(component)

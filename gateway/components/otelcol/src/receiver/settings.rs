@@ -1,4 +1,4 @@
-//! Where and how receivers serve: the arguments that the servers of several of them have.
+//! The gRPC and HTTP server arguments that several receivers share.
 
 use std::time::Duration;
 
@@ -15,72 +15,72 @@ use syntax::ByteSize;
 
 use super::super::{Handler, ServerTlsBlock};
 
-/// Size limit of gRPC messages where the argument is zero: that of gRPC itself.
+/// The gRPC message size limit if the argument is zero, which is gRPC's own default.
 const GRPC_MESSAGE_SIZE: u64 = 4 << 20;
 
-/// Size limit of HTTP bodies where the argument is zero: that of the Collector.
+/// The HTTP body size limit if the argument is zero, which is the Collector's default.
 const HTTP_BODY_SIZE: u64 = 20 << 20;
 
-/// Size limit of what comes out of a compressed body, unless a larger one may come in: what the
-/// specification of OTLP recommends.
+/// The limit on a decompressed body, as recommended by the OTLP specification. A larger wire limit
+/// raises it.
 const PLAIN_SIZE: u64 = 64 << 20;
 
 type Wrong = (&'static str, String);
 
-/// What gRPC servers have in common.
+/// Arguments common to gRPC servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct GrpcSettings {
-    /// The handler of an `otelcol.auth` component that lets clients in.
+    /// The handler of an `otelcol.auth` component that authenticates clients.
     #[attr]
     pub auth: Option<Handler>,
-    /// Whether the metadata of requests stays with their data, for components downstream.
+    /// Whether to pass request metadata to downstream components.
     #[attr(default = false)]
     pub include_metadata: bool,
-    /// Calls in progress on one connection; zero is 256.
+    /// Maximum number of concurrent calls per connection; 0 means 256.
     #[attr(default = 0)]
     pub max_concurrent_streams: u32,
     /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces the one that has been
     /// idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
-    /// Largest message taken, as it is on the wire. What comes out of a compressed one may have
-    /// 64 MiB, or this where it is more.
+    /// Maximum size of a message on the wire. After decompression, the limit is 64 MiB or this
+    /// value, whichever is larger.
     #[attr(default = "4MiB")]
     pub max_recv_msg_size: ByteSize,
-    /// Bytes that are read from a connection at once: 64 KiB without it. They take no memory while
-    /// nothing comes.
+    /// Bytes read from a connection at a time; 64 KiB by default. Idle connections use no buffer.
     #[attr]
     pub read_buffer_size: Option<ByteSize>,
-    /// `tcp`, or `unix` where `endpoint` is the path of a socket. There Python's grpcio needs the
-    /// option `grpc.default_authority`, for the path that it sends instead is no host name.
+    /// `tcp`, or `unix` if `endpoint` is a socket path. With `unix`, Python's grpcio needs the
+    /// `grpc.default_authority` option, because it otherwise sends the path, which is not a valid
+    /// host name.
     #[attr(default = "tcp")]
     pub transport: String,
-    /// Bytes of answers that may wait for one client.
+    /// Bytes of responses that may be buffered for one client.
     #[attr]
     pub write_buffer_size: Option<ByteSize>,
-    /// How connections are kept and closed.
+    /// Keepalive settings.
     #[block(default)]
     pub keepalive: Keepalive,
-    /// How connections are encrypted; without this block they are not.
+    /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     pub tls: Option<ServerTlsBlock>,
 }
 
-/// How connections are kept and closed.
+/// Keepalive settings of a gRPC server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Keepalive {
-    /// What clients may do with pings. Without this block, anything.
+    /// Limits on client pings. Without this block, there are none.
     #[block]
     pub enforcement_policy: Option<EnforcementPolicy>,
-    /// What the server does.
+    /// Connection lifetimes and server pings.
     #[block(default)]
     pub server_parameters: ServerParameters,
 }
 
-/// What clients may do with pings; the connections of others are closed.
+/// Limits on client pings. Clients that exceed them are disconnected.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct EnforcementPolicy {
-    /// Least time between two pings.
+    /// Minimum time between two pings.
     #[attr(default = "5m")]
     pub min_time: Duration,
     /// Whether a client may ping while it has no call in progress.
@@ -88,43 +88,43 @@ pub struct EnforcementPolicy {
     pub permit_without_stream: bool,
 }
 
-/// How old connections become, and how they are checked.
+/// Connection lifetimes and server pings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct ServerParameters {
-    /// Age at which a connection is asked to close, give or take a tenth; zero is any age.
+    /// Age after which a client is asked to reconnect, with 10% jitter. Zero means no limit.
     #[attr(default = "0s")]
     pub max_connection_age: Duration,
-    /// Time for calls in progress after that; zero is as long as they take.
+    /// How long calls in progress may continue after `max_connection_age`. Zero means no limit.
     #[attr(default = "0s")]
     pub max_connection_age_grace: Duration,
-    /// How long a connection may be without a call; zero is for ever.
+    /// How long a connection may be idle. Zero means no limit.
     #[attr(default = "0s")]
     pub max_connection_idle: Duration,
-    /// How often a silent client is pinged.
+    /// How long a client may be silent before the server pings it.
     #[attr(default = "2h")]
     pub time: Duration,
-    /// Time for its answer.
+    /// How long to wait for the response to a ping.
     #[attr(default = "20s")]
     pub timeout: Duration,
 }
 
-/// What HTTP servers have in common.
+/// Arguments common to HTTP servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct HttpSettings {
-    /// The handler of an `otelcol.auth` component that lets clients in.
+    /// The handler of an `otelcol.auth` component that authenticates clients.
     #[attr]
     pub auth: Option<Handler>,
-    /// Compressions that are taken; the empty name is none.
+    /// The accepted compression algorithms. The empty string means uncompressed.
     #[attr(default = ["", "gzip", "zstd", "zlib", "snappy", "deflate", "lz4"])]
     pub compression_algorithms: Vec<String>,
-    /// How long a connection may be without a request; zero is for ever.
+    /// How long a connection may be idle. Zero means no limit.
     #[attr(default = "1m")]
     pub idle_timeout: Duration,
-    /// Whether the headers of requests stay with their data, for components downstream.
+    /// Whether to pass request headers to downstream components.
     #[attr(default = false)]
     pub include_metadata: bool,
-    /// Whether a connection serves more than one request.
+    /// Whether a connection can be reused for further requests.
     #[attr(default = true)]
     pub keep_alives_enabled: bool,
     /// Age after which a client is asked to reconnect, with 10% jitter, so that a load balancer can move it to another
@@ -135,64 +135,65 @@ pub struct HttpSettings {
     /// idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
-    /// Largest body taken, as it is on the wire. What comes out of a compressed one may have
-    /// 64 MiB, or this where it is more.
+    /// Maximum size of a body on the wire. After decompression, the limit is 64 MiB or this value,
+    /// whichever is larger.
     #[attr(default = "20MiB")]
     pub max_request_body_size: ByteSize,
-    /// Time for the headers of a request.
+    /// Timeout for reading the request headers.
     #[attr(default = "1m")]
     pub read_header_timeout: Duration,
-    /// Time for the body of a request. When zero, a body may take any time as long as it does not
-    /// stand still for 10 s and comes at 1 KiB/s or more.
+    /// Timeout for reading the request body. If zero, a body may take any time, provided that it
+    /// does not stall for 10 s and arrives at 1 KiB/s or more.
     #[attr(default = "0s")]
     pub read_timeout: Duration,
-    /// Time for the answer, from the end of the request on; then the client is told to come back.
-    /// Zero is any time.
+    /// Timeout for responding, measured from the end of the request. When it expires, the client
+    /// gets a retryable error. Zero means no limit.
     #[attr(default = "30s")]
     pub write_timeout: Duration,
-    /// What pages of other origins may do; without this block, nothing.
+    /// CORS settings. Without this block, cross-origin requests are not allowed.
     #[block]
     pub cors: Option<Cors>,
-    /// How connections are encrypted; without this block they are not.
+    /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     pub tls: Option<ServerTlsBlock>,
 }
 
-/// What pages of other origins may do.
+/// CORS settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Cors {
-    /// Headers that they may send, besides those that they always may; `*` is any.
+    /// Request headers to allow in addition to the CORS-safelisted ones. `*` allows all.
     #[attr(default = ["X-Requested-With"])]
     pub allowed_headers: Vec<String>,
-    /// Origins that may send; one `*` in each stands for any text.
+    /// The allowed origins. Each may contain one `*` wildcard.
     #[attr(default)]
     pub allowed_origins: Vec<String>,
-    /// Headers of the answer that they may read.
+    /// Response headers that scripts may read.
     #[attr(default)]
     pub exposed_headers: Vec<String>,
-    /// How long a browser may remember this, in seconds; zero leaves it to the browser.
+    /// How long a browser may cache a preflight response, in seconds. Zero uses the browser's
+    /// default.
     #[attr(default = 0)]
     pub max_age: u32,
 }
 
 impl GrpcSettings {
-    /// Where to listen.
+    /// Returns the listen address.
     pub fn address(&self, endpoint: &str) -> Result<Address, String> {
         Address::new(&self.transport, endpoint)
     }
 
-    /// Largest message on the wire, in bytes.
+    /// Maximum message size on the wire, in bytes.
     pub fn message_max(&self) -> u64 {
         positive(self.max_recv_msg_size.bytes()).unwrap_or(GRPC_MESSAGE_SIZE)
     }
 
-    /// Largest message after decompression, in bytes.
+    /// Maximum message size after decompression, in bytes.
     pub fn plain_max(&self) -> u64 {
         self.message_max().max(PLAIN_SIZE)
     }
 
-    /// What connections may do.
+    /// Returns the connection limits.
     pub fn limits(&self) -> Limits {
         let defaults = Limits::default();
         let parameters = &self.keepalive.server_parameters;
@@ -224,10 +225,10 @@ impl GrpcSettings {
         }
     }
 
-    /// The server before it listens.
+    /// Builds the server.
     ///
     /// # Errors
-    /// If its certificates cannot be used.
+    /// If the TLS settings are invalid.
     pub fn server(&self) -> Result<Server, String> {
         let versions = Versions::Http2;
         let tls = self
@@ -249,30 +250,30 @@ impl HttpSettings {
         codecs.map_err(|error| ("compression_algorithms", error))
     }
 
-    /// The compressions that are taken.
+    /// Returns the accepted compression codecs.
     pub fn codecs(&self) -> Result<Vec<Codec>, String> {
         let codec = |name: &String| {
             Codec::from_content_encoding(name).ok_or_else(|| {
                 format!(
-                    "{name:?} is not supported, use some of \"\", \"gzip\", \"zstd\", \"zlib\", \
-                     \"deflate\", \"snappy\", \"x-snappy-framed\" and \"lz4\""
+                    "{name:?} is not supported: expected \"\", \"gzip\", \"zstd\", \"zlib\", \
+                     \"deflate\", \"snappy\", \"x-snappy-framed\" or \"lz4\""
                 )
             })
         };
         self.compression_algorithms.iter().map(codec).collect()
     }
 
-    /// Largest body on the wire, in bytes.
+    /// Maximum body size on the wire, in bytes.
     pub fn body_max(&self) -> u64 {
         positive(self.max_request_body_size.bytes()).unwrap_or(HTTP_BODY_SIZE)
     }
 
-    /// Largest body after decompression, in bytes.
+    /// Maximum body size after decompression, in bytes.
     pub fn plain_max(&self) -> u64 {
         self.body_max().max(PLAIN_SIZE)
     }
 
-    /// What connections may do.
+    /// Returns the connection limits.
     pub fn limits(&self) -> Limits {
         let defaults = Limits::default();
         Limits {
@@ -285,10 +286,10 @@ impl HttpSettings {
         }
     }
 
-    /// The server before it listens.
+    /// Builds the server.
     ///
     /// # Errors
-    /// If its certificates cannot be used.
+    /// If the TLS settings are invalid.
     pub fn server(&self) -> Result<Server, String> {
         let versions = Versions::All;
         let tls = self
@@ -309,7 +310,7 @@ impl Cors {
         self.rules().map(|_| ())
     }
 
-    /// The rules of the block.
+    /// Compiles the CORS rules.
     pub fn rules(&self) -> Result<CorsRules, String> {
         let Self {
             allowed_origins,
@@ -333,7 +334,7 @@ fn connections(max_connections: u32) -> usize {
     }
 }
 
-/// A duration that is not zero.
+/// Returns `None` for a zero duration.
 fn some(duration: Duration) -> Option<Duration> {
     Some(duration).filter(|duration| !duration.is_zero())
 }

@@ -1,4 +1,5 @@
-//! HTTP servers that take spans in other formats than OTLP, and answer 202 when these are on disk.
+//! The HTTP handler for spans in formats other than OTLP. It responds with 202 once they are on
+//! disk.
 
 use engine::net::answer::{Answer, only_post, plain, refuse};
 use http::{Method, StatusCode, request::Parts};
@@ -10,8 +11,8 @@ use super::{
     http::{HttpIngest, Room},
 };
 
-/// A server for a path, or for all. Its `form` says of each request how its body is written, or what its sender
-/// is to hear.
+/// Handles one path, or all if `path` is `None`. `form` returns the format of a request's body, or
+/// an error response.
 pub(super) struct Spans<F> {
     pub(super) door: HttpIngest,
     pub(super) path: Option<&'static str>,
@@ -25,7 +26,7 @@ impl<F: Fn(&Parts) -> Result<Form, Box<Answer>> + Send + Sync + 'static> Room fo
 
     async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
         if let Some(path) = self.path.filter(|path| head.uri.path() != *path) {
-            let text = format!("no such path, spans go to {path}\n");
+            let text = format!("no such path; send spans to {path}\n");
             return Ok(plain(StatusCode::NOT_FOUND, text));
         }
         if head.method != Method::POST {

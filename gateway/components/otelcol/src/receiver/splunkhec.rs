@@ -1,4 +1,5 @@
-//! Receives events as Splunk's HTTP Event Collector (HEC) does, and answers when they are on disk.
+//! Receives events over the Splunk HTTP Event Collector (HEC) protocol, and responds once they are
+//! on disk.
 //!
 //! ```alloy
 //! otelcol.receiver.splunkhec "default" {
@@ -46,59 +47,60 @@ use super::{
     settings::HttpSettings,
 };
 
-/// The attribute that keeps the token of a sender.
+/// The resource attribute for the client's token.
 const TOKEN: &str = "com.splunk.hec.access_token";
 
-/// The server, and where the events go.
+/// Arguments of `otelcol.receiver.splunkhec`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = check)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "localhost:8088")]
     endpoint: String,
-    /// The path for events that are no JSON.
+    /// The URL path for raw events.
     #[attr(default = "/services/collector/raw")]
     raw_path: String,
-    /// The path where senders ask how the server is.
+    /// The URL path for health checks.
     #[attr(default = "/services/collector/health")]
     health_path: String,
-    /// Whether each line at `raw_path` is an event (`line`), or the whole body (`none`).
+    /// Whether each line sent to `raw_path` is an event (`line`), or the whole body is one
+    /// (`none`).
     #[attr(default = Splitting::Line)]
     splitting: Splitting,
-    /// Whether the token of a sender is kept, as the attribute `com.splunk.hec.access_token` of the resource.
+    /// Whether to keep the client's token in the resource attribute `com.splunk.hec.access_token`.
     #[attr(default = false)]
     access_token_passthrough: bool,
-    /// Under which attributes of the resource it is kept where events come from.
+    /// The resource attributes that HEC metadata is mapped to.
     #[block(default)]
     hec_metadata_to_otel_attrs: Names,
     #[squash]
     settings: HttpSettings,
-    /// Where the events go.
+    /// Where to send the events.
     #[block]
     output: LogsAndMetrics,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What is an event in a body that is no JSON.
+/// How a raw body is split into events.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Splitting {
-    /// Each line.
+    /// Each line is an event.
     #[keyword("line")]
     Line,
-    /// All of it.
+    /// The whole body is one event.
     #[keyword("none")]
     None,
 }
 
-/// Attributes of the resource.
+/// The resource attributes that HEC metadata is mapped to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Names {
     /// The attribute for the source.
     #[attr(default = "com.splunk.source")]
     source: String,
-    /// The attribute for the type of the source.
+    /// The attribute for the source type.
     #[attr(default = "com.splunk.sourcetype")]
     sourcetype: String,
     /// The attribute for the index.
@@ -120,18 +122,18 @@ impl Default for Names {
     }
 }
 
-/// Where the events go.
+/// Where to send the events.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct LogsAndMetrics {
-    /// Who takes metrics.
+    /// The consumers of metric events.
     #[attr(default)]
     metrics: Vec<ConsumerHandle>,
-    /// Who takes all other events.
+    /// The consumers of all other events.
     #[attr(default)]
     logs: Vec<ConsumerHandle>,
 }
 
-/// A server.
+/// The `otelcol.receiver.splunkhec` component.
 pub type Component = Served<Arguments>;
 
 impl HttpReceiver for Arguments {
@@ -160,13 +162,13 @@ impl HttpReceiver for Arguments {
     }
 }
 
-/// What senders talk to.
+/// Handles HEC requests.
 struct Collector {
     door: HttpIngest,
     arguments: Arguments,
 }
 
-/// What is wrong with the events of a request, if that is why it was refused.
+/// The parse failure of a request, kept for the error response.
 type Wrong = Arc<OnceLock<Failure>>;
 
 impl Room for Collector {
@@ -179,7 +181,7 @@ impl Room for Collector {
         if path == health || path.strip_prefix(health) == Some("/1.0") {
             return Ok(say(StatusCode::OK, "HEC is healthy", 17, None));
         }
-        // Docker asks so before it starts a container.
+        // Docker's Splunk log driver sends this check before it starts a container.
         if head.method == Method::OPTIONS {
             return Ok(plain(StatusCode::OK, ""));
         }
@@ -244,7 +246,7 @@ impl Collector {
         }
     }
 
-    /// Takes logs and metrics of a request, of which each has a part.
+    /// Admits the logs and the metrics of a request, which may contain both.
     async fn events(
         &self,
         first: Signal,
@@ -267,7 +269,7 @@ impl Collector {
                 let events = events.map_err(|failure| note(&wrong, failure))?;
                 if events.has_others && !is_taken {
                     return Err(FormatError::new(format!(
-                        "there are other events than {signal}"
+                        "the request has events other than {signal}"
                     )));
                 }
                 has_others.store(events.has_others, Ordering::Relaxed);
@@ -289,7 +291,7 @@ impl Collector {
         Ok(())
     }
 
-    /// How a text is translated, whose origin stands in the query.
+    /// Returns the translator for a raw body, whose metadata is in the query string.
     fn raw(&self, uri: &Uri, options: Options, wrong: Wrong) -> Result<Form, Box<Answer>> {
         let get = |wanted: &str| {
             let mut pairs = query_pairs(uri.query().unwrap_or_default());
@@ -330,7 +332,7 @@ impl Collector {
     }
 }
 
-/// Keeps what is wrong for the answer.
+/// Records a parse failure for the error response.
 fn note(wrong: &Wrong, failure: Failure) -> FormatError {
     let error = failure.clone().into();
     // The translation is repeated with more memory, or refused as too large.
@@ -340,7 +342,7 @@ fn note(wrong: &Wrong, failure: Failure) -> FormatError {
     error
 }
 
-/// An answer as Splunk gives it.
+/// Builds a response in Splunk's format.
 fn say(status: StatusCode, text: &str, code: u32, event: Option<usize>) -> Answer {
     let mut said = json!({"text": text, "code": code});
     if let Some(event) = event {
@@ -352,7 +354,7 @@ fn say(status: StatusCode, text: &str, code: u32, event: Option<usize>) -> Answe
     answer
 }
 
-/// A refusal that is not about the events.
+/// Builds the response for a refusal that is not a parse failure.
 fn refuse(refusal: &Refusal) -> Answer {
     let (status, code) = match refusal.kind {
         RefusalKind::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, 9),

@@ -1,7 +1,8 @@
-//! Takes messages of syslog over TCP, TLS and UDP.
+//! Receives syslog messages over TCP, TLS and UDP.
 //!
-//! Syslog knows no acknowledgement. Messages are on disk before more is read from a connection, so that a sender has to
-//! wait where they cannot be taken; datagrams for which there is no room are lost and counted.
+//! Syslog has no acknowledgements. Over TCP, messages are written to disk before more is read,
+//! which applies backpressure to the sender. Datagrams that cannot be buffered are dropped and
+//! counted.
 //!
 //! ```alloy
 //! otelcol.receiver.syslog "default" {
@@ -42,61 +43,64 @@ use super::{
     tcplog::{check_address, check_log_size, encryption},
 };
 
-/// How messages are written, and where to listen.
+/// Arguments of `otelcol.receiver.syslog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Whether messages without a priority are taken as they are. Others are a failure, of which `on_error` says what
-    /// becomes.
+    /// Whether to accept messages without a priority. If false, they are handled according to
+    /// `on_error`.
     #[attr(default = false)]
     allow_skip_pri_header: bool,
-    /// Whether messages come with their length in front. They are told apart by themselves, whatever is said here.
+    /// Whether messages are prefixed with their length. Octet counting is detected automatically,
+    /// regardless of this setting.
     #[attr(default = false)]
     enable_octet_counting: bool,
-    /// The time zone of times that do not say theirs.
+    /// The time zone for timestamps that have none.
     #[attr(default = "UTC")]
     location: String,
-    /// Bytes that a message may have which comes with its length in front.
-    #[attr(default = 0, unused = "longer ones are read, too, up to max_log_size")]
+    /// Maximum size of an octet-counted message.
+    #[attr(default = 0, unused = "messages are accepted up to max_log_size")]
     max_octets: usize,
-    /// What ends a message without a length: `"LF"` or `"NUL"`. Without it both do.
+    /// The trailer of messages without octet counting: `"LF"` or `"NUL"`. By default, both are
+    /// accepted.
     #[attr]
     non_transparent_framing_trailer: Option<Trailer>,
-    /// What becomes of a message that cannot be read: `"send"`, `"send_quiet"`, `"drop"` or `"drop_quiet"`.
+    /// What to do with a message that cannot be parsed: `"send"`, `"send_quiet"`, `"drop"` or
+    /// `"drop_quiet"`.
     #[attr(default = OnError::Send)]
     on_error: OnError,
-    /// How messages are written. One in the form of the other standard is read as what it is.
+    /// The syslog format. Messages in the other format are detected and parsed too.
     #[attr(default = Protocol::Rfc5424)]
     protocol: Protocol,
-    /// What the Collector does with entries that components downstream do not take.
-    #[block(unused = "senders over TCP wait until their messages are taken")]
+    /// The Collector's retry settings for entries that downstream components refuse.
+    #[block(unused = "TCP senders are blocked until their messages are accepted")]
     retry_on_failure: Option<RetryOnFailure>,
-    /// Messages over connections.
+    /// Enables and configures the TCP listener.
     #[block]
     tcp: Option<Tcp>,
-    /// Messages as datagrams.
+    /// Enables and configures the UDP listener.
     #[block]
     udp: Option<Udp>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
-    /// Where the records go.
+    /// Where to send the logs.
     #[block]
     output: Output,
 }
 
-/// How messages are written.
+/// The syslog format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// As RFC 3164 says.
+    /// RFC 3164 (BSD syslog).
     #[keyword("rfc3164")]
     Rfc3164,
-    /// As RFC 5424 says.
+    /// RFC 5424.
     #[keyword("rfc5424")]
     Rfc5424,
 }
 
-/// What ends a message.
+/// The byte that ends a message.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trailer {
     /// A line feed.
@@ -107,41 +111,41 @@ pub enum Trailer {
     Zero,
 }
 
-/// What becomes of a message that cannot be read.
+/// What to do with a message that cannot be parsed.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
-    /// It is handed on as it is, and that is logged.
+    /// Forward it unparsed, and log the error.
     #[keyword("send")]
     Send,
-    /// It is handed on as it is.
+    /// Forward it unparsed.
     #[keyword("send_quiet")]
     SendQuiet,
-    /// It is dropped, and that is logged.
+    /// Drop it, and log the error.
     #[keyword("drop")]
     Drop,
-    /// It is dropped.
+    /// Drop it.
     #[keyword("drop_quiet")]
     DropQuiet,
 }
 
-/// Messages over connections.
+/// The TCP listener.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Tcp {
     /// `host:port` to listen on.
     #[attr]
     listen_address: String,
-    /// Bytes that an entry may have, from `"64KiB"` on. What is longer is cut off.
+    /// Maximum size of an entry, at least `"64KiB"`. Longer entries are truncated.
     #[attr(default = "1MiB")]
     max_log_size: ByteSize,
     #[squash]
     lines: Lines,
-    /// How connections are encrypted; without this block they are not.
+    /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     tls: Option<ServerTlsBlock>,
 }
 
-/// Messages as datagrams.
+/// The UDP listener.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Udp {
@@ -150,40 +154,40 @@ pub struct Udp {
     listen_address: String,
     #[squash]
     lines: Lines,
-    /// How many datagrams are read at the same time.
-    #[block(name = "async", unused = "datagrams are read as fast as they come")]
+    /// The Collector's concurrency settings for reading datagrams.
+    #[block(name = "async", unused = "datagrams are read as fast as they arrive")]
     readers: Option<Async>,
 }
 
-/// How the Collector reads datagrams.
+/// The Collector's concurrency settings for reading datagrams.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Async {
-    /// Datagrams that wait.
+    /// Maximum number of queued datagrams.
     #[attr(default = 100)]
     max_queue_length: i64,
-    /// How many are processed at the same time.
+    /// Number of concurrent processors.
     #[attr(default = 1)]
     processors: i64,
-    /// How many are read at the same time.
+    /// Number of concurrent readers.
     #[attr(default = 1)]
     readers: i64,
 }
 
-/// How messages are told apart.
+/// How input is split into messages.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Lines {
-    /// Whether records say over which addresses they came, in attributes that begin with `net.`.
+    /// Whether to add the local and peer addresses as `net.*` attributes.
     #[attr(default = false)]
     add_attributes: bool,
-    /// The encoding of messages by its name at IANA.
+    /// The IANA name of the character encoding.
     #[attr(default)]
     encoding: String,
-    /// Whether what comes at once is one message.
+    /// Whether each packet is one message.
     #[attr(default = false)]
     one_log_per_packet: bool,
     #[squash]
     trimming: Trimming,
-    /// Where a message ends, if its form does not tell.
+    /// How messages are delimited if their framing does not determine it.
     #[block]
     multiline: Option<Multiline>,
 }
@@ -217,10 +221,10 @@ impl Arguments {
             return Err(("tcp", why.to_owned()));
         }
         let operators = self.operators().map(drop);
-        operators.map_err(|why| ("protocol", format!("cannot be used: {why}")))
+        operators.map_err(|why| ("protocol", format!("is invalid: {why}")))
     }
 
-    /// What reads messages.
+    /// Builds the syslog parser.
     fn operators(&self) -> Result<Pipeline, String> {
         let text = |text: &str| Value::from(text);
         let mut operator = Object::default();
@@ -282,11 +286,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// The component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Listeners.
+/// The `otelcol.receiver.syslog` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -297,7 +301,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load the certificates now, so that an invalid one fails the reload.
         let tls = arguments.tcp.as_ref().and_then(|tcp| tcp.tls.as_ref());
         encryption(tls)?;
         Ok(Self { arguments, ctx })
@@ -355,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_messages_are_whole() {
+    fn max_octets_does_not_truncate_messages() {
         let text = "max_octets = 5\nudp {\nlisten_address = \":514\"\n}\noutput { }";
         let arguments = decode::<Arguments>(text).unwrap();
         let lines = &arguments.udp.as_ref().unwrap().lines;
@@ -364,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused_by_name() {
+    fn errors_name_the_invalid_argument() {
         let check = |text: &str| decode::<Arguments>(&format!("{text}\noutput {{ }}"));
         let tcp = "tcp {\nlisten_address = \":514\"\n}";
         let arguments = check(tcp).unwrap();

@@ -1,7 +1,7 @@
-//! Takes log lines over TCP.
+//! Receives log lines over TCP.
 //!
-//! Such a sender hears no answer. Lines are on disk before more is read from a connection, so that it has to wait where
-//! they cannot be taken; what is under way when either side goes away is lost.
+//! The protocol has no acknowledgements. Lines are written to disk before more is read, which
+//! applies backpressure to the sender. Data in flight is lost if either side stops.
 //!
 //! ```alloy
 //! otelcol.receiver.tcplog "default" {
@@ -35,46 +35,46 @@ use super::{
     operators::{Multiline, RetryOnFailure, Text, Trimming, pipeline},
 };
 
-/// Bytes that an entry may have at least.
+/// The minimum value of `max_log_size`.
 const LOG_SIZE_MIN: u64 = 64 << 10;
 
-/// Where to listen, and what is an entry.
+/// Arguments of `otelcol.receiver.tcplog`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr]
     listen_address: String,
-    /// Whether records say over which addresses they came, in attributes that begin with `net.`.
+    /// Whether to add the local and peer addresses as `net.*` attributes.
     #[attr(default = false)]
     add_attributes: bool,
-    /// The encoding of lines by its name at IANA; `"nop"` makes bytes of each line.
+    /// The IANA name of the character encoding. With `"nop"`, bodies are raw bytes.
     #[attr(default)]
     encoding: String,
-    /// Bytes above which an entry is cut in two, from `"64KiB"` on.
+    /// Maximum size of an entry, at least `"64KiB"`. Longer entries are split.
     #[attr(default = "1MiB")]
     max_log_size: ByteSize,
-    /// Whether what comes at once is one entry, and lines are not told apart.
+    /// Whether each read is one entry, instead of each line.
     #[attr(default = false)]
     one_log_per_packet: bool,
-    /// Where an entry ends that is not a line.
+    /// How multi-line entries are delimited.
     #[block]
     multiline: Option<Multiline>,
-    /// What the Collector does with entries that components downstream do not take.
-    #[block(unused = "senders wait until their lines are taken")]
+    /// The Collector's retry settings for entries that downstream components refuse.
+    #[block(unused = "senders are blocked until their lines are accepted")]
     retry_on_failure: Option<RetryOnFailure>,
-    /// How connections are encrypted; without this block they are not.
+    /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     tls: Option<ServerTlsBlock>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
-    /// Where the records go.
+    /// Where to send the logs.
     #[block]
     output: Output,
 }
 
-/// What is wrong with the size of entries.
+/// Validates `max_log_size`.
 pub(super) fn check_log_size(size: ByteSize) -> Result<(), String> {
     match size.bytes() < LOG_SIZE_MIN {
         true => Err(format!(
@@ -84,17 +84,17 @@ pub(super) fn check_log_size(size: ByteSize) -> Result<(), String> {
     }
 }
 
-/// What is wrong with an address to listen on.
+/// Validates a listen address.
 pub(super) fn check_address(address: &str) -> Result<(), String> {
     match has_port(address) {
         true => Ok(()),
         false => Err(format!(
-            "is {address:?}, and not host:port as in \"0.0.0.0:514\""
+            "must be host:port, such as \"0.0.0.0:514\", but is {address:?}"
         )),
     }
 }
 
-/// How connections are encrypted.
+/// Loads the TLS settings.
 pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<Encryption, String> {
     let tls = tls.map(|tls| tls.speaking(&[])).transpose()?;
     Ok(tls.into())
@@ -121,11 +121,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// The component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A listener.
+/// The `otelcol.receiver.tcplog` component.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -136,7 +136,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load the certificates now, so that an invalid one fails the reload.
         encryption(arguments.tls.as_ref())?;
         arguments.settings()?;
         Ok(Self { arguments, ctx })
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_used_is_refused_by_name() {
+    fn errors_name_the_invalid_argument() {
         let check = |text: &str| decode::<Arguments>(&format!("{text}\noutput {{ }}"));
         let arguments = check("listen_address = \":54526\"").unwrap();
         assert_eq!(arguments.max_log_size.bytes(), 1 << 20);

@@ -1,7 +1,7 @@
-//! Receives Zipkin's spans over HTTP, and answers when they are on disk.
+//! Receives Zipkin spans over HTTP, and responds once they are on disk.
 //!
-//! It takes both versions of the format: the first at paths with `api/v1/spans`, as JSON and as Thrift, the
-//! second at all others, as JSON and as protobuf.
+//! Paths that contain `api/v1/spans` accept version 1 as JSON or Thrift. All other paths accept
+//! version 2 as JSON or protobuf.
 //!
 //! ```alloy
 //! otelcol.receiver.zipkin "default" {
@@ -33,27 +33,27 @@ use super::{
     spans::Spans,
 };
 
-/// The server, and where the spans go.
+/// Arguments of `otelcol.receiver.zipkin`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = check)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:9411")]
     endpoint: String,
-    /// Whether tags that look like numbers or truth values become such.
+    /// Whether to convert tags that look like numbers or booleans to those types.
     #[attr(default = false)]
     parse_string_tags: bool,
     #[squash]
     settings: HttpSettings,
-    /// Where the spans go.
+    /// Where to send the spans.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A server.
+/// The `otelcol.receiver.zipkin` component.
 pub type Component = Served<Arguments>;
 
 impl HttpReceiver for Arguments {
@@ -79,7 +79,7 @@ impl HttpReceiver for Arguments {
     }
 }
 
-/// How the spans of a request are written.
+/// Returns the translator for a request.
 fn form(head: &Parts, parse_string_tags: bool) -> Form {
     let format = format(head.uri.path(), &head.headers);
     Form::Other(Arc::new(move |body, budget| {
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn path_and_type_say_the_format() {
+    fn path_and_content_type_select_the_format() {
         for (path, kind, expected) in [
             ("/api/v1/spans", "application/json", Format::V1Json),
             ("/api/v1/spans", "application/x-thrift", Format::V1Thrift),

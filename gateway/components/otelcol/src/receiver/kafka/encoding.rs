@@ -1,4 +1,4 @@
-//! How records are written, and the request that each becomes.
+//! Kafka message encodings, and their translation to OTLP.
 
 use common::clock;
 use encoding_rs::Encoding as Charset;
@@ -22,30 +22,30 @@ use super::super::admission::complete;
 /// Estimated memory for one parsed JSON value and its OTLP copy.
 const JSON_VALUE_BYTES: u64 = 256;
 
-/// How records are written.
+/// The encoding of record values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Encoding {
-    /// OTLP in protobuf.
+    /// OTLP protobuf.
     Protobuf,
-    /// OTLP in JSON.
+    /// OTLP/JSON.
     Json,
-    /// One span of Jaeger.
+    /// A single Jaeger span.
     Jaeger,
-    /// Spans of Zipkin.
+    /// A list of Zipkin spans.
     Zipkin(Format),
-    /// Bytes that are the body of a log record.
+    /// Raw bytes, used as the body of a log record.
     Raw,
-    /// A text that is.
+    /// Text, used as the body of a log record.
     Text(&'static Charset),
-    /// JSON that is.
+    /// JSON, used as the body of a log record.
     Body,
 }
 
 impl Encoding {
-    /// The one with this name.
+    /// Looks up an encoding by name.
     ///
     /// # Errors
-    /// If there is none for the signal.
+    /// If the signal does not support it.
     pub(super) fn named(signal: Signal, name: &str) -> Result<Self, String> {
         let text = name.strip_prefix("text_");
         let charset = text.and_then(|label| Charset::for_label(label.as_bytes()));
@@ -59,9 +59,10 @@ impl Encoding {
             (Signal::Logs, "raw") => Self::Raw,
             (Signal::Logs, "text") => Self::Text(encoding_rs::UTF_8),
             (Signal::Logs, "json") => Self::Body,
-            (Signal::Logs, _) if text.is_some() => {
-                Self::Text(charset.ok_or_else(|| format!("has no encoding {name:?}"))?)
-            }
+            (Signal::Logs, _) if text.is_some() => Self::Text(
+                charset
+                    .ok_or_else(|| format!("has an unknown character set in encoding {name:?}"))?,
+            ),
             _ => {
                 let others = match signal {
                     Signal::Logs => ", \"raw\", \"text\" or \"json\"",
@@ -72,7 +73,7 @@ impl Encoding {
                 };
                 let known = format!("\"otlp_proto\", \"otlp_json\"{others}");
                 return Err(format!(
-                    "has no encoding {name:?} that is supported: use {known}"
+                    "has the unsupported encoding {name:?}: expected {known}"
                 ));
             }
         })
@@ -137,7 +138,7 @@ impl Encoding {
     }
 }
 
-/// A request with one log record.
+/// Builds a request with one log record.
 fn record(body: Option<Value>, time: i64) -> Vec<u8> {
     let record = LogRecord {
         time_unix_nano: u64::try_from(time).unwrap_or_default(),
@@ -157,7 +158,7 @@ fn record(body: Option<Value>, time: i64) -> Vec<u8> {
     ExportLogsServiceRequest { resource_logs }.encode_to_vec()
 }
 
-/// JSON as a value of OTLP; nothing for `null`.
+/// Converts JSON to an OTLP value. Returns `None` for `null`.
 fn any(json: Json) -> Option<Value> {
     Some(match json {
         Json::Null => return None,
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_read_as_they_are_written() {
+    fn decodes_each_encoding() {
         for (encoding, value, body) in [
             ("raw", &b"a"[..], r#""body":{"bytesValue":"YQ=="}"#),
             ("text", b"a\xff", "\"body\":{\"stringValue\":\"a\u{fffd}\"}"),
@@ -221,7 +222,7 @@ mod tests {
         }
         let zipkin = br#"[{"traceId": "0000000000000001", "id": "0000000000000002", "name": "a"}]"#;
         assert!(read(Signal::Traces, "zipkin_json", zipkin).is_ok());
-        // A span with ids, a name, and a process with a service.
+        // A span with IDs, a name, and a process with a service name.
         let mut span = Vec::new();
         write::bytes(&mut span, 1, &[1; 16]);
         write::bytes(&mut span, 2, &[2; 8]);
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_something_else_is_refused() {
+    fn rejects_invalid_values_and_encodings() {
         for (signal, encoding, value) in [
             (Signal::Logs, "otlp_proto", &b"a line"[..]),
             (Signal::Logs, "otlp_json", b"{"),

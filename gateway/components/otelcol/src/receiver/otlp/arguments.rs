@@ -1,4 +1,4 @@
-//! What stands in the receiver's block: Alloy's arguments, and a block for the tenant.
+//! The arguments of the OTLP receiver: those of Alloy, plus the `tenant` and `clustering` blocks.
 
 use std::{net::SocketAddr, str::FromStr};
 
@@ -13,46 +13,47 @@ use super::super::{
     settings::{GrpcSettings, HttpSettings},
 };
 
-/// The servers, and where the data goes.
+/// Arguments of `otelcol.receiver.otlp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The gRPC server; without this block there is none.
+    /// Enables and configures the gRPC server.
     #[block]
     pub grpc: Option<Grpc>,
-    /// The HTTP server; without this block there is none.
+    /// Enables and configures the HTTP server.
     #[block]
     pub http: Option<Http>,
-    /// Where the tenant's name comes from. Without this block it is the header `X-Scope-OrgID` of
-    /// servers with `include_metadata = true`, and nobody has a tenant elsewhere.
+    /// The header that names the tenant. Without this block, servers with `include_metadata = true`
+    /// use `X-Scope-OrgID`, and others ignore the header. A login takes precedence over the header
+    /// unless the user may delegate. Specific to Corten.
     #[block]
     pub tenant: Option<Tenant>,
-    /// How data is shared out in the cluster. Corten's own block; without it data stays on the node to
-    /// which it came.
+    /// How data is distributed across the cluster. Without this block, data stays on the node that
+    /// received it. Specific to Corten.
     #[block]
     pub clustering: Option<Clustering>,
-    /// Where the data goes.
+    /// Where to send the data.
     #[block]
     pub output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     pub debug_metrics: Option<DebugMetrics>,
 }
 
-/// How data is shared out in the cluster.
+/// How data is distributed across the cluster.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Clustering {
-    /// Whether data goes to the node that owns it. Without a cluster all of it stays here.
+    /// Whether to forward data to the node that owns it. Has no effect without a cluster.
     #[attr]
     enabled: bool,
-    /// What keeps log records together: `resource` or `service`.
+    /// The routing key for log records: `resource` or `service`.
     #[attr(default = Key::Resource)]
     logs_by: Key,
-    /// What keeps data points together: `resource` or `service`.
+    /// The routing key for data points: `resource` or `service`.
     #[attr(default = Key::Resource)]
     metrics_by: Key,
-    /// What keeps spans together: `trace_id`, `resource` or `service`.
+    /// The routing key for spans: `trace_id`, `resource` or `service`.
     #[attr(default = Key::TraceId)]
     traces_by: Key,
 }
@@ -61,14 +62,15 @@ impl Clustering {
     fn check(&self) -> Result<(), (&'static str, String)> {
         for (argument, key) in [("logs_by", self.logs_by), ("metrics_by", self.metrics_by)] {
             if key == Key::TraceId {
-                let why = "must be \"resource\" or \"service\": not all of them have a trace";
+                let why = "must be \"resource\" or \"service\", because only spans always have a \
+                     trace ID";
                 return Err((argument, why.to_owned()));
             }
         }
         Ok(())
     }
 
-    /// What keeps data together, if it is shared out.
+    /// Returns the routing keys, if clustering is enabled.
     pub(super) fn keys(&self) -> Option<Keys> {
         self.enabled.then_some(Keys {
             logs: self.logs_by,
@@ -96,13 +98,13 @@ pub struct Http {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:4318")]
     pub endpoint: String,
-    /// The path that takes logs.
+    /// The URL path for logs.
     #[attr(default = "/v1/logs")]
     pub logs_url_path: String,
-    /// The path that takes metrics.
+    /// The URL path for metrics.
     #[attr(default = "/v1/metrics")]
     pub metrics_url_path: String,
-    /// The path that takes traces.
+    /// The URL path for traces.
     #[attr(default = "/v1/traces")]
     pub traces_url_path: String,
     #[squash]
@@ -116,7 +118,7 @@ impl Arguments {
         match (&self.grpc, &self.http) {
             (None, None) => Err("a receiver needs a grpc or an http block".to_owned()),
             (Some(grpc), Some(http)) if clash(&grpc.endpoint, &http.endpoint) => Err(format!(
-                "grpc and http cannot both listen on {:?}, give one of them another endpoint",
+                "grpc and http cannot both listen on {:?}; change one of the endpoints",
                 grpc.endpoint
             )),
             _ => Ok(()),
@@ -124,7 +126,7 @@ impl Arguments {
     }
 }
 
-/// Whether two endpoints are the same fixed one; port 0 is another port each time.
+/// Whether two endpoints conflict. Port 0 never does, because the system picks a free port.
 fn clash(one: &str, other: &str) -> bool {
     one == other && !SocketAddr::from_str(one).is_ok_and(|address| address.port() == 0)
 }
@@ -135,7 +137,7 @@ impl Grpc {
         address.map_err(|error| ("endpoint", error))
     }
 
-    /// Where to listen.
+    /// Returns the listen address.
     pub fn address(&self) -> Result<Address, String> {
         self.settings.address(&self.endpoint)
     }
@@ -173,7 +175,7 @@ impl Http {
         Ok(())
     }
 
-    /// Where to listen.
+    /// Returns the listen address.
     pub fn address(&self) -> Result<Address, String> {
         Address::new("tcp", &self.endpoint)
     }

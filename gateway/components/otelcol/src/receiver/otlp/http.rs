@@ -33,7 +33,7 @@ use super::{
 
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/x-protobuf");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-/// The paths of OTLP/HTTP.
+/// Routes OTLP/HTTP requests by path.
 #[derive(Debug)]
 pub(super) struct HttpService {
     door: HttpIngest,
@@ -112,7 +112,8 @@ impl HttpService {
         }
     }
 
-    /// A refusal in OTLP/HTTP's words: a status whose body says the same in the request's form.
+    /// Converts a refusal to an OTLP/HTTP error response, whose body is a `Status` in the encoding
+    /// of the request.
     fn refuse(&self, form: Form, refusal: &Refusal) -> Answer {
         let (http, code, delay) = match refusal.kind {
             RefusalKind::Unavailable { retry_after } => (
@@ -143,7 +144,7 @@ impl HttpService {
         );
         let headers = answer.headers_mut();
         if let Some(delay) = delay {
-            // Whole seconds, and never 0: "at once" is what an overloaded server does not want.
+            // Round up to whole seconds, and never send 0, which would invite an immediate retry.
             let seconds = delay.as_secs() + u64::from(delay.subsec_nanos() > 0);
             headers.insert(RETRY_AFTER, seconds.max(1).into());
         }
