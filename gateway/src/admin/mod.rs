@@ -104,7 +104,7 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
             },
         )
         .route("/metrics", get(metrics))
-        .route("/api/v0/component/{*path}", get(exhibit))
+        .route("/api/v0/component/{*path}", get(serve_component_metrics))
         .layer(middleware::from_fn(move |request: Request, next: Next| {
             let access = access.clone();
             async move { access.check(request, next).await }
@@ -234,7 +234,7 @@ async fn metrics(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
 }
 
 /// Serves a component's own metrics endpoint.
-async fn exhibit(State(app): State<Arc<App>>, request: Request) -> Response {
+async fn serve_component_metrics(State(app): State<Arc<App>>, request: Request) -> Response {
     let metrics_endpoints = app.services().metrics_endpoints();
     let Some(shown) = metrics_endpoints.look(request.uri(), request.headers()) else {
         return (
@@ -244,7 +244,11 @@ async fn exhibit(State(app): State<Arc<App>>, request: Request) -> Response {
             .into_response();
     };
     match shown.await {
-        Ok(exhibit) => ([(CONTENT_TYPE, exhibit.content_type)], exhibit.body).into_response(),
+        Ok(serve_component_metrics) => (
+            [(CONTENT_TYPE, serve_component_metrics.content_type)],
+            serve_component_metrics.body,
+        )
+            .into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error + "\n").into_response(),
     }
 }

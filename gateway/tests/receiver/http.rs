@@ -86,7 +86,7 @@ async fn json_is_forwarded_as_protobuf_and_answered_in_json() {
 }
 
 /// Builds a request with a valid span and the given encoded one.
-fn beside_a_good_span(span: &[u8]) -> Bytes {
+fn with_a_valid_span(span: &[u8]) -> Bytes {
     let wrap =
         |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8], content].concat();
     let bad = wrap(1, &wrap(2, &wrap(2, span)));
@@ -105,7 +105,7 @@ async fn invalid_spans_are_rejected_as_partial_success() {
         ),
         (&trace[..], "no span id"),
     ] {
-        let packed = Codec::Gzip.compress(&beside_a_good_span(span));
+        let packed = Codec::Gzip.compress(&with_a_valid_span(span));
         let headers = [("content-encoding", "gzip")];
         let answer = post(gateway.http, "/v1/traces", &headers, packed).await;
         assert_eq!(answer.status, StatusCode::OK);

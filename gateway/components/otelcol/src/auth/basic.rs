@@ -122,7 +122,7 @@ pub struct Htpasswd {
 
 impl Htpasswd {
     /// The error for an htpasswd block without users.
-    fn nobody(&self) -> String {
+    fn no_users_error(&self) -> String {
         match self.file.as_ref().filter(|path| !path.is_empty()) {
             Some(path) => format!("htpasswd: {path} has no users; add a line name:password"),
             None => {
@@ -203,7 +203,7 @@ impl graph::Component for Component {
         if let Some(htpasswd) = &arguments.htpasswd
             && users.is_empty()
         {
-            return Err(htpasswd.nobody());
+            return Err(htpasswd.no_users_error());
         }
         let server = (!users.is_empty()).then(|| users.clone() as Arc<dyn ServerAuth>);
         Ok(Self {

@@ -32,11 +32,11 @@ use super::{
         DebugMetrics,
         handler::{ClientAuth, Handler, HandlerExports},
     },
-    Held,
+    CachedToken,
 };
 
 /// How often the token's expiry is checked.
-const LOOK_INTERVAL: Duration = Duration::from_secs(4);
+const CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 /// A token is renewed this long before it expires, or after half of its lifetime if that is later.
 const MARGIN: Duration = Duration::from_secs(225);
@@ -107,7 +107,7 @@ impl Arguments {
 /// Exports the handler, and renews its token.
 #[derive(Debug)]
 pub struct Component {
-    holder: Arc<Holder>,
+    holder: Arc<TokenCache>,
     handler: Handler,
 }
 
@@ -117,7 +117,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let bank = Bank::new(|name| std::env::var(name).ok())?;
-        let holder = Arc::new(Holder::new(arguments, bank));
+        let holder = Arc::new(TokenCache::new(arguments, bank));
         let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
     }
@@ -135,7 +135,7 @@ impl graph::Component for Component {
                 if SystemTime::now() >= renewal {
                     renewal = self.holder.renew().await;
                 }
-                sleep(LOOK_INTERVAL).await;
+                sleep(CHECK_INTERVAL).await;
             }
         };
         stop.run_until_cancelled(work).await;
@@ -145,19 +145,19 @@ impl graph::Component for Component {
 
 /// The current token and project headers.
 #[derive(Debug)]
-struct Holder {
+struct TokenCache {
     arguments: Arguments,
     bank: Bank,
-    held: Held,
+    held: CachedToken,
     projects: Mutex<HeaderMap>,
 }
 
-impl Holder {
+impl TokenCache {
     fn new(arguments: Arguments, bank: Bank) -> Self {
         Self {
             arguments,
             bank,
-            held: Held::default(),
+            held: CachedToken::default(),
             projects: Mutex::default(),
         }
     }
@@ -165,7 +165,7 @@ impl Holder {
     /// Fetches the token and project headers, and returns when to renew them.
     async fn renew(&self) -> SystemTime {
         let now = SystemTime::now();
-        let found = self.ask().await;
+        let found = self.fetch_token().await;
         let renewal = found.as_ref().map_or(now, |(_, until)| {
             let left = until.duration_since(now).unwrap_or_default();
             *until - MARGIN.min(left / 2)
@@ -174,7 +174,7 @@ impl Holder {
         renewal
     }
 
-    async fn ask(&self) -> Result<(HeaderValue, SystemTime), String> {
+    async fn fetch_token(&self) -> Result<(HeaderValue, SystemTime), String> {
         let credentials = self.bank.find().await?;
         let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
         let project = match given(&self.arguments.project).or_else(|| self.bank.project()) {
@@ -202,7 +202,7 @@ impl Holder {
     }
 }
 
-impl ClientAuth for Holder {
+impl ClientAuth for TokenCache {
     fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
         self.held.apply(headers)?;
         let projects = self.projects.lock().unwrap_or_else(PoisonError::into_inner);

@@ -17,7 +17,8 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 use super::equal;
 
 /// The base64 alphabet of `crypt`.
-const LETTERS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+const CRYPT_ALPHABET: &[u8; 64] =
+    b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// The order in which MD5 crypt encodes the bytes of its digest.
 const MD5_ORDER: [[usize; 3]; 5] = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]];
@@ -202,7 +203,7 @@ fn md5_crypt(mark: &[u8], salt: &[u8], password: &[u8]) -> Vec<u8> {
     let mut written = Vec::with_capacity(22);
     let mut write = |value: u32, letters: u32| {
         let parts = (0..letters).map(|part| (value >> (6 * part)) & 63);
-        written.extend(parts.map(|part| LETTERS[part as usize]));
+        written.extend(parts.map(|part| CRYPT_ALPHABET[part as usize]));
     };
     for places in MD5_ORDER {
         let [high, middle, low] = places.map(|place| u32::from(sum[place]));

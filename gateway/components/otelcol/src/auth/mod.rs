@@ -36,15 +36,15 @@ fn credentials<'a>(headers: &'a HeaderMap, name: &HeaderName, scheme: &str) -> O
 
 /// The current `Authorization` value of a renewed token, or why there is none.
 #[derive(Debug)]
-struct Held(Mutex<Result<HeaderValue, String>>);
+struct CachedToken(Mutex<Result<HeaderValue, String>>);
 
-impl Default for Held {
+impl Default for CachedToken {
     fn default() -> Self {
         Self(Mutex::new(Err("no token has been issued yet".to_owned())))
     }
 }
 
-impl Held {
+impl CachedToken {
     fn hold(&self, token: Result<HeaderValue, String>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = token;
     }

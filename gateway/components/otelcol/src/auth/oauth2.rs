@@ -34,11 +34,11 @@ use super::{
         exporter::blocks::ClientTlsBlock,
         handler::{ClientAuth, Handler, HandlerExports},
     },
-    Held,
+    CachedToken,
 };
 
 /// How often the token's expiry is checked. The HTTP client renews it 10 s before it expires.
-const LOOK_INTERVAL: Duration = Duration::from_secs(4);
+const CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The only supported grant type.
 const CLIENT_CREDENTIALS: &str = "client_credentials";
@@ -196,7 +196,7 @@ fn tls_config(tls: &ClientTlsBlock) -> TlsConfig {
 /// Exports the handler, and renews its token.
 #[derive(Debug)]
 pub struct Component {
-    holder: Arc<Holder>,
+    holder: Arc<TokenCache>,
     handler: Handler,
 }
 
@@ -205,7 +205,7 @@ impl graph::Component for Component {
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        let holder = Arc::new(Holder::new(&arguments)?);
+        let holder = Arc::new(TokenCache::new(&arguments)?);
         let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
     }
@@ -220,7 +220,7 @@ impl graph::Component for Component {
         let work = async {
             loop {
                 self.holder.renew().await;
-                sleep(LOOK_INTERVAL).await;
+                sleep(CHECK_INTERVAL).await;
             }
         };
         stop.run_until_cancelled(work).await;
@@ -230,13 +230,13 @@ impl graph::Component for Component {
 
 /// The current token.
 #[derive(Debug)]
-struct Holder {
+struct TokenCache {
     client: HttpClient,
     timeout: Duration,
-    held: Held,
+    held: CachedToken,
 }
 
-impl Holder {
+impl TokenCache {
     fn new(arguments: &Arguments) -> Result<Self, String> {
         Ok(Self {
             client: HttpClient::new(&arguments.client()?)?,
@@ -244,7 +244,7 @@ impl Holder {
                 Duration::ZERO => Duration::from_secs(10),
                 timeout => timeout,
             },
-            held: Held::default(),
+            held: CachedToken::default(),
         })
     }
 
@@ -263,7 +263,7 @@ impl Holder {
     }
 }
 
-impl ClientAuth for Holder {
+impl ClientAuth for TokenCache {
     fn apply(&self, _metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String> {
         self.held.apply(headers)
     }
@@ -298,7 +298,7 @@ mod tests {
              endpoint_params = {{ audience = [\"x\"] }}"
         ))
         .unwrap();
-        let holder = Holder::new(&arguments).unwrap();
+        let holder = TokenCache::new(&arguments).unwrap();
         let mut headers = HeaderMap::new();
         let error = holder.apply(&Metadata::default(), &mut headers);
         assert!(error.unwrap_err().contains("yet"));

@@ -121,7 +121,7 @@ impl Signing {
     /// Returns the region and service for a request to this URL.
     fn scope(&self, url: &Uri) -> Result<Scope, String> {
         let host = url.host().unwrap_or_default();
-        let said = said_by(host);
+        let said = scope_from_host(host);
         let first = |texts: [&str; 3]| {
             let mut texts = texts.into_iter();
             texts
@@ -147,7 +147,7 @@ impl Signing {
 }
 
 /// Extracts the service and region from an AWS host name.
-fn said_by(host: &str) -> Option<(&str, &str)> {
+fn scope_from_host(host: &str) -> Option<(&str, &str)> {
     let (name, rest) = host.split_once('.')?;
     let (region, domain) = rest.split_once('.')?;
     if name.starts_with("aps-workspaces") {

@@ -50,8 +50,8 @@ use self::intake::{Forwarding, Intake};
 use super::{
     super::{DebugMetrics, Output},
     admission::Form,
-    http::{HttpIngest, Room, content_type},
-    served::{HttpReceiver, Served, check},
+    http::{HttpIngest, RouteHandler, content_type},
+    http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
 };
 
@@ -93,7 +93,7 @@ pub struct Arguments {
 }
 
 /// The `otelcol.receiver.datadog` component.
-pub type Component = Served<Arguments>;
+pub type Component = HttpComponent<Arguments>;
 
 impl HttpReceiver for Arguments {
     fn endpoint(&self) -> &str {
@@ -108,9 +108,9 @@ impl HttpReceiver for Arguments {
         self.output.clone()
     }
 
-    fn room(self, door: HttpIngest) -> impl Room {
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
         Agent {
-            door,
+            ingest,
             trace_ids: Arc::new(TraceIds::new(self.trace_id_cache_size)),
             decode_json_message: self.decode_json_message,
             forwarding: self.intake.as_ref().and_then(Intake::forwarding),
@@ -120,7 +120,7 @@ impl HttpReceiver for Arguments {
 
 /// Acts as a Datadog agent towards tracers, and as the Datadog API towards agents.
 struct Agent {
-    door: HttpIngest,
+    ingest: HttpIngest,
     trace_ids: Arc<TraceIds>,
     decode_json_message: bool,
     forwarding: Option<Forwarding>,
@@ -211,9 +211,9 @@ impl Kind {
     }
 }
 
-impl Room for Agent {
-    fn door(&self) -> &HttpIngest {
-        &self.door
+impl RouteHandler for Agent {
+    fn ingest(&self) -> &HttpIngest {
+        &self.ingest
     }
 
     async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
@@ -221,9 +221,9 @@ impl Room for Agent {
         let known = PATHS.iter().find(|(known, ..)| *known == path);
         let Some((_, kind, status, text)) = known else {
             return Ok(match path {
-                "/info" => say(StatusCode::OK, self.info()),
+                "/info" => text_response(StatusCode::OK, self.info()),
                 "/intake" | "/intake/" => match &self.forwarding {
-                    Some(forwarding) => forwarding.forward(&self.door, head, body).await,
+                    Some(forwarding) => forwarding.forward(&self.ingest, head, body).await,
                     None => plain(
                         StatusCode::METHOD_NOT_ALLOWED,
                         "intake endpoint not enabled\n",
@@ -234,7 +234,7 @@ impl Room for Agent {
                          sketches\n";
                     plain(StatusCode::METHOD_NOT_ALLOWED, text)
                 }
-                _ if OTHERS.contains(&path) => say(StatusCode::OK, "{}"),
+                _ if OTHERS.contains(&path) => text_response(StatusCode::OK, "{}"),
                 _ => plain(
                     StatusCode::NOT_FOUND,
                     "no such path; /info lists the supported ones\n",
@@ -246,14 +246,14 @@ impl Room for Agent {
             return Ok(plain(StatusCode::BAD_REQUEST, "the request is empty\n"));
         }
         let signal = kind.signal();
-        if let Some(reason) = self.door.admission.refuse_unrouted(signal) {
+        if let Some(reason) = self.ingest.admission.refuse_unrouted(signal) {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
-        let codec = self.door.codec(&head.headers)?;
+        let codec = self.ingest.codec(&head.headers)?;
         let form = self.form(*kind, head);
         Ok(
-            match self.door.take(signal, form, codec, head, body).await {
-                Ok(_) => say(*status, *text),
+            match self.ingest.take(signal, form, codec, head, body).await {
+                Ok(_) => text_response(*status, *text),
                 Err(refusal) => refuse(&refusal),
             },
         )
@@ -263,7 +263,7 @@ impl Room for Agent {
 impl Agent {
     /// Returns the `/info` document, from which tracers learn the supported endpoints.
     fn info(&self) -> String {
-        let is_open = |kind: Kind| !self.door.admission.outputs.of(kind.signal()).is_empty();
+        let is_open = |kind: Kind| !self.ingest.admission.outputs.of(kind.signal()).is_empty();
         let paths = PATHS.iter().filter(|(_, kind, ..)| is_open(*kind));
         let paths: Vec<&str> = paths.map(|(path, ..)| *path).collect();
         let info = json!({
@@ -325,7 +325,7 @@ fn tracer(head: &Parts) -> Tracer {
 }
 
 /// Builds a response whose body is JSON or `OK`.
-fn say(status: StatusCode, text: impl Into<String>) -> Answer {
+fn text_response(status: StatusCode, text: impl Into<String>) -> Answer {
     let text = text.into();
     let is_json = text.starts_with('{');
     let mut answer = plain(status, text);

@@ -34,8 +34,8 @@ use super::{
 };
 
 /// The routes of one HTTP receiver.
-pub(super) trait Room: Send + Sync + 'static {
-    fn door(&self) -> &HttpIngest;
+pub(super) trait RouteHandler: Send + Sync + 'static {
+    fn ingest(&self) -> &HttpIngest;
 
     /// Handles a request. Both variants of the result are sent as the response.
     fn answer(
@@ -47,19 +47,19 @@ pub(super) trait Room: Send + Sync + 'static {
 
 /// Builds the service for a receiver's routes.
 pub(super) fn service(
-    room: impl Room,
+    handler: impl RouteHandler,
 ) -> impl Service<Request<Incoming>, Response = Answer, Error = Infallible, Future: Send> + Clone {
-    let room = Arc::new(room);
+    let handler = Arc::new(handler);
     tower::service_fn(move |request: Request<Incoming>| {
-        let room = room.clone();
+        let handler = handler.clone();
         async move {
             let (head, body) = request.into_parts();
-            if let Some(answer) = room.door().preflight(&head) {
+            if let Some(answer) = handler.ingest().preflight(&head) {
                 return Ok(answer);
             }
-            let answer = room.answer(&head, body).await;
+            let answer = handler.answer(&head, body).await;
             let mut answer = answer.unwrap_or_else(|answer| *answer);
-            room.door().decorate(&head, &mut answer);
+            handler.ingest().decorate(&head, &mut answer);
             Ok(answer)
         }
     })

@@ -37,8 +37,8 @@ use serde_json::json;
 use super::{
     super::{DebugMetrics, Output},
     admission::Form,
-    http::{HttpIngest, Room},
-    served::{HttpReceiver, Served, check},
+    http::{HttpIngest, RouteHandler},
+    http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
 };
 
@@ -63,7 +63,7 @@ pub struct Arguments {
 }
 
 /// The `otelcol.receiver.influxdb` component.
-pub type Component = Served<Arguments>;
+pub type Component = HttpComponent<Arguments>;
 
 impl HttpReceiver for Arguments {
     fn endpoint(&self) -> &str {
@@ -78,16 +78,16 @@ impl HttpReceiver for Arguments {
         self.output.clone()
     }
 
-    fn room(self, door: HttpIngest) -> impl Room {
-        Database(door)
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
+        Database(ingest)
     }
 }
 
 /// The subset of the InfluxDB API that writing clients need.
 struct Database(HttpIngest);
 
-impl Room for Database {
-    fn door(&self) -> &HttpIngest {
+impl RouteHandler for Database {
+    fn ingest(&self) -> &HttpIngest {
         &self.0
     }
 
@@ -107,11 +107,11 @@ impl Database {
             // Proxmox checks this before it uses a server.
             "/health" => {
                 let pass = json!({"name": "influxdb", "status": "pass", "version": VERSION});
-                return Ok(say(&pass));
+                return Ok(json_response(&pass));
             }
             // Telegraf first creates a database with a POST. Reads use GET, and are not supported.
             "/query" if head.method == Method::POST => {
-                return Ok(say(&json!({"results": [{"statement_id": 0}]})));
+                return Ok(json_response(&json!({"results": [{"statement_id": 0}]})));
             }
             "/write" | "/api/v2/write" => {}
             _ => {
@@ -125,49 +125,50 @@ impl Database {
         if let Some(reason) = self.0.admission.refuse_unrouted(Signal::Metrics) {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
-        let wrong = Wrong::default();
-        let form = form(head.uri.query().unwrap_or_default(), wrong.clone());
-        let form = form.map_err(|why| Box::new(fail(plain(StatusCode::BAD_REQUEST, ""), &why)))?;
+        let parse_failure = ParseFailure::default();
+        let form = form(head.uri.query().unwrap_or_default(), parse_failure.clone());
+        let form =
+            form.map_err(|why| Box::new(error_response(plain(StatusCode::BAD_REQUEST, ""), &why)))?;
         let codec = self.0.codec(&head.headers)?;
         let taken = self.0.take(Signal::Metrics, form, codec, head, body).await;
-        Ok(match (taken, wrong.get()) {
+        Ok(match (taken, parse_failure.get()) {
             (Ok(_), None) => plain(StatusCode::NO_CONTENT, ""),
             (Ok(_), Some(why)) => {
                 let why = format!("partial write: unable to parse: {why}");
                 let refusal = Refusal::invalid("malformed", why);
-                fail(refuse(&refusal), &refusal.message)
+                error_response(refuse(&refusal), &refusal.message)
             }
             (Err(refusal), _) => {
                 let start = match refusal.kind {
                     RefusalKind::Invalid => "unable to parse: ",
                     _ => "",
                 };
-                fail(refuse(&refusal), &format!("{start}{}", refusal.message))
+                error_response(refuse(&refusal), &format!("{start}{}", refusal.message))
             }
         })
     }
 }
 
 /// The error of the first invalid line in a request.
-type Wrong = Arc<OnceLock<FormatError>>;
+type ParseFailure = Arc<OnceLock<FormatError>>;
 
 /// Adds an error message in InfluxDB's format. Telegraf matches its wording to decide not to retry.
-fn fail(mut answer: Answer, why: &str) -> Answer {
-    let (parts, body) = say(&json!({"error": why})).into_parts();
+fn error_response(mut answer: Answer, why: &str) -> Answer {
+    let (parts, body) = json_response(&json!({"error": why})).into_parts();
     answer.headers_mut().extend(parts.headers);
     *answer.body_mut() = body;
     answer
 }
 
-fn say(what: &serde_json::Value) -> Answer {
-    let mut answer = plain(StatusCode::OK, what.to_string());
+fn json_response(body: &serde_json::Value) -> Answer {
+    let mut answer = plain(StatusCode::OK, body.to_string());
     let kind = HeaderValue::from_static("application/json");
     answer.headers_mut().insert(CONTENT_TYPE, kind);
     answer
 }
 
 /// Returns the translator for a request, with the timestamp precision from its query string.
-fn form(query: &str, wrong: Wrong) -> Result<Form, String> {
+fn form(query: &str, parse_failure: ParseFailure) -> Result<Form, String> {
     let precision = query_pairs(query).find(|(name, _)| name == "precision");
     let (_, precision) = precision.unwrap_or_default();
     let unit = influx::unit(&precision);
@@ -180,7 +181,7 @@ fn form(query: &str, wrong: Wrong) -> Result<Form, String> {
         };
         let translated = influx::translate(body, times, budget)?;
         if let Some(first) = &translated.reason {
-            let _ = wrong.set(first.clone());
+            let _ = parse_failure.set(first.clone());
         }
         Ok(translated)
     })))
@@ -197,7 +198,11 @@ mod tests {
             ("db=a&precision=ms", true),
             ("precision=day", false),
         ] {
-            assert_eq!(form(query, Wrong::default()).is_ok(), is_known, "{query}");
+            assert_eq!(
+                form(query, ParseFailure::default()).is_ok(),
+                is_known,
+                "{query}"
+            );
         }
     }
 }

@@ -133,9 +133,9 @@ pub struct Compact {
     settings: agent::Settings,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
-fn check(address: Result<Address, String>) -> Result<(), Wrong> {
+fn check(address: Result<Address, String>) -> Result<(), ArgumentError> {
     address.map(drop).map_err(|error| ("endpoint", error))
 }
 
@@ -160,25 +160,25 @@ impl Protocols {
 }
 
 impl Grpc {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check(self.settings.address(&self.endpoint))
     }
 }
 
 impl ThriftHttp {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
 }
 
 impl Binary {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
 }
 
 impl Compact {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
 }
@@ -212,7 +212,7 @@ impl graph::Component for Component {
             http.settings
                 .server()
                 .map_err(|error| format!("thrift_http: {error}"))?;
-            component.door(&http.settings)?;
+            component.ingest(&http.settings)?;
         }
         Ok(component)
     }
@@ -273,7 +273,7 @@ impl Component {
         ))
     }
 
-    fn door(&self, settings: &HttpSettings) -> Result<HttpIngest, String> {
+    fn ingest(&self, settings: &HttpSettings) -> Result<HttpIngest, String> {
         HttpIngest::of(settings, &self.ctx, &self.arguments.output)
     }
 
@@ -302,7 +302,7 @@ impl Component {
         let listeners = self.ctx.services().listeners();
         let server = settings.server()?;
         let service = service(Spans {
-            door: self.door(settings)?,
+            ingest: self.ingest(settings)?,
             path: Some("/api/traces"),
             form,
         });

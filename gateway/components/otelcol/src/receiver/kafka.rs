@@ -23,10 +23,6 @@
 //!     }
 //! }
 //! ```
-//!
-//! The group hears of an offset when all records before it are on disk. One that cannot be read is passed by, counted
-//! and named in the log, and holds nobody up. A record's headers, and its `kafka.topic`, `kafka.partition`
-//! and `kafka.offset`, are available as metadata to `otelcol.processor.attributes` and to exporters.
 
 mod encoding;
 mod group;
@@ -287,7 +283,7 @@ pub struct MessageMarking {
     include_unsuccessful: bool,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 /// Each signal, with its block name and default topic.
 const SIGNALS: [(Signal, &str, &str); 3] = [
@@ -297,9 +293,9 @@ const SIGNALS: [(Signal, &str, &str); 3] = [
 ];
 
 impl TopicsBlock {
-    fn wanted(&self, usual: &str) -> Result<Wanted, String> {
+    fn wanted(&self, default_topic: &str) -> Result<Wanted, String> {
         let topics = match (self.topic.as_str(), &self.topics[..]) {
-            ("", []) => vec![usual.to_owned()],
+            ("", []) => vec![default_topic.to_owned()],
             ("", topics) => topics.to_vec(),
             (topic, _) => vec![topic.to_owned()],
         };
@@ -324,7 +320,7 @@ impl TopicsBlock {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
         if !self.group_rebalance_strategy.is_empty() && !self.group_rebalance_strategies.is_empty()
         {
@@ -339,9 +335,9 @@ impl Arguments {
             let why = "must be greater than zero and below session_timeout";
             return Err(("heartbeat_interval", why.to_owned()));
         }
-        for (signal, name, usual) in SIGNALS {
+        for (signal, name, default_topic) in SIGNALS {
             let block = self.block(signal);
-            let wanted = block.wanted(self.usual(usual));
+            let wanted = block.wanted(self.default_topic(default_topic));
             wanted.map_err(|why| (name, why))?;
             Encoding::named(signal, &block.encoding).map_err(|why| (name, why))?;
         }
@@ -357,9 +353,9 @@ impl Arguments {
     }
 
     /// Returns the topic for a signal whose block sets none.
-    fn usual<'a>(&'a self, usual: &'a str) -> &'a str {
+    fn default_topic<'a>(&'a self, default_topic: &'a str) -> &'a str {
         match self.topic.as_str() {
-            "" => usual,
+            "" => default_topic,
             topic => topic,
         }
     }
@@ -406,7 +402,7 @@ impl Arguments {
         )
     }
 
-    fn options(&self, signal: Signal, name: &str, usual: &str) -> Result<Options, String> {
+    fn options(&self, signal: Signal, name: &str, default_topic: &str) -> Result<Options, String> {
         let instance = self.group_instance_id.as_str();
         let interval = self.autocommit.as_ref().map(|commit| commit.interval);
         let interval = interval.filter(|interval| !interval.is_zero());
@@ -415,7 +411,9 @@ impl Arguments {
             // Each signal is a separate group member, and members with the same instance ID would
             // fence each other.
             instance: (!instance.is_empty()).then(|| format!("{instance}-{name}")),
-            wanted: self.block(signal).wanted(self.usual(usual))?,
+            wanted: self
+                .block(signal)
+                .wanted(self.default_topic(default_topic))?,
             strategies: self.strategies()?,
             session_timeout: self.session_timeout,
             heartbeat_interval: self.heartbeat_interval,
@@ -478,11 +476,11 @@ impl Component {
         let all = stop.child_token();
         let members = SIGNALS.into_iter();
         let members = members.filter(|(signal, ..)| !admission.outputs.of(*signal).is_empty());
-        let members = members.map(|(signal, name, usual)| {
+        let members = members.map(|(signal, name, default_topic)| {
             let (component, cluster, all) = (self, &cluster, &all);
             let admission = admission.clone();
             async move {
-                let options = component.arguments.options(signal, name, usual)?;
+                let options = component.arguments.options(signal, name, default_topic)?;
                 let intake = Records::new(component, signal, admission, all.clone())?;
                 let ended = consumer::run(cluster, &options, &intake, all).await;
                 ended.map_err(|error| format!("{name}: {error}"))
@@ -507,7 +505,7 @@ struct Records {
     ctx: ComponentContext,
     stop: CancellationToken,
     /// Whether an invalid record has been logged.
-    was_said: AtomicBool,
+    has_warned: AtomicBool,
 }
 
 impl Records {
@@ -528,7 +526,7 @@ impl Records {
             admission,
             ctx: component.ctx.clone(),
             stop,
-            was_said: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
         })
     }
 
@@ -574,7 +572,7 @@ impl Records {
             Ok((_, 0)) => return None,
             Ok(translated) => translated,
             Err(refusal) => {
-                if !self.was_said.swap(true, Ordering::Relaxed) {
+                if !self.has_warned.swap(true, Ordering::Relaxed) {
                     tracing::warn!(
                         component = %self.ctx.id(),
                         topic = &*partition.topic,
@@ -691,16 +689,16 @@ mod tests {
 
     use super::*;
 
-    const USUAL: &str = "brokers = [\"a:9092\"]\nprotocol_version = \"2.1.0\"\noutput { }\n";
+    const BASE_CONFIG: &str = "brokers = [\"a:9092\"]\nprotocol_version = \"2.1.0\"\noutput { }\n";
 
     #[test]
     fn arguments_match_alloy() {
-        let arguments = decode::<Arguments>(USUAL).unwrap();
+        let arguments = decode::<Arguments>(BASE_CONFIG).unwrap();
         let options = arguments.options(Signal::Traces, "traces", "otlp_spans");
         let options = options.unwrap();
         assert_eq!(options.wanted.names, Some(vec!["otlp_spans".to_owned()]));
         assert_eq!((options.initial, options.instance), (End::Latest, None));
-        let shared = format!("{USUAL}topic = \"all\"\nlogs {{\ntopics = [\"mine\"]\n}}");
+        let shared = format!("{BASE_CONFIG}topic = \"all\"\nlogs {{\ntopics = [\"mine\"]\n}}");
         let shared = decode::<Arguments>(&shared).unwrap();
         for (signal, name, topic) in [
             (Signal::Logs, "logs", "mine"),
@@ -720,7 +718,7 @@ mod tests {
             ("metrics {\nencoding = \"text\"\n}", "otlp_json"),
             ("logs {\ntopics = [\"^(\"]\n}", "^("),
         ] {
-            let error = decode::<Arguments>(&format!("{USUAL}{bad}")).unwrap_err();
+            let error = decode::<Arguments>(&format!("{BASE_CONFIG}{bad}")).unwrap_err();
             assert!(error.contains(part), "{bad}: {error}");
         }
     }

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 
 use super::{
     super::{Output, failures::Failures},
-    operators::{Text, payload, tell},
+    operators::{Text, log_failures, payload},
 };
 
 /// Effectively no idle timeout, because a log sender may be silent for days.
@@ -115,14 +115,14 @@ impl Listener {
             };
             set("ip", address.ip().to_string());
             set("port", address.port().to_string());
-            set("name", name_of(address.ip()).await);
+            set("name", host_name(address.ip()).await);
         }
         attributes
     }
 }
 
 /// Returns the host name of an address, or the address if it has none.
-async fn name_of(address: IpAddr) -> String {
+async fn host_name(address: IpAddr) -> String {
     let names = timeout(LOOKUP_TIMEOUT, names_of(address)).await;
     let name = names.unwrap_or_default().into_iter().next();
     name.unwrap_or_else(|| address.to_string())
@@ -274,7 +274,7 @@ impl Records {
 
     fn take(&mut self) -> (Payload, Drops) {
         let listener = &self.listener;
-        tell(&listener.failures, &listener.component, &mut self.state);
+        log_failures(&listener.failures, &listener.component, &mut self.state);
         let (entries, _) = self.state.ready(u64::MAX);
         (payload(entries), self.state.take_dropped())
     }

@@ -186,7 +186,7 @@ fn json(value: &Value) -> Result<Json, String> {
 }
 
 /// Logs operator failures, rate-limited per operator.
-pub(super) fn tell(failures: &Failures, component: &str, state: &mut State) {
+pub(super) fn log_failures(failures: &Failures, component: &str, state: &mut State) {
     for failure in state.take_failures() {
         let (operator, why) = (&failure.operator, &failure.why);
         if let Some(times) = failures.count(operator, Instant::now()) {

@@ -91,9 +91,9 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let listeners = self.ctx.services().listeners();
-        let door = self.sharing(&self.outputs()).map(Arc::new);
+        let sharing = self.sharing(&self.outputs()).map(Arc::new);
         let tier = self.ctx.services().tier();
-        let _open = door.map(|door| tier.open_door(self.ctx.id(), door));
+        let _open = sharing.map(|sharing| tier.open_door(self.ctx.id(), sharing));
         let grpc = open(listeners, self.grpc()?).await?;
         let http = open(listeners, self.http()?).await?;
         let serve_grpc = async {
@@ -155,11 +155,11 @@ impl Component {
         let server = settings.server().map_err(wrong)?;
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let door = HttpIngest::new(settings, self.admission(), identification).map_err(wrong)?;
+        let ingest = HttpIngest::new(settings, self.admission(), identification).map_err(wrong)?;
         Ok(Some((
             http.address()?,
             server,
-            HttpService::new(http, door),
+            HttpService::new(http, ingest),
         )))
     }
 

@@ -25,7 +25,7 @@ const HTTP_BODY_SIZE: u64 = 20 << 20;
 /// raises it.
 const PLAIN_SIZE: u64 = 64 << 20;
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 /// Arguments common to gRPC servers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -245,7 +245,7 @@ impl GrpcSettings {
 }
 
 impl HttpSettings {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let codecs = self.codecs().map(drop);
         codecs.map_err(|error| ("compression_algorithms", error))
     }

@@ -8,20 +8,20 @@ use protos::Signal;
 
 use super::{
     admission::Form,
-    http::{HttpIngest, Room},
+    http::{HttpIngest, RouteHandler},
 };
 
 /// Handles one path, or all if `path` is `None`. `form` returns the format of a request's body, or
 /// an error response.
 pub(super) struct Spans<F> {
-    pub(super) door: HttpIngest,
+    pub(super) ingest: HttpIngest,
     pub(super) path: Option<&'static str>,
     pub(super) form: F,
 }
 
-impl<F: Fn(&Parts) -> Result<Form, Box<Answer>> + Send + Sync + 'static> Room for Spans<F> {
-    fn door(&self) -> &HttpIngest {
-        &self.door
+impl<F: Fn(&Parts) -> Result<Form, Box<Answer>> + Send + Sync + 'static> RouteHandler for Spans<F> {
+    fn ingest(&self) -> &HttpIngest {
+        &self.ingest
     }
 
     async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
@@ -32,13 +32,13 @@ impl<F: Fn(&Parts) -> Result<Form, Box<Answer>> + Send + Sync + 'static> Room fo
         if head.method != Method::POST {
             return Ok(only_post());
         }
-        let door = &self.door;
-        if let Some(reason) = door.admission.refuse_unrouted(Signal::Traces) {
+        let ingest = &self.ingest;
+        if let Some(reason) = ingest.admission.refuse_unrouted(Signal::Traces) {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
         let form = (self.form)(head)?;
-        let codec = door.codec(&head.headers)?;
-        let taken = door.take(Signal::Traces, form, codec, head, body).await;
+        let codec = ingest.codec(&head.headers)?;
+        let taken = ingest.take(Signal::Traces, form, codec, head, body).await;
         Ok(match taken {
             Ok(_) => plain(StatusCode::ACCEPTED, ""),
             Err(refusal) => refuse(&refusal),

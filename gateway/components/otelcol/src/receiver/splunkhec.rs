@@ -42,8 +42,8 @@ use serde_json::json;
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output},
     admission::Form,
-    http::{HttpIngest, Received, Room},
-    served::{HttpReceiver, Served, check},
+    http::{HttpIngest, Received, RouteHandler},
+    http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
 };
 
@@ -134,7 +134,7 @@ pub struct LogsAndMetrics {
 }
 
 /// The `otelcol.receiver.splunkhec` component.
-pub type Component = Served<Arguments>;
+pub type Component = HttpComponent<Arguments>;
 
 impl HttpReceiver for Arguments {
     fn endpoint(&self) -> &str {
@@ -154,9 +154,9 @@ impl HttpReceiver for Arguments {
         }
     }
 
-    fn room(self, door: HttpIngest) -> impl Room {
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
         Collector {
-            door,
+            ingest,
             arguments: self,
         }
     }
@@ -164,29 +164,29 @@ impl HttpReceiver for Arguments {
 
 /// Handles HEC requests.
 struct Collector {
-    door: HttpIngest,
+    ingest: HttpIngest,
     arguments: Arguments,
 }
 
 /// The parse failure of a request, kept for the error response.
-type Wrong = Arc<OnceLock<Failure>>;
+type ParseFailure = Arc<OnceLock<Failure>>;
 
-impl Room for Collector {
-    fn door(&self) -> &HttpIngest {
-        &self.door
+impl RouteHandler for Collector {
+    fn ingest(&self) -> &HttpIngest {
+        &self.ingest
     }
 
     async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
         let (path, health) = (head.uri.path(), &*self.arguments.health_path);
         if path == health || path.strip_prefix(health) == Some("/1.0") {
-            return Ok(say(StatusCode::OK, "HEC is healthy", 17, None));
+            return Ok(hec_response(StatusCode::OK, "HEC is healthy", 17, None));
         }
         // Docker's Splunk log driver sends this check before it starts a container.
         if head.method == Method::OPTIONS {
             return Ok(plain(StatusCode::OK, ""));
         }
         if head.method != Method::POST {
-            let mut answer = say(
+            let mut answer = hec_response(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "Only POST is supported",
                 6,
@@ -196,37 +196,40 @@ impl Room for Collector {
             answer.headers_mut().insert(header::ALLOW, post);
             return Err(Box::new(answer));
         }
-        let codec = self.door.codec(&head.headers)?;
-        let wrong = Wrong::default();
+        let codec = self.ingest.codec(&head.headers)?;
+        let parse_failure = ParseFailure::default();
         let raw = &*self.arguments.raw_path;
         let taken = match matches!(path.strip_prefix(raw), Some("" | "/1.0")) {
             true => {
                 self.check_output(Signal::Logs)?;
-                let form = self.raw(&head.uri, self.options(head), wrong.clone())?;
-                let taken = self.door.take(Signal::Logs, form, codec, head, body).await;
+                let form = self.raw(&head.uri, self.options(head), parse_failure.clone())?;
+                let taken = self
+                    .ingest
+                    .take(Signal::Logs, form, codec, head, body)
+                    .await;
                 taken.map(drop)
             }
             false => {
-                let outputs = &self.door.admission.outputs;
+                let outputs = &self.ingest.admission.outputs;
                 let first = match outputs.of(Signal::Logs).is_empty() {
                     true => Signal::Metrics,
                     false => Signal::Logs,
                 };
                 self.check_output(first)?;
-                match self.door.receive(first, codec, head, body).await {
+                match self.ingest.receive(first, codec, head, body).await {
                     Ok(received) => {
-                        self.events(first, received, self.options(head), &wrong)
+                        self.events(first, received, self.options(head), &parse_failure)
                             .await
                     }
                     Err(refusal) => Err(refusal),
                 }
             }
         };
-        Ok(match (taken, wrong.get()) {
-            (Ok(()), _) => say(StatusCode::OK, "Success", 0, None),
+        Ok(match (taken, parse_failure.get()) {
+            (Ok(()), _) => hec_response(StatusCode::OK, "Success", 0, None),
             (Err(_), Some(failure)) => {
                 let event = Some(failure.event()).filter(|_| failure.code() != 5);
-                say(
+                hec_response(
                     StatusCode::BAD_REQUEST,
                     failure.text(),
                     failure.code(),
@@ -240,8 +243,13 @@ impl Room for Collector {
 
 impl Collector {
     fn check_output(&self, signal: Signal) -> Result<(), Box<Answer>> {
-        match self.door.admission.refuse_unrouted(signal) {
-            Some(reason) => Err(Box::new(say(StatusCode::NOT_FOUND, &reason, 6, None))),
+        match self.ingest.admission.refuse_unrouted(signal) {
+            Some(reason) => Err(Box::new(hec_response(
+                StatusCode::NOT_FOUND,
+                &reason,
+                6,
+                None,
+            ))),
             None => Ok(()),
         }
     }
@@ -252,21 +260,21 @@ impl Collector {
         first: Signal,
         received: Received,
         options: Options,
-        wrong: &Wrong,
+        parse_failure: &ParseFailure,
     ) -> Result<(), Refusal> {
         let second = match first {
             Signal::Logs => Signal::Metrics,
             _ => Signal::Logs,
         };
-        let outputs = &self.door.admission.outputs;
+        let outputs = &self.ingest.admission.outputs;
         let is_taken = !outputs.of(second).is_empty();
-        let again = is_taken.then(|| self.door.again(&received)).transpose()?;
+        let again = is_taken.then(|| self.ingest.again(&received)).transpose()?;
         let has_others = Arc::<AtomicBool>::default();
         let form = |signal: Signal, has_others: Arc<AtomicBool>| {
-            let (options, wrong) = (options.clone(), wrong.clone());
+            let (options, parse_failure) = (options.clone(), parse_failure.clone());
             Form::Other(Arc::new(move |body, budget| {
                 let events = splunk::events(signal, body, &options, budget);
-                let events = events.map_err(|failure| note(&wrong, failure))?;
+                let events = events.map_err(|failure| record_failure(&parse_failure, failure))?;
                 if events.has_others && !is_taken {
                     return Err(FormatError::new(format!(
                         "the request has events other than {signal}"
@@ -280,11 +288,11 @@ impl Collector {
                 })
             }))
         };
-        self.door
+        self.ingest
             .submit(first, form(first, has_others.clone()), received)
             .await?;
         if let Some(received) = again.filter(|_| has_others.load(Ordering::Relaxed)) {
-            self.door
+            self.ingest
                 .submit(second, form(second, Arc::default()), received)
                 .await?;
         }
@@ -292,7 +300,12 @@ impl Collector {
     }
 
     /// Returns the translator for a raw body, whose metadata is in the query string.
-    fn raw(&self, uri: &Uri, options: Options, wrong: Wrong) -> Result<Form, Box<Answer>> {
+    fn raw(
+        &self,
+        uri: &Uri,
+        options: Options,
+        parse_failure: ParseFailure,
+    ) -> Result<Form, Box<Answer>> {
         let get = |wanted: &str| {
             let mut pairs = query_pairs(uri.query().unwrap_or_default());
             pairs
@@ -301,7 +314,7 @@ impl Collector {
         };
         let time = get("time").map(|text| {
             let why = "Invalid data format";
-            let answer = || Box::new(say(StatusCode::BAD_REQUEST, why, 6, None));
+            let answer = || Box::new(hec_response(StatusCode::BAD_REQUEST, why, 6, None));
             splunk::nanoseconds(&text).ok_or_else(answer)
         });
         let time = time.transpose()?;
@@ -311,7 +324,7 @@ impl Collector {
         Ok(Form::all_or_nothing(move |body, budget| {
             let origin = (origin.clone(), time);
             let body = splunk::raw(body, by_line, origin, &options, budget);
-            body.map_err(|failure| note(&wrong, failure))
+            body.map_err(|failure| record_failure(&parse_failure, failure))
         }))
     }
 
@@ -333,22 +346,22 @@ impl Collector {
 }
 
 /// Records a parse failure for the error response.
-fn note(wrong: &Wrong, failure: Failure) -> FormatError {
+fn record_failure(parse_failure: &ParseFailure, failure: Failure) -> FormatError {
     let error = failure.clone().into();
     // The translation is repeated with more memory, or refused as too large.
     if !failure.is_memory_limit() {
-        let _ = wrong.set(failure);
+        let _ = parse_failure.set(failure);
     }
     error
 }
 
 /// Builds a response in Splunk's format.
-fn say(status: StatusCode, text: &str, code: u32, event: Option<usize>) -> Answer {
-    let mut said = json!({"text": text, "code": code});
+fn hec_response(status: StatusCode, text: &str, code: u32, event: Option<usize>) -> Answer {
+    let mut body = json!({"text": text, "code": code});
     if let Some(event) = event {
-        said["invalid-event-number"] = event.into();
+        body["invalid-event-number"] = event.into();
     }
-    let mut answer = plain(status, said.to_string());
+    let mut answer = plain(status, body.to_string());
     let kind = HeaderValue::from_static("application/json");
     answer.headers_mut().insert(header::CONTENT_TYPE, kind);
     answer
@@ -364,7 +377,7 @@ fn refuse(refusal: &Refusal) -> Answer {
         RefusalKind::Unauthenticated => (StatusCode::UNAUTHORIZED, 3),
         RefusalKind::Denied => (StatusCode::FORBIDDEN, 4),
     };
-    let mut answer = say(status, &refusal.message, code, None);
+    let mut answer = hec_response(status, &refusal.message, code, None);
     delay(&mut answer, refusal);
     answer
 }

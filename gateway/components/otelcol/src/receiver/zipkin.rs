@@ -27,8 +27,8 @@ use protos::zipkin::{Format, Options, translate};
 use super::{
     super::{DebugMetrics, Output},
     admission::Form,
-    http::{HttpIngest, Room, content_type},
-    served::{HttpReceiver, Served, check},
+    http::{HttpIngest, RouteHandler, content_type},
+    http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
     spans::Spans,
 };
@@ -54,7 +54,7 @@ pub struct Arguments {
 }
 
 /// The `otelcol.receiver.zipkin` component.
-pub type Component = Served<Arguments>;
+pub type Component = HttpComponent<Arguments>;
 
 impl HttpReceiver for Arguments {
     fn endpoint(&self) -> &str {
@@ -69,10 +69,10 @@ impl HttpReceiver for Arguments {
         self.output.clone()
     }
 
-    fn room(self, door: HttpIngest) -> impl Room {
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
         let parse_string_tags = self.parse_string_tags;
         Spans {
-            door,
+            ingest,
             path: None,
             form: move |head: &Parts| Ok::<_, Box<Answer>>(form(head, parse_string_tags)),
         }

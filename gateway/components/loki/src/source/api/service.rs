@@ -246,7 +246,7 @@ impl Service {
                 }
                 continue;
             };
-            let mut labels = shown(&labels);
+            let mut labels = without_internal_labels(&labels);
             if !tenant.as_str().is_empty() {
                 labels.set(TENANT, tenant.as_str());
             }
@@ -283,11 +283,11 @@ impl Service {
 }
 
 /// Removes the internal labels.
-fn shown(labels: &Labels) -> Labels {
-    let shown = labels
+fn without_internal_labels(labels: &Labels) -> Labels {
+    let without_internal_labels = labels
         .iter()
         .filter(|(name, _)| !name.starts_with(INTERNAL));
-    shown.collect()
+    without_internal_labels.collect()
 }
 
 /// Gives each entry a distinct timestamp.

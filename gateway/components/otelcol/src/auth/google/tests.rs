@@ -159,7 +159,7 @@ async fn all_credential_types_yield_tokens() {
             "GCE_METADATA_HOST" => Some(address.clone()),
             _ => None,
         });
-        let holder = Holder::new(decode(arguments).unwrap(), bank.unwrap());
+        let holder = TokenCache::new(decode(arguments).unwrap(), bank.unwrap());
         let mut headers = HeaderMap::new();
         holder
             .apply(&Metadata::default(), &mut headers)
@@ -198,7 +198,7 @@ async fn invalid_credentials_are_reported() {
         let bank = Bank::new(|name| {
             (name == "GOOGLE_APPLICATION_CREDENTIALS").then(|| path.display().to_string())
         });
-        let holder = Holder::new(decode("").unwrap(), bank.unwrap());
+        let holder = TokenCache::new(decode("").unwrap(), bank.unwrap());
         holder.renew().await;
         let wrong = holder
             .apply(&Metadata::default(), &mut HeaderMap::new())

@@ -115,12 +115,17 @@ pub(super) struct Forwarding {
 
 impl Forwarding {
     /// Forwards a request, and returns Datadog's response.
-    pub(super) async fn forward(&self, door: &HttpIngest, head: &Parts, body: Incoming) -> Answer {
-        let codec = match door.codec(&head.headers) {
+    pub(super) async fn forward(
+        &self,
+        ingest: &HttpIngest,
+        head: &Parts,
+        body: Incoming,
+    ) -> Answer {
+        let codec = match ingest.codec(&head.headers) {
             Ok(codec) => codec,
             Err(answer) => return *answer,
         };
-        let received = match door.receive(Signal::Metrics, codec, head, body).await {
+        let received = match ingest.receive(Signal::Metrics, codec, head, body).await {
             Ok(received) => received,
             Err(refusal) => return refuse(&refusal),
         };

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{Files, Settings};
 use crate::{
     failures::Failures,
-    receiver::operators::{payload, tell},
+    receiver::operators::{log_failures, payload},
 };
 
 /// Maximum number of records per batch.
@@ -156,7 +156,7 @@ impl Records {
         let mut state = State::default();
         operators.take(Entry::new(text, 0, (0, 0)), &mut state);
         operators.finish(&mut state);
-        tell(&self.failures, &self.component, &mut state);
+        log_failures(&self.failures, &self.component, &mut state);
         for entry in state.ready(1).0 {
             if let Value::Object(attributes) = entry.attributes {
                 self.header.extend(attributes);
@@ -195,7 +195,7 @@ impl Records {
 
     /// Forwards all complete records, and commits their offset together with them.
     async fn offer(&mut self) {
-        tell(&self.failures, &self.component, &mut self.state);
+        log_failures(&self.failures, &self.component, &mut self.state);
         let next = self.splitter.first_line().unwrap_or(self.line + 1);
         let (entries, bound) = self.state.ready(next);
         let count = self.ends.partition_point(|(line, _)| *line < bound);

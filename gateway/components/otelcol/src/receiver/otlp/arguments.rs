@@ -111,13 +111,13 @@ pub struct Http {
     pub settings: HttpSettings,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
     fn check(&self) -> Result<(), String> {
         match (&self.grpc, &self.http) {
             (None, None) => Err("a receiver needs a grpc or an http block".to_owned()),
-            (Some(grpc), Some(http)) if clash(&grpc.endpoint, &http.endpoint) => Err(format!(
+            (Some(grpc), Some(http)) if conflicts(&grpc.endpoint, &http.endpoint) => Err(format!(
                 "grpc and http cannot both listen on {:?}; change one of the endpoints",
                 grpc.endpoint
             )),
@@ -127,12 +127,12 @@ impl Arguments {
 }
 
 /// Whether two endpoints conflict. Port 0 never does, because the system picks a free port.
-fn clash(one: &str, other: &str) -> bool {
+fn conflicts(one: &str, other: &str) -> bool {
     one == other && !SocketAddr::from_str(one).is_ok_and(|address| address.port() == 0)
 }
 
 impl Grpc {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let address = self.address().map(drop);
         address.map_err(|error| ("endpoint", error))
     }
@@ -144,7 +144,7 @@ impl Grpc {
 }
 
 impl Http {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.address().map_err(|error| ("endpoint", error))?;
         let paths = [
             ("logs_url_path", &self.logs_url_path),

@@ -36,7 +36,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// Routes OTLP/HTTP requests by path.
 #[derive(Debug)]
 pub(super) struct HttpService {
-    door: HttpIngest,
+    ingest: HttpIngest,
     paths: [(String, Signal); 3],
 }
 
@@ -48,10 +48,10 @@ enum Form {
 }
 
 impl HttpService {
-    pub(super) fn new(http: &Http, door: HttpIngest) -> Self {
+    pub(super) fn new(http: &Http, ingest: HttpIngest) -> Self {
         let path = |text: &str| format!("/{}", text.trim_start_matches('/'));
         Self {
-            door,
+            ingest,
             paths: [
                 (path(&http.logs_url_path), Signal::Logs),
                 (path(&http.metrics_url_path), Signal::Metrics),
@@ -73,7 +73,7 @@ impl HttpService {
 
     async fn answer<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> Answer {
         let route = async |head: &Parts, body| self.route(head, body).await;
-        self.door.answer(request, route).await
+        self.ingest.answer(request, route).await
     }
 
     async fn route<B: Body<Data = Bytes> + Unpin>(&self, head: &Parts, body: B) -> Answer {
@@ -84,14 +84,14 @@ impl HttpService {
         if head.method != Method::POST {
             return only_post();
         }
-        if let Some(reason) = self.door.admission.refuse_unrouted(signal) {
+        if let Some(reason) = self.ingest.admission.refuse_unrouted(signal) {
             return plain(StatusCode::NOT_FOUND, format!("{reason}\n"));
         }
         let Some(form) = Form::of(&head.headers) else {
             let message = "content-type must be application/x-protobuf or application/json\n";
             return plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
         };
-        let codec = match self.door.codec(&head.headers) {
+        let codec = match self.ingest.codec(&head.headers) {
             Ok(codec) => codec,
             Err(answer) => return *answer,
         };
@@ -99,7 +99,7 @@ impl HttpService {
             Form::Protobuf => admission::Form::Protobuf,
             Form::Json => admission::Form::Json,
         };
-        match self.door.take(signal, read_as, codec, head, body).await {
+        match self.ingest.take(signal, read_as, codec, head, body).await {
             Ok(accepted) => {
                 let partial = partial_success(accepted);
                 let body = match form {

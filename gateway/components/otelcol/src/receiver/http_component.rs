@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::Output,
-    http::{HttpIngest, Room, service},
+    http::{HttpIngest, RouteHandler, service},
     settings::HttpSettings,
 };
 
@@ -29,7 +29,7 @@ pub(super) trait HttpReceiver:
     fn output(&self) -> Output;
 
     /// Creates the request handler.
-    fn room(self, door: HttpIngest) -> impl Room;
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler;
 }
 
 /// Validates the listen address.
@@ -44,12 +44,12 @@ pub struct Exports {}
 
 /// Runs the HTTP server of a receiver.
 #[derive(Debug)]
-pub struct Served<A> {
+pub struct HttpComponent<A> {
     arguments: A,
     ctx: ComponentContext,
 }
 
-impl<A: HttpReceiver> graph::Component for Served<A> {
+impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     type Arguments = A;
     type Exports = Exports;
 
@@ -57,7 +57,7 @@ impl<A: HttpReceiver> graph::Component for Served<A> {
         let component = Self { arguments, ctx };
         // Check certificates and auth handlers now, so that an invalid one fails the reload.
         component.arguments.settings().server()?;
-        door(&component.arguments, &component.ctx)?;
+        ingest(&component.arguments, &component.ctx)?;
         Ok(component)
     }
 
@@ -69,8 +69,8 @@ impl<A: HttpReceiver> graph::Component for Served<A> {
         let listeners = self.ctx.services().listeners();
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;
-        let door = door(arguments, &self.ctx)?;
-        let service = service(arguments.clone().room(door));
+        let ingest = ingest(arguments, &self.ctx)?;
+        let service = service(arguments.clone().handler(ingest));
         let address = Address::new("tcp", arguments.endpoint())?;
         let listener = listeners.open(&address).await?;
         server.serve(listener, service, stop).await;
@@ -78,6 +78,6 @@ impl<A: HttpReceiver> graph::Component for Served<A> {
     }
 }
 
-fn door(arguments: &impl HttpReceiver, ctx: &ComponentContext) -> Result<HttpIngest, String> {
+fn ingest(arguments: &impl HttpReceiver, ctx: &ComponentContext) -> Result<HttpIngest, String> {
     HttpIngest::of(arguments.settings(), ctx, &arguments.output())
 }
