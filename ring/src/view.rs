@@ -1,169 +1,171 @@
-//! The cluster as one member sees it at one moment.
+//! A snapshot of the cluster from one member's point of view.
 
 use std::{collections::BTreeMap, time::Duration};
 
+use chitchat::ChitchatId;
 use tokio::time::Instant;
 
-use crate::{Claim, Gossip, Id, Member, Pins, Ring, Seen, State, member::STATE};
+use crate::{Claim, Member, Pins, Ring, State, liveness::Observation, member};
 
-/// Members that are looked at: the ring has thousands of points for each; whoever needs more needs several clusters.
+/// The largest supported cluster. Every gossip message lists all members, so traffic grows with the
+/// square of the size, and a message needs more datagrams to arrive.
+pub const MEMBERS_SUPPORTED: usize = 300;
+
+/// Maximum number of members in a view. This bounds the ring, which has thousands of points per member.
 pub const MEMBERS_MAX: usize = 1000;
 
-/// How long a member that is not heard any more is missed, so that a minority knows that it is one.
-const MISSED_FOR: Duration = Duration::from_secs(6 * 3600);
+/// How long a failed member counts as missing, so that the smaller side of a partition can detect it.
+const MISSING_RETENTION: Duration = Duration::from_secs(6 * 3600);
 
-/// Members that are missed: those that were heard last.
-const MISSED_MAX: usize = 1000;
+/// Maximum number of missing members. The most recent ones are retained.
+const MISSING_MAX: usize = 1000;
 
-/// Two starts of a member are two processes if the earlier one is heard so long after the later one was. What is heard
-/// sooner may have been under way.
+/// Two generations of a name conflict if the older one still sends heartbeats this long after the
+/// newer one appeared. Earlier heartbeats may have been in flight.
 const CONFLICT_AFTER: Duration = Duration::from_secs(3);
 
-/// Members that are not heard any more and did not say that they leave, by name, and until when that was
-/// known: the gossip forgets them sooner.
-pub(crate) type Missed = BTreeMap<String, Instant>;
+/// Members that failed without leaving, and when gossip last listed them. They are retained here
+/// because chitchat removes them after two minutes.
+pub(crate) type MissingMembers = BTreeMap<String, Instant>;
 
-/// The cluster as one member sees it. Of several members with one name the one that was started
-/// last counts.
+/// A snapshot of the cluster from one member's point of view. If several processes have the same
+/// name, the newest one wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     me: String,
     /// By name.
     members: BTreeMap<String, Member>,
-    /// Members that were there and are not heard any more, and did not say that they leave.
+    /// Members that became unreachable without leaving.
     missing: Vec<String>,
-    /// Names that several living members have.
+    /// Names used by more than one live process.
     conflicts: Vec<String>,
     superseded: bool,
     left_out: usize,
 }
 
 impl View {
-    /// What a member sees that knows this, with what its earlier views missed.
-    pub(crate) fn new(gossip: &Gossip, missed: &mut Missed) -> Self {
-        let now = Instant::now();
-        Self::of(gossip.me(), gossip.members(now).collect(), missed, now)
-    }
-
-    fn of(me: &Id, mut seen: Vec<Seen<'_>>, missed: &mut Missed, now: Instant) -> Self {
+    /// Builds the view of `me`, and updates `missing`.
+    pub(crate) fn new(
+        me: &ChitchatId,
+        mut processes: Vec<Observation<'_>>,
+        missing: &mut MissingMembers,
+    ) -> Self {
         let mut view = Self {
-            me: me.name.clone(),
+            me: me.node_id.to_string(),
             members: BTreeMap::new(),
             missing: Vec::new(),
             conflicts: Vec::new(),
             superseded: false,
             left_out: 0,
         };
-        // The order decides who is left out and who wins, so it must be the same everywhere.
-        seen.sort_unstable_by_key(|seen| seen.id);
-        let (alive, silent): (Vec<_>, Vec<_>) = seen.into_iter().partition(|seen| seen.is_alive);
-        for starts in alive.chunk_by(|one, next| one.id.name == next.id.name) {
-            match view.members.len() < MEMBERS_MAX {
-                true => view.take(me, starts),
-                false => view.left_out += 1,
+        // The order decides which members are excluded, so it must be the same on every node.
+        processes.sort_unstable_by_key(|process| process.id);
+        let (alive, dead): (Vec<_>, Vec<_>) =
+            processes.into_iter().partition(|process| process.is_alive);
+        for generations in alive.chunk_by(|one, next| one.id.node_id == next.id.node_id) {
+            if view.members.len() < MEMBERS_MAX {
+                view.insert(me, generations);
+            } else {
+                view.left_out += 1;
             }
         }
-        // Of several starts of one member the last one says whether it has left.
-        for seen in silent {
-            let state = seen.record.get(STATE).map(str::parse);
-            match state {
-                Some(Ok(State::Leaving)) => missed.remove(&seen.id.name),
-                _ => missed.insert(seen.id.name.clone(), now),
-            };
+        // The newest generation of a name determines whether it left or failed.
+        let now = Instant::now();
+        for process in dead {
+            let name: &str = &process.id.node_id;
+            if member::state(process.state) == State::Leaving {
+                missing.remove(name);
+            } else if process.was_alive {
+                missing.insert(name.to_owned(), now);
+            }
         }
-        missed.retain(|name, known| now - *known < MISSED_FOR && !view.members.contains_key(name));
-        if missed.len() > MISSED_MAX {
-            let mut times: Vec<Instant> = missed.values().copied().collect();
+        missing
+            .retain(|name, at| now - *at < MISSING_RETENTION && !view.members.contains_key(name));
+        if missing.len() > MISSING_MAX {
+            let mut times: Vec<Instant> = missing.values().copied().collect();
             times.sort_unstable();
-            let first = times[times.len() - MISSED_MAX];
-            missed.retain(|_, known| *known >= first);
+            let oldest = times[times.len() - MISSING_MAX];
+            missing.retain(|_, at| *at >= oldest);
         }
-        view.missing = missed.keys().cloned().collect();
+        view.missing = missing.keys().cloned().collect();
         view
     }
 
-    /// Takes in who seems alive of one name, in the order of their starts. The last one counts, but one that only joins
-    /// takes nothing from another process: it is refused if that one lives.
-    fn take(&mut self, me: &Id, starts: &[Seen<'_>]) {
-        let mut lives: Vec<&Seen<'_>> = Vec::new();
-        for later in starts {
-            // Who was at the same address before has ended.
-            lives.retain(|seen| seen.id.address != later.id.address);
-            lives.push(later);
+    /// Adds one member, given the live generations of its name in ascending order. The newest wins,
+    /// unless it is still joining: it will be refused if an older one is really alive.
+    fn insert(&mut self, me: &ChitchatId, generations: &[Observation<'_>]) {
+        let mut running: Vec<&Observation<'_>> = Vec::new();
+        for newer in generations {
+            // An older process at the same address must have ended.
+            running
+                .retain(|older| older.id.gossip_advertise_addr != newer.id.gossip_advertise_addr);
+            running.push(newer);
         }
-        let is_other = |pair: &[&Seen<'_>]| {
-            let since = pair[1].known_since + CONFLICT_AFTER;
-            pair[0].heard_at.is_some_and(|at| at > since)
-        };
-        let is_conflict = lives.windows(2).any(is_other);
-        let members = lives.iter().map(|seen| Member::read(seen.id, seen.record));
-        let counts = |one: &Member, other: &Member| {
-            let rank = |member: &Member| (member.state != State::Joining, member.generation);
-            rank(one).cmp(&rank(other))
-        };
-        let Some(member) = members.max_by(counts) else {
+        let is_conflict = running
+            .windows(2)
+            .any(|pair| pair[0].last_heartbeat > pair[1].first_seen + CONFLICT_AFTER);
+        let members = running
+            .iter()
+            .map(|process| Member::read(process.id, process.state));
+        let rank = |member: &Member| (member.state != State::Joining, member.generation);
+        let Some(member) = members.max_by_key(rank) else {
             return;
         };
-        self.superseded |= member.name == me.name && member.generation > me.generation;
+        self.superseded |= member.name == self.me && member.generation > me.generation_id;
         if is_conflict {
             self.conflicts.push(member.name.clone());
         }
         self.members.insert(member.name.clone(), member);
     }
 
-    /// The name of the member whose view it is.
+    /// The name of the member that holds this view.
     pub fn me(&self) -> &str {
         &self.me
     }
 
-    /// Everybody who is alive, by name, also who joins or leaves.
+    /// All live members, including joining and leaving ones, sorted by name.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }
 
-    /// A member that is alive.
+    /// Looks up a live member.
     pub fn member(&self, name: &str) -> Option<&Member> {
         self.members.get(name)
     }
 
-    /// The members that own something.
+    /// The members that own keys.
     pub fn active(&self) -> impl Iterator<Item = &Member> {
         self.members()
             .filter(|member| member.state == State::Active)
     }
 
-    /// The ring of those that own something.
+    /// Builds the ring of the active members, with the current pins.
     pub fn ring(&self) -> Ring {
         Ring::new(self.active().map(|member| member.name.clone())).pinning(self.pins())
     }
 
-    /// The same, which costs less if the members are mostly those of this ring.
-    pub fn ring_after(&self, ring: &Ring) -> Ring {
-        let names = self.active().map(|member| member.name.clone());
-        ring.followed_by(names).pinning(self.pins())
-    }
-
-    /// What is pinned, as the member says who knows best.
+    /// The newest pins that any member has published.
     pub fn pins(&self) -> &Pins {
         static NONE: Pins = Pins::NONE;
-        let told = self.members().map(|member| &member.pins);
-        told.max().unwrap_or(&NONE)
+        let published = self.members().map(|member| &member.pins);
+        published.max().unwrap_or(&NONE)
     }
 
-    /// Whether this member sees to it that the others do about the same, and pins keys: one does.
+    /// Whether this is the one member that balances the load by pinning keys.
     pub fn is_balancer(&self) -> bool {
         self.active()
             .next()
             .is_some_and(|first| first.name == self.me)
     }
 
-    /// Whether this member tells what is pinned: two do, so that it is not forgotten when one of them dies.
-    pub(crate) fn tells_pins(&self) -> bool {
+    /// Whether this member republishes the pins. Two members do, so that the pins survive the loss
+    /// of one.
+    pub(crate) fn publishes_pins(&self) -> bool {
         self.active().take(2).any(|member| member.name == self.me)
     }
 
-    /// Better pins than the present ones, if members do different amounts of work and that can be changed. None
-    /// while they run different versions, of which one may not know of pins.
+    /// Computes pins that balance the load better, if possible. Returns `None` while members run
+    /// different versions, because one of them may not support pins.
     pub fn improved_pins(&self) -> Option<Pins> {
         let mut versions = self.active().map(|member| &member.version);
         let first = versions.next()?;
@@ -174,33 +176,34 @@ impl View {
         Pins::improved(&self.ring(), &work.collect())
     }
 
-    /// Members that are not heard any more, although they did not say that they leave.
+    /// Members that became unreachable without leaving.
     pub fn missing(&self) -> &[String] {
         &self.missing
     }
 
-    /// Names that several living members have.
+    /// Names used by more than one live process.
     pub fn conflicts(&self) -> &[String] {
         &self.conflicts
     }
 
-    /// How many living members are too many ([`MEMBERS_MAX`]) and own nothing: the last ones by name.
+    /// Number of live members above [`MEMBERS_MAX`]. They are the last ones by name, and own
+    /// nothing.
     pub fn left_out(&self) -> usize {
         self.left_out
     }
 
-    /// Whether another process was started with this member's name, and owns what it owned.
+    /// Whether a newer process with this member's name has taken over its keys.
     pub fn is_superseded(&self) -> bool {
         self.superseded
     }
 
-    /// Whether this member sees half of the members or less of which it knows: there may be a larger
-    /// part of the cluster that sees itself without it.
+    /// Whether this member sees half of the known members or fewer, so that a larger partition may
+    /// exist.
     pub fn is_minority(&self) -> bool {
         !self.missing.is_empty() && self.members.len() <= self.missing.len()
     }
 
-    /// What all members together work on of what belongs to `subject`.
+    /// The sum of all members' claims for `subject`.
     pub fn claimed(&self, subject: &str) -> Claim {
         let claims = self
             .members()
@@ -208,7 +211,7 @@ impl View {
         claims.fold(Claim::default(), |sum, claim| sum.and(*claim))
     }
 
-    /// The hashes of configurations that active members run, if it is more than one.
+    /// The configuration hashes of the active members, if there is more than one.
     pub fn disagreeing_configurations(&self) -> Vec<&str> {
         let mut hashes: Vec<&str> = self.active().map(|member| &*member.configuration).collect();
         hashes.sort_unstable();
@@ -222,54 +225,59 @@ impl View {
 
 #[cfg(test)]
 mod tests {
+    use chitchat::NodeState;
+
     use super::*;
     use crate::{
-        Record, RingKey,
-        member::{CONFIGURATION, PINS, VERSION, WORK},
+        RingKey,
+        member::{CONFIGURATION, PINS, STATE, VERSION, WORK},
     };
 
-    type Node = (Id, Record);
+    type Node = (ChitchatId, NodeState);
+
+    const NOW: Duration = Duration::from_secs(60);
 
     fn node(name: &str, generation: u64, state: State) -> Node {
-        let mut said = Record::default();
-        said.set(STATE, state);
-        said.set(CONFIGURATION, "same");
-        let id = Id {
-            name: name.to_owned(),
-            generation,
-            address: ([127, 0, 0, 1], 7000 + generation as u16).into(),
-        };
-        (id, said)
+        let mut values = NodeState::for_test();
+        values.set(STATE, state);
+        values.set(CONFIGURATION, "same");
+        let address = ([127, 0, 0, 1], 7000 + generation as u16).into();
+        (
+            ChitchatId::new(name.to_owned(), generation, address),
+            values,
+        )
     }
 
-    /// What `me` sees if all were there long ago.
-    fn seen_by(me: &Id, alive: &[Node], silent: &[Node], missed: &mut Missed) -> View {
-        let now = Instant::now();
-        let seen = |is_alive| {
-            move |(id, record)| Seen {
-                id,
-                record,
-                is_alive,
-                heard_at: Some(now),
-                known_since: now - CONFLICT_AFTER * 2,
-            }
-        };
-        let alive = alive
-            .iter()
-            .map(|(id, record)| (id, record))
-            .map(seen(true));
-        let silent = silent.iter().map(|(id, record)| (id, record));
-        let seen = alive.chain(silent.map(seen(false))).collect();
-        View::of(me, seen, missed, now)
+    /// A process that has been known for a long time.
+    fn observe((id, state): &Node, is_alive: bool) -> Observation<'_> {
+        Observation {
+            id,
+            state,
+            is_alive,
+            was_alive: true,
+            first_seen: Duration::ZERO,
+            last_heartbeat: NOW,
+        }
+    }
+
+    fn seen_by(
+        me: &ChitchatId,
+        alive: &[Node],
+        dead: &[Node],
+        missing: &mut MissingMembers,
+    ) -> View {
+        let alive = alive.iter().map(|node| observe(node, true));
+        let dead = dead.iter().map(|node| observe(node, false));
+        View::new(me, alive.chain(dead).collect(), missing)
     }
 
     fn view(alive: &[Node], silent: &[Node]) -> View {
         let me = node("a", 1, State::Active).0;
-        seen_by(&me, alive, silent, &mut Missed::new())
+        seen_by(&me, alive, silent, &mut MissingMembers::new())
     }
 
     #[test]
-    fn only_active_members_own_something() {
+    fn only_active_members_own_keys() {
         let view = view(
             &[
                 node("a", 1, State::Active),
@@ -286,54 +294,54 @@ mod tests {
     }
 
     #[test]
-    fn the_first_member_pins_and_the_latest_pins_count() {
+    fn first_member_balances_and_newest_pins_win() {
         let key = RingKey::of(b"heavy");
-        let said = |name, state, pins: String, work: String| {
-            let (id, mut said) = node(name, 1, state);
-            said.set(PINS, pins);
-            said.set(WORK, work);
-            (id, said)
+        let member = |name, state, pins: String, work: String| {
+            let (id, mut values) = node(name, 1, state);
+            values.set(PINS, pins);
+            values.set(WORK, work);
+            (id, values)
         };
         let members = |owner| {
             [
-                said("a", State::Joining, String::new(), String::new()),
-                said(
+                member("a", State::Joining, String::new(), String::new()),
+                member(
                     "b",
                     State::Active,
                     format!("2\n{key}, b"),
                     format!("100 {key}:50"),
                 ),
-                said(
+                member(
                     "c",
                     State::Active,
                     format!("3\n{key}, {owner}"),
                     "10".to_owned(),
                 ),
-                said("d", State::Active, "rubbish".to_owned(), "10".to_owned()),
+                member("d", State::Active, "rubbish".to_owned(), "10".to_owned()),
             ]
         };
         let of = |me: usize, owner| {
             let members = members(owner);
-            seen_by(&members[me].0, &members, &[], &mut Missed::new())
+            seen_by(&members[me].0, &members, &[], &mut MissingMembers::new())
         };
         assert_eq!(of(0, "c").ring().owner(key), Some("c"));
-        let tells = [0, 1, 2, 3].map(|me| of(me, "c").tells_pins());
+        let tells = [0, 1, 2, 3].map(|me| of(me, "c").publishes_pins());
         assert_eq!(tells, [false, true, true, false]);
         let balances = [0, 1, 2, 3].map(|me| of(me, "c").is_balancer());
         assert_eq!(balances, [false, true, false, false]);
-        // It is b that has too much, and the key.
+        // The key has already moved off b, the overloaded member.
         assert_eq!(of(0, "c").improved_pins(), None);
         let better = of(0, "b").improved_pins().unwrap();
         assert!(better > *of(0, "b").pins());
-        // Another version may not know of pins.
+        // Another version may not support pins.
         let mut members = members("b");
         members[3].1.set(VERSION, "0.0.1");
-        let view = seen_by(&members[0].0, &members, &[], &mut Missed::new());
+        let view = seen_by(&members[0].0, &members, &[], &mut MissingMembers::new());
         assert_eq!(view.improved_pins(), None);
     }
 
     #[test]
-    fn the_last_start_of_a_name_counts() {
+    fn newest_generation_wins() {
         let restarted = view(
             &[
                 node("a", 1, State::Active),
@@ -353,7 +361,7 @@ mod tests {
             &[],
         );
         assert!(me_too.is_superseded());
-        // Somebody started it twice by mistake: the second process is refused before it is active.
+        // A second process started by mistake is refused before it becomes active.
         let by_mistake = view(
             &[node("a", 1, State::Active), node("a", 2, State::Joining)],
             &[],
@@ -363,26 +371,37 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_has_just_died_is_no_conflict() {
+    fn recently_crashed_process_is_not_a_conflict() {
         let nodes = [node("b", 2, State::Active), node("b", 3, State::Active)];
-        let now = Instant::now();
-        let conflicts = |known_since| {
-            let seen = nodes.iter().map(|(id, record)| Seen {
-                id,
-                record,
-                is_alive: true,
-                heard_at: Some(now),
-                known_since,
+        let conflicts = |first_seen| {
+            let processes = nodes.iter().map(|node| Observation {
+                first_seen,
+                ..observe(node, true)
             });
             let me = node("a", 1, State::Active).0;
-            View::of(&me, seen.collect(), &mut Missed::new(), now).conflicts
+            View::new(&me, processes.collect(), &mut MissingMembers::new()).conflicts
         };
-        assert_eq!(conflicts(now), Vec::<String>::new());
-        assert_eq!(conflicts(now - CONFLICT_AFTER * 2), ["b"]);
+        assert_eq!(conflicts(NOW), Vec::<String>::new());
+        assert_eq!(conflicts(Duration::ZERO), ["b"]);
     }
 
     #[test]
-    fn members_that_are_too_many_are_counted() {
+    fn member_that_was_never_alive_is_not_missing() {
+        let (me, new) = (node("a", 1, State::Active), node("b", 1, State::Joining));
+        let new = Observation {
+            was_alive: false,
+            ..observe(&new, false)
+        };
+        let view = View::new(
+            &me.0,
+            vec![observe(&me, true), new],
+            &mut MissingMembers::new(),
+        );
+        assert!(view.missing().is_empty() && !view.is_minority());
+    }
+
+    #[test]
+    fn members_above_the_limit_are_counted() {
         let name = |number| format!("member-{number:04}");
         let nodes = (0..MEMBERS_MAX + 3).map(|number| node(&name(number), 1, State::Active));
         let view = view(&nodes.collect::<Vec<_>>(), &[]);
@@ -391,24 +410,24 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_knows_that_it_is_one() {
+    fn minority_is_detected() {
         let alive = [node("a", 1, State::Active)];
         let gone = |names: &[&str], state| -> Vec<_> {
             names.iter().map(|name| node(name, 1, state)).collect()
         };
         assert!(!view(&alive, &[]).is_minority());
         assert!(view(&alive, &gone(&["b", "c"], State::Active)).is_minority());
-        // With two members nobody can say which half is the cluster.
+        // With two members, neither half has a quorum.
         assert!(view(&alive, &gone(&["b"], State::Active)).is_minority());
         assert!(!view(&alive, &gone(&["b", "c"], State::Leaving)).is_minority());
-        // A member that has come back under another number is not missing.
+        // A member that has restarted is not missing.
         assert!(!view(&alive, &gone(&["a"], State::Active)).is_minority());
     }
 
     #[test]
-    fn who_is_missing_is_missed_until_it_comes_back_or_has_left() {
+    fn member_is_missing_until_it_returns_or_leaves() {
         let me = node("a", 1, State::Active);
-        let mut missed = Missed::new();
+        let mut missed = MissingMembers::new();
         let mut missing = |alive: &[Node], silent: &[Node]| {
             let alive: Vec<Node> = alive.iter().chain([&me]).cloned().collect();
             let view = seen_by(&me.0, &alive, silent, &mut missed);
@@ -416,15 +435,15 @@ mod tests {
         };
         let dead = ["b", "c"].map(|name| node(name, 1, State::Active));
         assert_eq!(missing(&[], &dead), "b c");
-        assert_eq!(missing(&[], &[]), "b c", "the gossip has forgotten them");
+        assert_eq!(missing(&[], &[]), "b c", "chitchat has removed them");
         assert_eq!(missing(&[node("b", 2, State::Active)], &[]), "c");
-        // It died once, and left after its next start.
+        // It crashed once, and left after its next start.
         let [_, died] = dead;
         assert_eq!(missing(&[], &[node("c", 2, State::Leaving), died]), "");
     }
 
     #[test]
-    fn other_configurations_are_named() {
+    fn differing_configurations_are_reported() {
         let mut other = node("b", 1, State::Active);
         other.1.set(CONFIGURATION, "another");
         let view = view(&[node("a", 1, State::Active), other], &[]);

@@ -1,4 +1,4 @@
-//! Expressions and what they come to: operators, access, the standard library, limits.
+//! Tests operators, field access, the standard library and evaluation limits.
 
 use std::sync::Arc;
 
@@ -95,7 +95,7 @@ fn check(table: &[(&str, &str)]) {
     }
 }
 
-fn refuse(table: &[(&str, &str)]) {
+fn check_errors(table: &[(&str, &str)]) {
     for (text, expected) in table {
         let error = eval(text).expect_err(text);
         assert_eq!(error, *expected, "{text}");
@@ -103,7 +103,7 @@ fn refuse(table: &[(&str, &str)]) {
 }
 
 #[test]
-fn operators_have_their_precedence_and_kinds() {
+fn operator_precedence_and_types() {
     check(&[
         ("1 + 2 * 3", "7"),
         ("(1 + 2) * 3", "9"),
@@ -133,7 +133,7 @@ fn operators_have_their_precedence_and_kinds() {
         ("\"a\" + \"b\"", "\"ab\""),
         ("010 + 08", "16"),
     ]);
-    refuse(&[
+    check_errors(&[
         (
             "1 + \"a\"",
             "\"a\": \"a\" should be number, as on the left, got string",
@@ -143,11 +143,8 @@ fn operators_have_their_precedence_and_kinds() {
             "true: true should be number, string or secret for `+`, got bool",
         ),
         ("1 && true", "1: 1 should be bool for `&&`, got number"),
-        ("1 / 0", "0: 0 is zero, and nothing can be divided by zero"),
-        (
-            "1 % 0.0",
-            "0.0: 0.0 is zero, and nothing can be divided by zero",
-        ),
+        ("1 / 0", "0: 0 is zero (division by zero)"),
+        ("1 % 0.0", "0.0: 0.0 is zero (division by zero)"),
         (
             "[] < []",
             "[]: [] should be number or string for `<`, got array",
@@ -168,7 +165,7 @@ fn operators_have_their_precedence_and_kinds() {
 }
 
 #[test]
-fn fields_and_elements_are_found_or_not() {
+fn field_access_and_indexing() {
     check(&[
         ("list[1]", "2"),
         ("list[1.9]", "2"),
@@ -180,7 +177,7 @@ fn fields_and_elements_are_found_or_not() {
         ("target.job", "\"api\""),
         ("target[\"none\"]", "null"),
     ]);
-    refuse(&[
+    check_errors(&[
         (
             "list[2]",
             "2: index 2 is out of range of the array, which has 2 elements",
@@ -203,7 +200,7 @@ fn fields_and_elements_are_found_or_not() {
 }
 
 #[test]
-fn secrets_taint_what_they_touch() {
+fn secrets_propagate() {
     check(&[
         ("secret", "(secret)"),
         ("secret + \"x\"", "(secret)"),
@@ -238,7 +235,7 @@ fn secrets_taint_what_they_touch() {
 }
 
 #[test]
-fn the_unknown_spreads() {
+fn unknown_values_propagate() {
     check(&[
         ("unknown", "(unknown)"),
         ("unknown.a.b[0](1)", "(unknown)"),
@@ -249,14 +246,14 @@ fn the_unknown_spreads() {
         ("[1, unknown]", "[1, (unknown)]"),
         ("string.join([\"a\", unknown], \",\")", "(unknown)"),
     ]);
-    refuse(&[(
+    check_errors(&[(
         "string.join(unknown)",
         "string.join(unknown): string.join takes 2 arguments, got 1",
     )]);
 }
 
 #[test]
-fn the_library_works_as_alloys_does() {
+fn standard_library_matches_alloy() {
     check(&[
         ("sys.env(\"HOME\") + env(\"none\")", "\"/root\""),
         ("constants.hostname", "\"node-1\""),
@@ -354,7 +351,7 @@ fn the_library_works_as_alloys_does() {
             "\"%!d(string=x) %!s(MISSING)%%!(EXTRA int=1)\"",
         ),
     ]);
-    refuse(&[
+    check_errors(&[
         ("array.concat([1], 2)", "2: 2 should be array, got number"),
         (
             "array.combine_maps([], [], [1])",
@@ -374,7 +371,7 @@ fn the_library_works_as_alloys_does() {
         ),
         (
             "encoding.from_yaml(\"a: 1\\na: 2\")",
-            "\"a: 1\\na: 2\": \"a: 1\\na: 2\" is not YAML that can be decoded: line 2: the key \"a\" is in line 1 already",
+            "\"a: 1\\na: 2\": \"a: 1\\na: 2\" cannot be decoded as YAML: line 2: duplicate key \"a\", first defined on line 1",
         ),
         (
             "encoding.to_json([1])",
@@ -417,7 +414,7 @@ fn every_deprecated_name_has_a_replacement() {
 }
 
 #[test]
-fn limits_are_named_when_they_are_reached() {
+fn limit_errors_name_the_limit() {
     let double = |text: &str| format!("string.replace({text}, \"a\", \"aaaaaaaaaaaaaaaa\")");
     let mut bomb = "\"aaaaaaaaaaaaaaaa\"".to_owned();
     for _ in 0..8 {

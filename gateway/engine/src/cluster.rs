@@ -1,7 +1,9 @@
-//! This node's place in the cluster: who its peers are, and what it owns.
+//! This node's cluster membership, and the keys that it owns.
+//!
+//! Without `--cluster.enabled` the node owns every key, so components need no separate code path.
 //!
 //! ```text
-//! ring (gossip) -> View -> Tier: admission, meters, log lines -> Owners, which components ask
+//! ring (gossip) -> View -> ClusterNode (admission, metrics, logs) -> Owners -> components
 //! ```
 //!
 //! Without `--cluster.enabled` a node is alone and owns everything, so that components need not know
@@ -10,30 +12,30 @@
 mod admission;
 mod audit;
 mod balance;
-mod doors;
+mod batcher;
 mod events;
-mod gather;
-mod greet;
+mod handlers;
+mod join;
 mod keys;
-mod meters;
+mod metrics;
+mod node;
 mod owners;
 mod ownership;
-mod parcel;
-mod peer;
-mod post;
+mod rpc;
 mod seeds;
-mod tier;
+mod status;
+mod wire;
 mod workload;
 
 pub use admission::Wait;
-pub use doors::{Open, PeerHandler, TakeFuture};
+pub use handlers::{Open, PeerHandler, TakeFuture};
 pub use keys::Keys;
+pub use node::{ClusterNode, Options};
 pub use owners::Owners;
 pub use ownership::Ownership;
-pub use parcel::{PeerRequest, Taken};
-pub use peer::{Peer, Standing};
-pub use post::NotTaken;
-pub use ring::{Claim, Load, RingKey, State};
+pub use ring::{Claim, Load, Ring, RingKey, State};
+pub use rpc::NotTaken;
 pub use seeds::Seeds;
-pub use tier::{ClusterNode, Options};
+pub use status::{Peer, Standing};
+pub use wire::{PeerRequest, Taken};
 pub use workload::{LoadMeter, Workload};

@@ -48,7 +48,7 @@ async fn rejects_invalid_arguments_with_a_reason() {
     let auth = "auth = otelcol.auth.headers.refused_arguments.handler";
     let cases = [
         ("transport = \"udp\"", "", "", "\"udp\" is not supported"),
-        ("max_recv_msg_size = \"much\"", "", "", "size in bytes"),
+        ("max_recv_msg_size = \"much\"", "", "", "byte size"),
         (auth, "", "", "does not support server authentication"),
         (
             "",

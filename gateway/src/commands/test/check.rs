@@ -1,4 +1,4 @@
-//! What came out of a component, beside what must.
+//! Compares a component's actual output with the expected output.
 
 use std::{collections::HashSet, fmt::Write, sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use syntax::{Object, Value};
 
 use super::{
     super::{
-        difference::{self, Line},
-        ottl::{print, show},
+        diff::{self, Line},
+        ottl::{print, write_hunks},
     },
     file::Output,
-    stage::Stage,
-    trial::texts,
+    harness::TestHarness,
+    runner::texts,
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
@@ -24,27 +24,27 @@ use crate::{
     },
 };
 
-/// How often it is waited once more before something counts as missing: a machine may be busy.
-const PATIENCE: usize = 10;
+/// Number of rechecks before output counts as missing, to tolerate a busy host.
+const RECHECKS: usize = 10;
 
-/// How long it is waited each time.
-const PAUSE: Duration = Duration::from_millis(20);
+/// Delay between rechecks.
+const RECHECK_DELAY: Duration = Duration::from_millis(20);
 
-/// Items that are shown where there are others than expected.
+/// Maximum number of items listed in a failure.
 const ITEMS_MAX: usize = 20;
 
-/// Columns of an item that are shown where it is only mentioned.
+/// Maximum width of a listed item.
 const COLUMNS_MAX: usize = 300;
 
-/// What labels begin with that targets lose before they are scraped.
+/// Prefix of the labels that are removed from targets before scraping.
 const META: &str = "__meta_";
 
-/// What is not as the test wants it.
+/// Checks one expectation and returns a failure message if it is not met.
 ///
 /// # Errors
-/// If it cannot be looked at.
-pub(super) async fn look(
-    stage: &mut Stage,
+/// Fails if the output cannot be read.
+pub(super) async fn check_output(
+    harness: &mut TestHarness,
     output: &Output,
     data: Option<Vec<Value>>,
 ) -> Result<Option<String>, String> {
@@ -52,39 +52,39 @@ pub(super) async fn look(
     let at = output.at.map_or(String::new(), |at| {
         format!(" after {}", syntax::format_duration(at))
     });
-    let wrong = match data {
-        Some(expected) if stage.has_targets(from, &expected) => {
-            targets(&expected, &stage.targets(from).await?)
+    let error = match data {
+        Some(expected) if harness.has_targets(from, &expected) => {
+            targets(&expected, &harness.targets(from).await?)
         }
         data => {
             let expected = data.as_deref().map(texts).transpose();
             let expected = expected.map_err(|why| format!("output from {from}: {why}"))?;
-            let mut wrong = batches(output, expected.as_deref(), &stage.came(from).await?)?;
-            for _ in 0..PATIENCE {
-                if wrong.is_none() {
+            let mut error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
+            for _ in 0..RECHECKS {
+                if error.is_none() {
                     break;
                 }
-                let _ = tokio::task::spawn_blocking(|| std::thread::sleep(PAUSE)).await;
-                wrong = batches(output, expected.as_deref(), &stage.came(from).await?)?;
+                let _ = tokio::task::spawn_blocking(|| std::thread::sleep(RECHECK_DELAY)).await;
+                error = batches(output, expected.as_deref(), &harness.output(from).await?)?;
             }
-            if let Some(wrong) = &mut wrong
-                && stage.came(from).await?.is_empty()
+            if let Some(error) = &mut error
+                && harness.output(from).await?.is_empty()
             {
-                wrong.push_str(&trace(&stage.taken().await));
+                error.push_str(&trace(&harness.taken().await));
             }
-            stage.forget(from);
-            wrong
+            harness.clear_output(from);
+            error
         }
     };
-    Ok(wrong.map(|wrong| format!("{from}{at}: {wrong}")))
+    Ok(error.map(|error| format!("{from}{at}: {error}")))
 }
 
-/// Where the data have come to, if nothing came out.
+/// Lists the components that received data, to help locate missing output.
 fn trace(taken: &[(Arc<str>, u64)]) -> String {
     let taken = taken.iter().map(|(id, items)| format!("{id} {items}"));
     match taken.collect::<Vec<_>>().join(", ") {
-        taken if taken.is_empty() => "\nno component has taken anything".to_owned(),
-        taken => format!("\nnothing came out; what components have taken: {taken}"),
+        taken if taken.is_empty() => "\nno component received any data".to_owned(),
+        taken => format!("\nno output; items received per component: {taken}"),
     }
 }
 
@@ -93,70 +93,76 @@ fn trace(taken: &[(Arc<str>, u64)]) -> String {
 fn batches(
     output: &Output,
     expected: Option<&[String]>,
-    came: &[Batch],
+    actual: &[Batch],
 ) -> Result<Option<String>, String> {
     let tenant = output.tenant.as_deref().map(Tenant::new).transpose();
     let tenant = tenant.map_err(|error| format!("output from {}: {error}", output.from))?;
     let is_wanted = |batch: &&Batch| tenant.as_ref().is_none_or(|it| *it == batch.context.tenant);
-    let came = came.iter().filter(is_wanted);
-    let came: Vec<Payload> = came.map(|batch| batch.payload.clone()).collect();
-    let mut wrong: Vec<String> = Vec::new();
+    let actual = actual.iter().filter(is_wanted);
+    let actual: Vec<Payload> = actual.map(|batch| batch.payload.clone()).collect();
+    let mut error: Vec<String> = Vec::new();
     if let Some(expected) = expected {
-        wrong.extend(match text::compare(expected, &came)? {
-            Sides::Items { expected, came } => items(&expected, &came),
+        error.extend(match text::compare(expected, &actual)? {
+            Sides::Items {
+                expected,
+                came: actual,
+            } => items(&expected, &actual),
             Sides::Request {
                 signal,
                 expected,
-                came,
-            } => requests(signal, &expected, &came)?,
+                came: actual,
+            } => requests(signal, &expected, &actual)?,
         });
     }
-    let all: Vec<String> = came
+    let all: Vec<String> = actual
         .iter()
         .flat_map(|payload| text::items(payload, Shown::ALL))
         .collect();
-    let count = came.iter().map(count).sum::<u64>();
+    let count = actual.iter().map(count).sum::<u64>();
     if let Some(expected) = output.count.filter(|expected| *expected != count) {
-        wrong.push(format!(
-            "expected {expected}, and {count} came{}",
+        error.push(format!(
+            "expected {expected} items, got {count}{}",
             list(&all)
         ));
     }
     for part in &output.contains {
         if !all.iter().any(|item| item.contains(&**part)) {
-            wrong.push(format!("nothing contains {part:?}{}", list(&all)));
+            error.push(format!("no item contains {part:?}{}", list(&all)));
         }
     }
     for part in &output.lacks {
         if let Some(item) = all.iter().find(|item| item.contains(&**part)) {
-            wrong.push(format!("this contains {part:?}\n  {}", short(item)));
+            error.push(format!("an item contains {part:?}\n  {}", short(item)));
         }
     }
     for condition in &output.conditions {
-        wrong.extend(unmet(condition, &came)?);
+        error.extend(unmet(condition, &actual)?);
     }
-    Ok(Some(wrong.join("\n")).filter(|wrong| !wrong.is_empty()))
+    Ok(Some(error.join("\n")).filter(|error| !error.is_empty()))
 }
 
 fn count(payload: &Payload) -> u64 {
     match payload {
-        // What was read from the log is not counted.
+        // Payloads read from the WAL carry no item count.
         Payload::Prometheus(_) => text::items(payload, Shown::ALL).len() as u64,
         other => other.items(),
     }
 }
 
-/// An item that does not meet a condition, if there is one.
-fn unmet(condition: &str, came: &[Payload]) -> Result<Option<String>, String> {
-    for payload in came {
+/// Returns a failure message if an item does not meet the condition.
+fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> {
+    for payload in actual {
         let Ok(otlp) = payload.otlp() else {
-            return Err("conditions are about OTLP; use contains and lacks here".to_owned());
+            return Err(
+                "conditions apply only to OTLP; use contains and lacks for this component"
+                    .to_owned(),
+            );
         };
         let (signal, body) = (otlp.signal(), otlp.bytes().map_err(|it| it.to_string())?);
         let read = Conditions::infer(signal, &[condition], pattern);
-        let read = read.map_err(|wrong| {
-            let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
-            wrong.join("\n")
+        let read = read.map_err(|error| {
+            let error: Vec<String> = error.iter().map(ToString::to_string).collect();
+            error.join("\n")
         })?;
         let mut failure = None;
         let mut note = |_: &str, why: &Failure| {
@@ -170,14 +176,14 @@ fn unmet(condition: &str, came: &[Payload]) -> Result<Option<String>, String> {
             let why = failure.map_or(String::new(), |why| format!(" ({why})"));
             let shown = print(signal, &rest)?.replace('\n', "\n  ");
             return Ok(Some(format!(
-                "this does not meet {condition}{why}\n  {shown}"
+                "an item does not meet {condition}{why}\n  {shown}"
             )));
         }
     }
     Ok(None)
 }
 
-/// The first items, where others were expected.
+/// Lists the first items for a failure message.
 fn list(items: &[String]) -> String {
     let mut text = String::new();
     for item in items.iter().take(ITEMS_MAX) {
@@ -200,21 +206,22 @@ fn short(item: &str) -> String {
 
 // === Differences ===
 
-const LEGEND: &str = "- is missing, + came instead";
+const LEGEND: &str = "- expected, + actual";
 
-fn requests(signal: Signal, expected: &[u8], came: &[u8]) -> Result<Option<String>, String> {
-    let (expected, came) = (print(signal, expected)?, print(signal, came)?);
-    if expected == came {
+fn requests(signal: Signal, expected: &[u8], actual: &[u8]) -> Result<Option<String>, String> {
+    let (expected, actual) = (print(signal, expected)?, print(signal, actual)?);
+    if expected == actual {
         return Ok(None);
     }
     let mut text = format!("{LEGEND}\n");
-    show(&difference::lines(&expected, &came), &mut text);
+    write_hunks(&diff::lines(&expected, &actual), &mut text);
     Ok(Some(text.trim_end().to_owned()))
 }
 
-/// Items that are on one side only, each beside the one that is most like it, with a mark under what differs.
-fn items(expected: &[String], came: &[String]) -> Option<String> {
-    let mut rest: Vec<&String> = came.iter().collect();
+/// Lists the items that appear on only one side, pairs each with its closest match, and underlines
+/// the differences.
+fn items(expected: &[String], actual: &[String]) -> Option<String> {
+    let mut rest: Vec<&String> = actual.iter().collect();
     let mut missing = Vec::new();
     for item in expected {
         match rest.iter().position(|other| *other == item) {
@@ -231,7 +238,7 @@ fn items(expected: &[String], came: &[String]) -> Option<String> {
         let _ = write!(text, "\n  - {item}");
         let words: HashSet<&str> = words(item).collect();
         let alike = rest.iter().enumerate();
-        let alike = alike.map(|(at, other)| (likeness(item, &words, other), at));
+        let alike = alike.map(|(at, other)| (similarity(item, &words, other), at));
         let Some((letters, at)) = alike.max() else {
             continue;
         };
@@ -250,19 +257,19 @@ fn items(expected: &[String], came: &[String]) -> Option<String> {
     Some(text)
 }
 
-/// The parts of an item that differ each by itself, such as labels, with what ends them.
+/// Splits an item into tokens, such as labels, that include their delimiter.
 fn words(item: &str) -> impl Iterator<Item = &str> {
     item.split_inclusive([' ', ',', '{'])
 }
 
-/// How many letters of an item another one has, too.
-fn likeness(item: &str, words: &HashSet<&str>, other: &str) -> usize {
+/// Returns the number of characters that two items have in common.
+fn similarity(item: &str, words: &HashSet<&str>, other: &str) -> usize {
     let (front, back) = shared(item, other);
     let same = self::words(other).filter(|word| words.contains(word));
     (front + back).max(same.map(|word| word.chars().count()).sum())
 }
 
-/// Marks below what an item has other than the one that was expected.
+/// Returns a line of carets under the parts of `item` that differ from `expected`.
 fn marks(expected: &str, item: &str) -> String {
     let lines = |text: &str| {
         let text = text.replace('\n', " ");
@@ -270,7 +277,7 @@ fn marks(expected: &str, item: &str) -> String {
     };
     let (expected, item) = (lines(expected), lines(item));
     let (mut marks, mut missing, mut gap) = (String::new(), None, 0);
-    for line in difference::lines(&expected, &item) {
+    for line in diff::lines(&expected, &item) {
         match line {
             Line::Both(word) => {
                 marks.extend(word.chars().map(|_| ' '));
@@ -287,7 +294,7 @@ fn marks(expected: &str, item: &str) -> String {
                     (front, back) if (front + back) * 2 >= old.chars().count() => (front, back),
                     _ => (0, 0),
                 };
-                // Where something is missing the mark takes the place of the next letter.
+                // For a deletion, the caret goes under the next character.
                 let differs = (all - front - back).max(1);
                 let back = all.saturating_sub(front + differs);
                 marks.extend([" ".repeat(front), "^".repeat(differs), " ".repeat(back)]);
@@ -301,7 +308,7 @@ fn marks(expected: &str, item: &str) -> String {
     marks.trim_end().to_owned()
 }
 
-/// How many letters two texts share at their beginnings and behind that at their ends.
+/// Returns the lengths of the common prefix and the non-overlapping common suffix.
 fn shared(one: &str, other: &str) -> (usize, usize) {
     let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
     let same = one
@@ -315,7 +322,7 @@ fn shared(one: &str, other: &str) -> (usize, usize) {
 
 // === Targets ===
 
-fn targets(expected: &[Value], came: &[Object]) -> Option<String> {
+fn targets(expected: &[Value], actual: &[Object]) -> Option<String> {
     let expected: Vec<Object> = expected.iter().filter_map(Value::as_object).collect();
     let names_meta = expected
         .iter()
@@ -332,37 +339,37 @@ fn targets(expected: &[Value], came: &[Object]) -> Option<String> {
         labels.collect::<Labels>().to_string()
     };
     let expected: Vec<String> = expected.iter().map(write).collect();
-    let came: Vec<String> = came.iter().map(write).collect();
-    items(&expected, &came)
+    let actual: Vec<String> = actual.iter().map(write).collect();
+    items(&expected, &actual)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn difference(expected: &[&str], came: &[&str]) -> Option<String> {
+    fn difference(expected: &[&str], actual: &[&str]) -> Option<String> {
         let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        let (expected, came): (Vec<String>, Vec<String>) = (own(expected), own(came));
-        items(&expected, &came)
+        let (expected, actual): (Vec<String>, Vec<String>) = (own(expected), own(actual));
+        items(&expected, &actual)
     }
 
     #[test]
-    fn what_differs_is_marked() {
+    fn differences_are_underlined() {
         assert_eq!(difference(&["b", "a"], &["a", "b"]), None);
         assert_eq!(
             difference(&["{a=\"1\"} x", "y"], &["y", "{a=\"23\"} x"]).unwrap(),
-            "- is missing, + came instead\n  - {a=\"1\"} x\n  + {a=\"23\"} x\n        ^^\n  \
+            "- expected, + actual\n  - {a=\"1\"} x\n  + {a=\"23\"} x\n        ^^\n  \
              (1 as expected)"
         );
         assert_eq!(
             difference(&["a long line"], &["something else"]).unwrap(),
-            "- is missing, + came instead\n  - a long line\n  + something else"
+            "- expected, + actual\n  - a long line\n  + something else"
         );
     }
 
     #[test]
-    fn each_label_that_differs_is_marked() {
-        for (expected, came, marks) in [
+    fn each_differing_label_is_underlined() {
+        for (expected, actual, marks) in [
             (
                 r#"up{code="200",job="a",path="/x"} 5"#,
                 r#"up{by="c",code="200",job="a",path="/y"} 5"#,
@@ -371,14 +378,14 @@ mod tests {
             ("a line that ends", "a line that", "           ^"),
             ("one two three", "one three", "    ^"),
         ] {
-            let found = difference(&[expected], &[came]).unwrap();
-            let marked = format!("\n  + {came}\n    {marks}");
+            let found = difference(&[expected], &[actual]).unwrap();
+            let marked = format!("\n  + {actual}\n    {marks}");
             assert!(found.ends_with(&marked), "{found}");
         }
     }
 
     #[test]
-    fn letters_are_shared_once() {
+    fn common_prefix_and_suffix_do_not_overlap() {
         assert_eq!(shared("aaa", "aa"), (2, 0));
         assert_eq!(shared("abc", "axc"), (1, 1));
         assert_eq!(shared("", "x"), (0, 0));

@@ -1,4 +1,4 @@
-//! `stage.limit`: lines beyond a rate are dropped, or their senders wait.
+//! `stage.limit`: drops lines above a rate, or applies backpressure.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -6,78 +6,77 @@ use std::{
     time::Duration,
 };
 
+use common::ArgumentError;
 use engine::batch::{Refusal, RefusalKind};
 use tokio::time::{Instant, sleep};
 
 use super::{
     line::Line,
-    stage::{Builder, DropsByLabel, Pass, Reason, Stage},
+    stage::{DropReason, DropsByLabel, PipelinePass, Stage, StageBuilder},
 };
 
-/// Values of a label that are remembered at least, as in Alloy.
+/// Lower bound of `max_distinct_labels`. Matches Alloy.
 const LABELS_MIN: usize = 10_000;
 
-/// How long a sender waits for its turn before it is told when to come back: less than clients wait for an
-/// answer.
+/// How long a sender waits before it is told to retry. Shorter than typical client timeouts.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The longest wait that a sender is told: a rate may be as small as it likes.
+/// Maximum retry delay, because the rate can be arbitrarily low.
 const RETRY_MAX: Duration = Duration::from_secs(86_400);
 
-/// Drops lines beyond a rate, or lets their senders wait.
+/// Limits the rate of lines by dropping them or applying backpressure.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LimitStage {
-    /// Lines that may come at once.
+    /// Maximum burst size in lines.
     #[attr]
     burst: u64,
-    /// The label of which each value has a rate of its own. Only with `drop`.
+    /// Label whose values each get a separate rate limit. Requires `drop`.
     #[attr(default)]
     by_label_name: String,
-    /// Whether lines beyond the rate are dropped. Otherwise their senders wait: lines pass in the batches in which
-    /// they come, each when the rate allows for all that has passed before.
+    /// Whether to drop lines above the rate. If `false`, senders wait instead: each batch passes
+    /// whole once the rate allows for all earlier lines.
     #[attr(default = false)]
     drop: bool,
-    /// Values of the label that are remembered, at least 10000.
+    /// Number of label values to track. The minimum is 10000.
     #[attr(default = 0)]
     max_distinct_labels: u64,
-    /// Lines in a second.
+    /// Maximum rate in lines per second.
     #[attr]
     rate: f64,
 }
 
 impl LimitStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.rate <= 0.0 || !self.rate.is_finite() {
-            return Err(("rate", "must be above zero".to_owned()));
+            return Err(("rate", "must be greater than 0".to_owned()));
         }
         if self.burst == 0 {
-            return Err(("burst", "must be above zero".to_owned()));
+            return Err(("burst", "must be greater than 0".to_owned()));
         }
         if !self.by_label_name.is_empty() && !self.drop {
-            return Err(("drop", "must be true with by_label_name".to_owned()));
+            return Err(("drop", "must be true when by_label_name is set".to_owned()));
         }
         Ok(())
     }
 
-    /// Makes the stage.
-    pub(super) fn build(&self, builder: &mut Builder) -> Box<dyn Stage> {
+    pub(super) fn build(&self, builder: &mut StageBuilder) -> Box<dyn Stage> {
         let rate = Rate {
             lines_per_second: self.rate,
             #[expect(clippy::cast_precision_loss, reason = "a number of lines")]
             burst: self.burst as f64,
         };
         if !self.drop {
-            let gate = Arc::new(Gate {
+            let limit = Arc::new(BlockingLimit {
                 rate,
                 bucket: Mutex::new(rate.full()),
             });
-            builder.gates.push(gate.clone());
-            return Box::new(gate);
+            builder.blocking_limits.push(limit.clone());
+            return Box::new(limit);
         }
         let labels = usize::try_from(self.max_distinct_labels).unwrap_or(usize::MAX);
         let label = Some(&self.by_label_name).filter(|name| !name.is_empty());
-        Box::new(Limit {
+        Box::new(DroppingLimit {
             rate,
             label: label.map(|name| (name.clone(), Arc::new(builder.drops.by_label(name)))),
             labels_max: labels.max(LABELS_MIN),
@@ -93,23 +92,23 @@ struct Rate {
     burst: f64,
 }
 
-/// Lines that may still come, at a time. Below zero are those that came before their time.
+/// A token bucket. A negative balance counts lines that passed ahead of the rate.
 #[derive(Clone, Copy, Debug)]
-struct Bucket {
+struct TokenBucket {
     left: f64,
     at: Instant,
 }
 
 impl Rate {
-    fn full(self) -> Bucket {
-        Bucket {
+    fn full(self) -> TokenBucket {
+        TokenBucket {
             left: self.burst,
             at: Instant::now(),
         }
     }
 
-    /// Adds what has become due.
-    fn fill(self, bucket: &mut Bucket) {
+    /// Adds the tokens accrued since the last refill.
+    fn fill(self, bucket: &mut TokenBucket) {
         let now = Instant::now();
         let more = now.duration_since(bucket.at).as_secs_f64() * self.lines_per_second;
         bucket.left = (bucket.left + more).min(self.burst);
@@ -117,19 +116,19 @@ impl Rate {
     }
 }
 
-// === What drops ===
+// === Dropping ===
 
-/// A limit that drops, with what of its rates is used up.
-struct Limit {
+/// A rate limit that drops lines.
+struct DroppingLimit {
     rate: Rate,
-    /// The label of which each value has a rate, and what was dropped of each.
+    /// The label to limit by, and its drop counters.
     label: Option<(String, Arc<DropsByLabel>)>,
     labels_max: usize,
-    buckets: Mutex<HashMap<String, Bucket>>,
-    reason: Reason,
+    buckets: Mutex<HashMap<String, TokenBucket>>,
+    reason: DropReason,
 }
 
-impl Limit {
+impl DroppingLimit {
     fn allows(&self, value: &str) -> bool {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.len() >= self.labels_max && !buckets.contains_key(value) {
@@ -148,8 +147,8 @@ impl Limit {
     }
 }
 
-impl Stage for Limit {
-    fn run(&self, mut lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
+impl Stage for DroppingLimit {
+    fn run(&self, mut lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let before = lines.len();
         let mut values: BTreeMap<String, u64> = BTreeMap::new();
         lines.retain(|line| match &self.label {
@@ -174,26 +173,26 @@ impl Stage for Limit {
     }
 }
 
-// === What lets wait ===
+// === Backpressure ===
 
-/// A limit that drops nothing.
+/// A rate limit that delays senders.
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct BlockingLimit {
     rate: Rate,
-    bucket: Mutex<Bucket>,
+    bucket: Mutex<TokenBucket>,
 }
 
-impl Gate {
-    fn with<T>(&self, action: impl FnOnce(&mut Bucket) -> T) -> T {
+impl BlockingLimit {
+    fn with<T>(&self, action: impl FnOnce(&mut TokenBucket) -> T) -> T {
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         self.rate.fill(&mut bucket);
         action(&mut bucket)
     }
 
-    /// Waits until the rate allows for all that has passed.
+    /// Waits until the rate allows for all lines that have passed.
     ///
     /// # Errors
-    /// If that takes too long for a client that waits for its answer.
+    /// Fails if the wait would exceed [`WAIT_MAX`].
     pub(super) async fn open(&self) -> Result<(), Refusal> {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
@@ -207,24 +206,24 @@ impl Gate {
                 return Err(Refusal {
                     kind: RefusalKind::Throttled { retry_after: wait },
                     reason: "rate_limited",
-                    message: "there are more lines than stage.limit lets pass".into(),
+                    message: "stage.limit rate exceeded".into(),
                 });
             }
             sleep(wait.max(Duration::from_millis(1))).await;
         }
     }
 
-    /// So many lines have passed.
+    /// Charges `lines` against the limit.
     pub(super) fn pass(&self, lines: usize) {
         #[expect(clippy::cast_precision_loss, reason = "a number of lines")]
         self.with(|bucket| bucket.left -= lines as f64);
     }
 }
 
-impl Stage for Arc<Gate> {
-    fn run(&self, lines: Vec<Line>, pass: &mut Pass<'_>) -> Vec<Line> {
-        let (gate, passed) = (self.clone(), lines.len());
-        pass.effects.then(move || gate.pass(passed));
+impl Stage for Arc<BlockingLimit> {
+    fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
+        let (limit, passed) = (self.clone(), lines.len());
+        pass.effects.then(move || limit.pass(passed));
         lines
     }
 }
@@ -234,25 +233,25 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn senders_wait_until_the_rate_allows_for_what_has_passed() {
+    async fn senders_are_throttled_to_the_rate() {
         let rate = Rate {
             lines_per_second: 10.0,
             burst: 5.0,
         };
-        let gate = Gate {
+        let limit = BlockingLimit {
             rate,
             bucket: Mutex::new(rate.full()),
         };
         let began = Instant::now();
         let mut passed = 0;
         while began.elapsed() < Duration::from_secs(60) {
-            gate.open().await.unwrap();
-            gate.pass(20);
+            limit.open().await.unwrap();
+            limit.pass(20);
             passed += 20;
         }
         assert!((600..=640).contains(&passed), "{passed}");
-        gate.pass(1000);
-        let refusal = gate.open().await.unwrap_err();
+        limit.pass(1000);
+        let refusal = limit.open().await.unwrap_err();
         let RefusalKind::Throttled { retry_after } = refusal.kind else {
             panic!("{refusal:?}");
         };
@@ -261,17 +260,17 @@ mod tests {
             "{retry_after:?}"
         );
         sleep(retry_after).await;
-        gate.open().await.unwrap();
+        limit.open().await.unwrap();
         let rate = Rate {
             lines_per_second: 1e-18,
             burst: 1.0,
         };
-        let gate = Gate {
+        let limit = BlockingLimit {
             rate,
             bucket: Mutex::new(rate.full()),
         };
-        gate.pass(1);
-        let refusal = gate.open().await.unwrap_err();
+        limit.pass(1);
+        let refusal = limit.open().await.unwrap_err();
         let retry_after = RETRY_MAX;
         assert_eq!(refusal.kind, RefusalKind::Throttled { retry_after });
     }

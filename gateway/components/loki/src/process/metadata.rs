@@ -1,52 +1,53 @@
 //! The stages that change structured metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
+use common::ArgumentError;
+use indexmap::IndexMap;
 use regex::Regex;
 
 use super::{
     labels::{check_names, renamed},
     line::Line,
-    stage::{Each, pattern},
+    stage::{LineStage, pattern},
 };
 
-/// Makes structured metadata of values and labels; the labels are gone then.
+/// Sets structured metadata from extracted values and labels. Labels that are used are removed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StructuredMetadataStage {
-    /// Values and labels whose names match.
+    /// Regular expression. Extracted values and labels whose names match become structured
+    /// metadata.
     #[attr(default)]
     regex: String,
-    /// Names of values and labels by the name of the metadata; the same where a name is empty or null.
+    /// Maps metadata keys to the names of extracted values or labels. An empty or null name
+    /// defaults to the key.
     #[attr(default)]
     values: BTreeMap<String, Option<String>>,
 }
 
-/// Takes structured metadata away.
+/// Removes structured metadata.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StructuredMetadataDropStage {
-    /// Its names.
+    /// Keys to remove.
     #[attr]
     values: Vec<String>,
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
     values: Vec<(String, String)>,
     regex: Option<Regex>,
 }
 
 impl StructuredMetadataStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_names(self.values.keys())?;
         self.build().map(drop).map_err(|error| ("regex", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
+    /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<Stage, String> {
         Ok(Stage {
             values: renamed(&self.values),
@@ -58,7 +59,7 @@ impl StructuredMetadataStage {
     }
 }
 
-/// Sets one pair of structured metadata.
+/// Sets a structured metadata key, replacing any existing value.
 fn set(line: &mut Line, name: &str, value: String) {
     let pairs = &mut line.entry.metadata;
     match pairs.iter_mut().find(|(found, _)| found == name) {
@@ -67,7 +68,26 @@ fn set(line: &mut Line, name: &str, value: String) {
     }
 }
 
-impl Each for Stage {
+/// Sets many keys in linear time. The author of a log line controls their number.
+fn set_all(line: &mut Line, pairs: Vec<(String, String)>) {
+    let metadata = &mut line.entry.metadata;
+    let mut added: IndexMap<String, String> = pairs.into_iter().collect();
+    let mut replaced = HashSet::new();
+    for (name, value) in metadata.iter_mut() {
+        if let Some(new) = added.get_mut(name.as_str())
+            && replaced.insert(name.clone())
+        {
+            *value = std::mem::take(new);
+        }
+    }
+    metadata.extend(
+        added
+            .into_iter()
+            .filter(|(name, _)| !replaced.contains(name)),
+    );
+}
+
+impl LineStage for Stage {
     fn apply(&self, line: &mut Line) -> bool {
         for (name, source) in &self.values {
             if let Some(text) = line.extracted.text(source) {
@@ -83,11 +103,9 @@ impl Each for Stage {
             let found = found
                 .filter_map(|(name, value)| Some((name.to_owned(), value.text()?.into_owned())));
             let mut found: Vec<(String, String)> = found.collect();
-            // Alloy's order is that of chance.
+            // Alloy's order is random; sorting makes the output deterministic.
             found.sort();
-            for (name, value) in found {
-                set(line, &name, value);
-            }
+            set_all(line, found);
         }
         let labels = line.labels.clone();
         for (name, source) in &self.values {
@@ -113,7 +131,7 @@ impl Each for Stage {
 }
 
 impl StructuredMetadataDropStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.values.is_empty() {
             true => Err(("values", "must not be empty".to_owned())),
             false => Ok(()),
@@ -121,7 +139,7 @@ impl StructuredMetadataDropStage {
     }
 }
 
-impl Each for StructuredMetadataDropStage {
+impl LineStage for StructuredMetadataDropStage {
     fn apply(&self, line: &mut Line) -> bool {
         let pairs = &mut line.entry.metadata;
         pairs.retain(|(name, _)| !self.values.contains(name));

@@ -22,12 +22,14 @@
 mod otlp;
 mod push;
 mod service;
+mod sharding;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
     blocks::http_server::{GrpcServer, HttpServer},
     meters::counter,
+    sharding::{Clustering, ShardRouter},
     tenant::Tenant,
 };
 use engine::{
@@ -37,6 +39,7 @@ use engine::{
     relabel::Rules,
 };
 use service::Service;
+use sharding::StreamShards;
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 
@@ -67,6 +70,11 @@ pub struct Arguments {
     /// Whether to keep the timestamps in requests instead of using the time of arrival.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
+    /// Routes each stream to the cluster node that owns it, so that its entries reach Loki in order
+    /// even if a load balancer spreads requests over the nodes. While an owner is unavailable,
+    /// requests with its streams fail with a retryable status. Corten extension.
+    #[block]
+    clustering: Option<Clustering>,
     /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,
@@ -120,8 +128,22 @@ impl graph::Component for Component {
         let Arguments { http, .. } = &self.arguments;
         let tenant = self.arguments.tenant.as_ref();
         let tenant_header = tenant.map_or(Ok(TENANT_HEADER), Tenant::name)?;
+        let clustering = self.arguments.clustering.as_ref();
+        let router = clustering.filter(|block| block.enabled).and_then(|_| {
+            let outputs = Arc::new(fanout(&self.arguments.forward_to).of(&self.ctx));
+            let intake = Intake::new(&self.ctx);
+            ShardRouter::new(
+                StreamShards,
+                &self.ctx,
+                intake,
+                outputs,
+                [protos::Signal::Logs],
+            )
+        });
+        let _registration = router.as_ref().map(ShardRouter::register);
         let service = Service {
             identification: http.identification(Some(tenant_header))?,
+            router,
             intake: Intake::new(&self.ctx),
             outputs: fanout(&self.arguments.forward_to).of(&self.ctx),
             memory: self.ctx.services().memory().clone(),

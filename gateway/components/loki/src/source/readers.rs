@@ -1,9 +1,9 @@
-//! Readers of what a whole cluster of nodes can reach, such as the logs of containers: each thing is read by
-//! one node, from the position on that was reached, whichever node that was.
+//! Runs readers for targets that every node can reach, such as container logs. Each target is read
+//! by one node, and its position moves with it.
 //!
 //! ```text
-//! the things there are -> Share: which are this node's -> a reader for each, from its position on
-//!                                                       -> the positions of others, left to their nodes
+//! targets -> sharding -> owned targets: one reader each, from the saved position
+//!                     -> other targets: positions are handed off to their owners
 //! ```
 
 use std::{
@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Buf;
-use common::share::{Clustering, HandoffInbox, Handoffs, Left, Letter, Share, parcel};
+use common::sharding::{Clustering, HandoffInbox, Handoffs, Left, Letter, Share, parcel};
 use engine::{
     cluster::{LoadMeter, Open, RingKey},
     graph::ComponentContext,
@@ -28,90 +28,91 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::positions::{Position, Positions};
 
-/// Things that one component may read: each has a task here, and mostly a connection.
-const THINGS_MAX: usize = 100_000;
+/// Maximum number of targets per component. Each has a task and usually a connection.
+const TARGETS_MAX: usize = 100_000;
 
-/// How long after a change of the cluster things are not begun with whose position another node may still
-/// leave to this one: it hears of the change at most two seconds later, and offers positions for five.
-const LETTER_WAIT: Duration = Duration::from_secs(10);
+/// How long to wait for a position handoff after a cluster change. The previous owner notices the
+/// change within two seconds and retries the handoff for five.
+const HANDOFF_WAIT: Duration = Duration::from_secs(10);
 
-/// How far a node may have been behind that has died without leaving its positions: the new owner begins so
-/// long before it was given the thing.
-const BEHIND: Duration = Duration::from_secs(60);
+/// The assumed lag of a node that died without a handoff. The new owner starts this long before the
+/// change.
+const ASSUMED_LAG: Duration = Duration::from_secs(60);
 
-/// Things that are there no more whose positions are remembered: discovery may have lost sight of them.
-const GONE_MAX: usize = 10_000;
+/// Number of removed targets whose positions are retained, in case discovery lost them temporarily.
+const REMOVED_MAX: usize = 10_000;
 
-/// What a component reads. `N` numbers say how far a thing was read; the first is a time in nanoseconds
-/// since 1970.
+/// A kind of target. A position consists of `N` numbers, the first of which is a Unix time in
+/// nanoseconds.
 pub(super) trait Source<const N: usize>: Send + Sync + 'static {
-    /// The numbers of a position.
+    /// The names of a position's numbers.
     const NAMES: [&'static str; N];
 
-    /// One thing to read.
-    type Thing: Clone + PartialEq + Send + Sync + 'static;
+    /// One target.
+    type Target: Clone + PartialEq + Send + Sync + 'static;
 
-    /// What reads it.
+    /// The reader of one target.
     type Reader: Reader;
 
-    /// A reader that goes on at a position, and with what is left of one before; it counts what it reads.
+    /// Creates a reader that resumes at `position` with the previous reader's state, and reports
+    /// its load.
     fn reader(
         self: &Arc<Self>,
-        thing: &Self::Thing,
+        target: &Self::Target,
         position: Position<N>,
-        rest: Option<<Self::Reader as Reader>::Rest>,
-        toll: LoadMeter,
+        rest: Option<<Self::Reader as Reader>::ReusableState>,
+        load: LoadMeter,
     ) -> Self::Reader;
 }
 
-/// Reads one thing.
+/// Reads one target.
 pub(super) trait Reader: Send + 'static {
-    /// What the next reader of the same thing can go on with, such as a connection.
-    type Rest: Send + 'static;
+    /// State that the target's next reader can reuse, such as a connection.
+    type ReusableState: Send + 'static;
 
-    /// Reads from the position on until nothing more can come. It is broken off where it has to stop.
+    /// Reads until the target is exhausted. The future is dropped to stop it.
     fn follow(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// What is left of it then.
-    fn rest(self) -> Option<Self::Rest>;
+    /// Returns the reusable state of a stopped reader.
+    fn rest(self) -> Option<Self::ReusableState>;
 }
 
-/// What instances of a component leave to the next.
-pub(super) struct Kept<S: Source<N>, const N: usize> {
+/// State that is kept across reloads.
+pub(super) struct ReaderState<S: Source<N>, const N: usize> {
     positions: OnceLock<Arc<Positions<N>>>,
-    /// What is left of readers that were broken off.
-    rests: Mutex<HashMap<u64, <S::Reader as Reader>::Rest>>,
-    /// Who read each thing last, as far as this node has seen.
-    seen: Mutex<HashMap<u64, Whose>>,
-    /// Since when the things are shared out as they are.
+    /// The reusable state of stopped readers.
+    reusable: Mutex<HashMap<u64, <S::Reader as Reader>::ReusableState>>,
+    /// The last known owner of each target.
+    seen: Mutex<HashMap<u64, Ownership>>,
+    /// The time of the last ownership change.
     since: Mutex<Instant>,
-    letters: Arc<Handoffs>,
+    handoffs: Arc<Handoffs>,
 }
 
-/// Who reads a thing.
+/// Which node reads a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Whose {
+enum Ownership {
     Mine,
-    /// Another node's.
+    /// Another node.
     Others,
 }
 
-impl<S: Source<N>, const N: usize> Default for Kept<S, N> {
+impl<S: Source<N>, const N: usize> Default for ReaderState<S, N> {
     fn default() -> Self {
         Self {
             positions: OnceLock::new(),
-            rests: Mutex::default(),
+            reusable: Mutex::default(),
             seen: Mutex::default(),
             since: Mutex::new(Instant::now()),
-            letters: Arc::default(),
+            handoffs: Arc::default(),
         }
     }
 }
 
-impl<S: Source<N>, const N: usize> Kept<S, N> {
-    /// Things are to be read in another way: what is left of readers is of no use any more.
-    pub(super) fn forget_rests(&self) {
-        lock(&self.rests).clear();
+impl<S: Source<N>, const N: usize> ReaderState<S, N> {
+    /// Discards the readers' reusable state after a configuration change that invalidates it.
+    pub(super) fn clear_reusable_state(&self) {
+        lock(&self.reusable).clear();
     }
 }
 
@@ -119,28 +120,28 @@ impl<S: Source<N>, const N: usize> Kept<S, N> {
 pub(super) struct Readers<S: Source<N>, const N: usize> {
     ctx: ComponentContext,
     source: Arc<S>,
-    kept: Arc<Kept<S, N>>,
+    kept: Arc<ReaderState<S, N>>,
     positions: Arc<Positions<N>>,
     share: Share,
-    things: HashMap<u64, (RingKey, S::Thing)>,
-    /// Those that this node is to read.
+    targets: HashMap<u64, (RingKey, S::Target)>,
+    /// The targets that this node owns.
     mine: HashSet<u64>,
-    running: HashMap<u64, (S::Thing, CancellationToken)>,
+    running: HashMap<u64, (S::Target, CancellationToken)>,
     tasks: JoinSet<(u64, S::Reader)>,
-    /// Positions on their way to other nodes.
+    /// Handoffs in flight.
     leaving: JoinSet<(u64, Left)>,
-    _letterbox: Option<Open>,
+    _inbox: Option<Open>,
 }
 
 impl<S: Source<N>, const N: usize> Readers<S, N> {
-    /// No readers yet.
+    /// Creates an empty set of readers.
     ///
     /// # Errors
-    /// If the log cannot give out the positions.
+    /// Fails if the positions cannot be loaded from the WAL.
     pub(super) async fn new(
         ctx: &ComponentContext,
         source: Arc<S>,
-        kept: Arc<Kept<S, N>>,
+        kept: Arc<ReaderState<S, N>>,
         clustering: Option<&Clustering>,
     ) -> Result<Self, String> {
         let services = ctx.services();
@@ -152,9 +153,9 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
         };
         let clustering = clustering.filter(|clustering| clustering.enabled);
-        let letterbox = clustering.map(|_| {
-            let letterbox = Arc::new(HandoffInbox(kept.letters.clone()));
-            services.tier().open_door(ctx.id(), letterbox)
+        let inbox = clustering.map(|_| {
+            let inbox = Arc::new(HandoffInbox(kept.handoffs.clone()));
+            services.tier().open_door(ctx.id(), inbox)
         });
         Ok(Self {
             ctx: ctx.clone(),
@@ -162,43 +163,43 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             positions,
             share: Share::new(ctx, clustering),
             kept,
-            things: HashMap::new(),
+            targets: HashMap::new(),
             mine: HashSet::new(),
             running: HashMap::new(),
             tasks: JoinSet::new(),
             leaving: JoinSet::new(),
-            _letterbox: letterbox,
+            _inbox: inbox,
         })
     }
 
-    /// Reads these things and no others from now on, each under a name that stays the same on all nodes.
-    pub(super) async fn set(&mut self, things: Vec<(String, S::Thing)>) {
-        if things.len() > THINGS_MAX {
+    /// Replaces the targets. Each name must be the same on all nodes.
+    pub(super) async fn set(&mut self, targets: Vec<(String, S::Target)>) {
+        if targets.len() > TARGETS_MAX {
             tracing::error!(
                 component = %self.ctx.id(),
-                limit = THINGS_MAX,
-                "there is too much to read, the rest is left out"
+                limit = TARGETS_MAX,
+                "too many targets; skipping those above the limit"
             );
         }
-        let things = things.into_iter().take(THINGS_MAX);
-        let things = things.map(|(name, thing)| {
+        let targets = targets.into_iter().take(TARGETS_MAX);
+        let targets = targets.map(|(name, target)| {
             let number = xxh64(name.as_bytes(), 0).max(1);
             let key = RingKey::of(format!("{}\n{name}", self.ctx.id()).as_bytes());
-            (number, (key, thing))
+            (number, (key, target))
         });
-        self.things = things.collect();
-        let things = &self.things;
-        lock(&self.kept.seen).retain(|number, _| things.contains_key(number));
-        lock(&self.kept.rests).retain(|number, _| things.contains_key(number));
-        let is_there = |number| things.contains_key(&number);
-        self.positions.retain_latest(GONE_MAX, is_there);
+        self.targets = targets.collect();
+        let targets = &self.targets;
+        lock(&self.kept.seen).retain(|number, _| targets.contains_key(number));
+        lock(&self.kept.reusable).retain(|number, _| targets.contains_key(number));
+        let is_there = |number| targets.contains_key(&number);
+        self.positions.retain_latest(REMOVED_MAX, is_there);
         self.settle().await;
     }
 
-    /// Reads until told to stop.
+    /// Reads until cancelled.
     ///
     /// # Errors
-    /// If a reader has panicked.
+    /// Fails if a reader panics.
     pub(super) async fn run(mut self, stop: &CancellationToken) -> Result<(), String> {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -208,8 +209,8 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         Ok(())
     }
 
-    /// Keeps the readers as they should be until one fails, and says why. It may be broken off if
-    /// [`Readers::set`] or [`Readers::end`] comes next.
+    /// Supervises the readers until one fails, and returns its error. It may be cancelled if
+    /// [`Readers::set`] or [`Readers::end`] is called next.
     pub(super) async fn work(&mut self) -> String {
         loop {
             tokio::select! {
@@ -226,15 +227,15 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         }
     }
 
-    /// Breaks all off. What is on its way to other nodes arrives first.
+    /// Stops all readers and waits for the handoffs in flight.
     pub(super) async fn end(mut self) {
-        // Nothing is begun any more.
+        // Prevent restarts.
         self.mine.clear();
         for (_, stop) in self.running.values() {
             stop.cancel();
         }
         while let Some(ended) = self.tasks.join_next().await {
-            // One that has panicked leaves nothing.
+            // A reader that panicked has no state to keep.
             ended.into_iter().for_each(|ended| self.ended(ended));
         }
         while let Some(left) = self.leaving.join_next().await {
@@ -243,19 +244,22 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         self.share.give_back().await;
     }
 
-    /// Breaks off the readers that are not wanted as they are, and starts those that are missing.
+    /// Stops the readers whose target changed or moved, and starts the missing ones.
     async fn settle(&mut self) {
-        let numbers: Vec<u64> = self.things.keys().copied().collect();
-        let keys: Vec<RingKey> = numbers.iter().map(|number| self.things[number].0).collect();
+        let numbers: Vec<u64> = self.targets.keys().copied().collect();
+        let keys: Vec<RingKey> = numbers
+            .iter()
+            .map(|number| self.targets[number].0)
+            .collect();
         let owned = self.share.take(&keys).await;
         let mine = numbers.iter().zip(owned).filter(|(_, owned)| *owned);
         self.mine = mine.map(|(number, _)| *number).collect();
-        for (number, (thing, stop)) in &self.running {
+        for (number, (target, stop)) in &self.running {
             let wanted = self
-                .things
+                .targets
                 .get(number)
                 .filter(|_| self.mine.contains(number));
-            if wanted.is_none_or(|(_, wanted)| wanted != thing) {
+            if wanted.is_none_or(|(_, wanted)| wanted != target) {
                 stop.cancel();
             }
         }
@@ -265,50 +269,50 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
             if self.mine.contains(&number) {
                 self.start(number);
-            } else if self.share.is_with_others(self.things[&number].0) {
-                lock(&self.kept.seen).insert(number, Whose::Others);
+            } else if self.share.is_with_others(self.targets[&number].0) {
+                lock(&self.kept.seen).insert(number, Ownership::Others);
             }
         }
     }
 
     fn start(&mut self, number: u64) {
-        let (key, thing) = self.things[&number].clone();
+        let (key, target) = self.targets[&number].clone();
         let seen = lock(&self.kept.seen).get(&number).copied();
         let position = match self.positions.of(number) {
             Ok(position) => position,
             Err(error) => {
                 let id = self.ctx.id();
-                tracing::error!(component = %id, "not read, for its position is not known: {error}");
+                tracing::error!(component = %id, "skipping target because its position cannot be loaded: {error}");
                 return;
             }
         };
-        let rest = lock(&self.kept.rests).remove(&number);
-        let toll = self.share.workload().toll(key);
-        let mut reader = self.source.reader(&thing, position.clone(), rest, toll);
+        let rest = lock(&self.kept.reusable).remove(&number);
+        let load = self.share.workload().toll(key);
+        let mut reader = self.source.reader(&target, position.clone(), rest, load);
         let may_be_known = match seen {
-            Some(Whose::Mine) => false,
-            // Also if this node is the last one now.
-            Some(Whose::Others) => true,
+            Some(Ownership::Mine) => false,
+            // This holds even if no other node is left.
+            Some(Ownership::Others) => true,
             None => self.share.has_others(),
         };
-        let inheritance = may_be_known.then(|| Inheritance {
+        let handoff = may_be_known.then(|| PositionHandoff {
             number,
             position,
-            letters: self.kept.letters.clone(),
+            handoffs: self.kept.handoffs.clone(),
             since: *lock(&self.kept.since),
-            was_read: seen == Some(Whose::Others),
+            was_read: seen == Some(Ownership::Others),
         });
         let stop = CancellationToken::new();
-        self.running.insert(number, (thing, stop.clone()));
+        self.running.insert(number, (target, stop.clone()));
         let kept = self.kept.clone();
         self.tasks.spawn(async move {
             let read = async {
-                if let Some(inheritance) = inheritance {
-                    inheritance.take().await;
+                if let Some(handoff) = handoff {
+                    handoff.take().await;
                 }
-                lock(&kept.seen).insert(number, Whose::Mine);
+                lock(&kept.seen).insert(number, Ownership::Mine);
                 reader.follow().await;
-                // It is there for as long as the thing is, so that nothing is read to its end again.
+                // Keep the task alive while the target exists, so that it is not read again.
                 std::future::pending().await
             };
             tokio::select! {
@@ -319,39 +323,42 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         });
     }
 
-    /// Keeps what a reader leaves to the next, or leaves its position to the node that reads the thing now.
+    /// Keeps a stopped reader's state, or hands its position off to the new owner.
     fn ended(&mut self, (number, reader): (u64, S::Reader)) {
         self.running.remove(&number);
         let rest = reader.rest();
-        let Some((key, _)) = self.things.get(&number) else {
+        let Some((key, _)) = self.targets.get(&number) else {
             return;
         };
         if self.share.other(*key).is_none() {
-            lock(&self.kept.rests).extend(rest.map(|rest| (number, rest)));
+            lock(&self.kept.reusable).extend(rest.map(|rest| (number, rest)));
             if self.mine.contains(&number) {
                 self.start(number);
             }
             return;
         }
-        lock(&self.kept.seen).insert(number, Whose::Others);
+        lock(&self.kept.seen).insert(number, Ownership::Others);
         let Ok(position) = self.positions.of(number) else {
             return;
         };
-        let (letters, log) = (self.kept.letters.clone(), self.ctx.services().log().clone());
+        let (handoffs, log) = (
+            self.kept.handoffs.clone(),
+            self.ctx.services().log().clone(),
+        );
         let id = self.ctx.id().clone();
-        let legacy = async move {
-            // Lines may be under way. They are settled before the log answers; an error says so, too.
+        let position_message = async move {
+            // Entries may be in flight. An empty commit waits for them, even if it fails.
             let _ = log.commit(Vec::new()).await;
-            adopt(&position, letters.take(number));
+            adopt(&position, handoffs.take(number));
             let numbers = position.get().unwrap_or([0; N]);
             let text: Vec<u8> = numbers.into_iter().flat_map(u64::to_be_bytes).collect();
             Some(parcel(&id, Signal::Logs, number, &text))
         };
-        let left = self.share.leave(*key, legacy);
+        let left = self.share.leave(*key, position_message);
         self.leaving.spawn(async move { (number, left.await) });
     }
 
-    /// A position that another node has is of no more use here.
+    /// Deletes a position once another node has accepted it.
     fn left(&self, left: Result<(u64, Left), JoinError>) {
         match left {
             Ok((number, Left::Taken)) if !self.running.contains_key(&number) => {
@@ -360,7 +367,8 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             Ok((_, Left::Lost)) => {
                 tracing::warn!(
                     component = %self.ctx.id(),
-                    "another node did not take a position: it begins {BEHIND:?} back, or where it ended last"
+                    "failed to hand off a position; the new owner starts {ASSUMED_LAG:?} back or at \
+                     its own last position"
                 );
             }
             _ => {}
@@ -368,30 +376,33 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     }
 }
 
-/// What to do before a thing is read that another node may have read.
-struct Inheritance<const N: usize> {
+/// Waits for the position of a target that another node may have read.
+struct PositionHandoff<const N: usize> {
     number: u64,
     position: Position<N>,
-    letters: Arc<Handoffs>,
-    /// Since when things are shared out as they are.
+    handoffs: Arc<Handoffs>,
+    /// The time of the last ownership change.
     since: Instant,
-    /// Whether this node has seen that another one had it.
+    /// Whether this node saw another node own the target.
     was_read: bool,
 }
 
-impl<const N: usize> Inheritance<N> {
-    /// Finds out where to begin: where the node before has ended; if it does not say so, where this one
-    /// ended last; if it never read, a little before the change; and if nobody did, at the beginning.
+impl<const N: usize> PositionHandoff<N> {
+    /// Chooses the starting position. In order of preference: the previous owner's position, this
+    /// node's last position, shortly before the ownership change, or the beginning if no node has
+    /// read the target.
     async fn take(self) {
-        let letter = self.letters.wait_for(self.number, self.since + LETTER_WAIT);
-        let letter = letter.await;
-        let is_silent = letter.is_none();
-        adopt(&self.position, letter);
+        let received = self
+            .handoffs
+            .wait_for(self.number, self.since + HANDOFF_WAIT);
+        let received = received.await;
+        let is_silent = received.is_none();
+        adopt(&self.position, received);
         if is_silent && self.was_read && self.position.get().is_none() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
             let start = now
                 .unwrap_or_default()
-                .saturating_sub(self.since.elapsed() + BEHIND);
+                .saturating_sub(self.since.elapsed() + ASSUMED_LAG);
             let mut numbers = [0; N];
             numbers[0] = u64::try_from(start.as_nanos()).unwrap_or_default();
             self.position.set(numbers);
@@ -399,14 +410,14 @@ impl<const N: usize> Inheritance<N> {
     }
 }
 
-/// Makes the position the one in a letter, if that is later.
-fn adopt<const N: usize>(position: &Position<N>, letter: Option<Letter>) {
-    let Some(mut text) = letter.map(|letter| letter.text) else {
+/// Adopts a handed-off position if it is later than the local one.
+fn adopt<const N: usize>(position: &Position<N>, received: Option<Letter>) {
+    let Some(mut text) = received.map(|received| received.text) else {
         return;
     };
     let mut numbers = [0; N];
     for number in &mut numbers {
-        // One of another version is as if it had not come.
+        // Ignore handoffs in the format of another version.
         let Ok(read) = text.try_get_u64() else {
             return;
         };

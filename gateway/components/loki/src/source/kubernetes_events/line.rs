@@ -1,4 +1,4 @@
-//! The line that an event becomes, as Alloy writes it.
+//! Formats an event as a log line, identically to Alloy.
 
 use std::fmt::Write;
 
@@ -8,20 +8,23 @@ use serde_json::{Map, Value as Json};
 
 use crate::labels::quote;
 
-/// How lines are written.
+/// The format of a line.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
-    /// As JSON.
+    /// JSON.
     #[keyword("json")]
     Json,
-    /// As pairs of names and values.
+    /// logfmt.
     #[keyword("logfmt")]
     Logfmt,
 }
 
-/// When an event was, in nanoseconds since 1970.
+/// Returns the Unix time in nanoseconds of an event's most recent occurrence.
 pub(super) fn time(event: &Event) -> u64 {
+    let series = event.series.as_ref();
+    let observed = series.and_then(|series| series.last_observed_time.as_ref());
     let last = event.last_timestamp.as_ref().map(|time| time.0);
+    let last = last.max(observed.map(|time| time.0));
     let created = || {
         event
             .metadata
@@ -34,7 +37,7 @@ pub(super) fn time(event: &Event) -> u64 {
     u64::try_from(time).unwrap_or_default()
 }
 
-/// The line that an event is.
+/// Formats an event.
 pub(super) fn line(event: &Event, format: Format) -> String {
     let object = &event.involved_object;
     let source = event.source.as_ref();
@@ -93,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_written_as_alloy_writes_them() {
+    fn format_matches_alloy() {
         let event: Event = serde_json::from_value(json!({
             "metadata": { "name": "web.1", "resourceVersion": "77" },
             "involvedObject": { "name": "web", "kind": "Pod", "namespace": "shop", "apiVersion": "v1" },
@@ -120,5 +123,18 @@ mod tests {
             ..event
         };
         assert_eq!(time(&newer), 1_767_225_600_000_000_000);
+    }
+
+    #[test]
+    fn repeated_event_has_the_time_of_its_last_occurrence() {
+        for last_timestamp in [None, Some("1970-01-01T00:00:02Z")] {
+            let event: Event = serde_json::from_value(json!({
+                "metadata": {}, "involvedObject": {},
+                "eventTime": "1970-01-01T00:00:01.000000Z", "lastTimestamp": last_timestamp,
+                "series": { "count": 36, "lastObservedTime": "1970-01-01T00:00:09.000000Z" },
+            }))
+            .unwrap();
+            assert_eq!(time(&event), 9_000_000_000);
+        }
     }
 }

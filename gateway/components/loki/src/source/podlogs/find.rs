@@ -1,4 +1,4 @@
-//! From the objects of a cluster to the containers whose logs are wanted.
+//! Matches `PodLogs` resources to containers.
 
 use std::{collections::BTreeMap, time::SystemTime};
 
@@ -18,49 +18,54 @@ use syntax::{Object, Value};
 
 use super::{
     super::pods::{Container, IDENTITY, object},
-    resource::{PodLogs, Wanted},
+    resource::{CompiledPodLogs, PodLogs},
 };
 
-/// What is seen of a cluster at one moment.
-pub(super) struct World {
+/// A snapshot of the watched objects.
+pub(super) struct Snapshot {
     pub(super) pod_logs: Objects<PodLogs>,
     pub(super) namespaces: Objects<Namespace>,
     pub(super) pods: Objects<Pod>,
 }
 
-/// What became of a resource, for people.
+/// The reconciliation result of one resource, for the debug page.
 #[derive(Clone, Debug)]
-pub(super) struct Report {
+pub(super) struct ReconcileReport {
     namespace: String,
     name: String,
     at: SystemTime,
     error: Option<String>,
-    pods: Vec<(String, String, Vec<Seen>)>,
+    pods: Vec<(String, String, Vec<SelectedContainer>)>,
 }
 
 /// A container that a resource selects.
 #[derive(Clone, Debug)]
-struct Seen {
+struct SelectedContainer {
     discovered: Target,
-    /// Its labels, or why it is not read.
+    /// Its labels, or the reason why it is not read.
     result: Result<engine::batch::Labels, String>,
 }
 
-/// A container to read, and the target that it was found as.
-type Found = (Container, Target);
+/// A container to read and its discovered target.
+type DiscoveredContainer = (Container, Target);
 
-impl World {
-    /// The containers that resources in selected namespaces want, and what became of each resource.
-    pub(super) fn find(&self, selector: &Selector, keeps_meta: bool) -> (Vec<Found>, Vec<Report>) {
+impl Snapshot {
+    /// Returns the containers that resources in the selected namespaces match, and a report per
+    /// resource.
+    pub(super) fn find(
+        &self,
+        selector: &Selector,
+        keeps_meta: bool,
+    ) -> (Vec<DiscoveredContainer>, Vec<ReconcileReport>) {
         let (mut found, mut reports) = (Vec::new(), Vec::new());
-        // In the order of their names.
+        // Sort by name.
         let resources: BTreeMap<_, _> = self.pod_logs.iter().collect();
         for resource in resources.into_values() {
             let metadata = kube::Resource::meta(&**resource);
             if !self.selects(selector, namespace(metadata)) {
                 continue;
             }
-            let mut report = Report {
+            let mut report = ReconcileReport {
                 namespace: namespace(metadata).to_owned(),
                 name: name(metadata).to_owned(),
                 at: SystemTime::now(),
@@ -69,8 +74,8 @@ impl World {
             };
             match resource.wanted() {
                 Ok(wanted) => {
-                    let search = Search {
-                        world: self,
+                    let search = Selection {
+                        snapshot: self,
                         resource,
                         wanted,
                         keeps_meta,
@@ -84,7 +89,7 @@ impl World {
         (found, reports)
     }
 
-    /// Whether a namespace is there and has the labels.
+    /// Whether a namespace exists and matches the selector.
     fn selects(&self, selector: &Selector, name: &str) -> bool {
         let namespace = self.namespaces.get(&join("", name));
         namespace.is_some_and(|found| {
@@ -94,24 +99,24 @@ impl World {
     }
 }
 
-/// One resource at work.
-struct Search<'w> {
-    world: &'w World,
+/// The evaluation of one resource.
+struct Selection<'w> {
+    snapshot: &'w Snapshot,
     resource: &'w PodLogs,
-    wanted: Wanted,
+    wanted: CompiledPodLogs,
     keeps_meta: bool,
 }
 
-impl Search<'_> {
-    fn run(&self, found: &mut Vec<Found>, report: &mut Report) {
+impl Selection<'_> {
+    fn run(&self, found: &mut Vec<DiscoveredContainer>, report: &mut ReconcileReport) {
         let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
-        let pods: BTreeMap<_, _> = self.world.pods.iter().collect();
+        let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect();
         for pod in pods.into_values() {
             let labels = pod.labels.iter();
             let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let is_wanted = self.wanted.pods.matches(&labels.collect());
             let place = &*pod.namespace;
-            if !is_wanted || !self.world.selects(&self.wanted.namespaces, place) {
+            if !is_wanted || !self.snapshot.selects(&self.wanted.namespaces, place) {
                 continue;
             }
             let common = self.of_pod(pod);
@@ -122,7 +127,7 @@ impl Search<'_> {
                 if !self.wanted.rules.apply(&mut set, &mut scratch) {
                     continue;
                 }
-                // Whose log it is stays known, whichever labels a resource keeps.
+                // Restore the labels that identify the container if relabeling dropped them.
                 for name in IDENTITY {
                     if set.get(name).is_empty() {
                         set.set(name, discovered.get(name).unwrap_or_default());
@@ -132,7 +137,7 @@ impl Search<'_> {
                 let job = format!("{}:{}", self.place(), container.name);
                 let read = Container::new(&target, &job, self.keeps_meta);
                 let result = read.as_ref().map(|read| read.labels.clone());
-                seen.push(Seen {
+                seen.push(SelectedContainer {
                     discovered: discovered.clone(),
                     result: result.map_err(Clone::clone),
                 });
@@ -143,13 +148,13 @@ impl Search<'_> {
         }
     }
 
-    /// Where the resource is.
+    /// The resource's `namespace/name`.
     fn place(&self) -> String {
         let metadata = kube::Resource::meta(self.resource);
         join(namespace(metadata), name(metadata))
     }
 
-    /// What is said of all containers of a pod.
+    /// Returns the labels shared by all containers of a pod.
     fn of_pod(&self, pod: &Pod) -> Labels {
         let metadata = kube::Resource::meta(self.resource);
         let mut labels = pod::labels(pod);
@@ -157,7 +162,7 @@ impl Search<'_> {
         labels.set_object("podlogs", metadata);
         let place = &*pod.namespace;
         labels.set("namespace", place);
-        if let Some(namespace) = self.world.namespaces.get(&join("", place)) {
+        if let Some(namespace) = self.snapshot.namespaces.get(&join("", place)) {
             labels.set_marks("namespace", &namespace.metadata);
         }
         labels.set_plain("__pod_namespace__", place);
@@ -179,14 +184,14 @@ impl Search<'_> {
     }
 }
 
-impl Report {
-    /// Why a resource cannot be used, if it cannot.
+impl ReconcileReport {
+    /// Returns the resource's error, if any.
     pub(super) fn problem(&self) -> Option<String> {
         let error = self.error.as_ref()?;
         Some(format!("PodLogs {}/{}: {error}", self.namespace, self.name))
     }
 
-    /// A `pod_logs` block.
+    /// Returns the `pod_logs` debug block.
     pub(super) fn show(&self) -> Object {
         let mut shown = Object::default();
         shown.insert("namespace", Value::from(&*self.namespace));
@@ -196,7 +201,7 @@ impl Report {
             shown.insert("reconcile_error", Value::from(&**error));
         }
         let pods = self.pods.iter().map(|(namespace, name, containers)| {
-            let containers = containers.iter().map(Seen::show);
+            let containers = containers.iter().map(SelectedContainer::show);
             let members = [
                 ("namespace", Value::from(&**namespace)),
                 ("name", Value::from(&**name)),
@@ -209,7 +214,7 @@ impl Report {
     }
 }
 
-impl Seen {
+impl SelectedContainer {
     fn show(&self) -> Value {
         let result = match &self.result {
             Ok(labels) => ("labels", object(labels.iter())),
@@ -236,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_are_found_by_the_labels_of_pods_and_namespaces() {
+    fn selects_containers_by_pod_and_namespace_labels() {
         let pod = |name: &str, namespace: &str, app: &str| {
             json!({
                 "metadata": {
@@ -248,7 +253,7 @@ mod tests {
                 },
             })
         };
-        let world = World {
+        let snapshot = Snapshot {
             namespaces: objects(json!([
                 { "metadata": { "name": "shop", "labels": { "team": "a" } } },
                 { "metadata": { "name": "bank", "labels": { "team": "b" } } },
@@ -285,7 +290,7 @@ mod tests {
             ])),
         };
         let in_shop: Selector = [("team", "a")].into_iter().collect();
-        let (found, reports) = world.find(&in_shop, false);
+        let (found, reports) = snapshot.find(&in_shop, false);
         let labels: Vec<String> = found.iter().map(|(it, _)| it.labels.to_string()).collect();
         assert_eq!(
             labels,

@@ -1,4 +1,4 @@
-//! The host and its operating system.
+//! The `system` detector: the host and its operating system.
 
 use std::{fs, net::IpAddr, str::FromStr};
 
@@ -7,61 +7,69 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 use protos::edit::Encoded;
 
 use super::{
-    around::Around,
-    found::{Found, Trouble},
-    toggles::{Toggles, catalogue},
+    found::{DetectedAttributes, DetectionError},
+    host_env::HostEnvironment,
+    toggles::{Toggles, attribute_catalog},
 };
 
-catalogue! {
+attribute_catalog! {
     System: ["host.name", "os.type"] or ["host.arch", "host.cpu.cache.l2.size", "host.cpu.family",
         "host.cpu.model.id", "host.cpu.model.name", "host.cpu.stepping", "host.cpu.vendor.id",
         "host.id", "host.interface", "host.ip", "host.mac", "os.build.id", "os.description",
         "os.name", "os.version"];
 }
 
-/// How the host is named, and what is added.
+/// Configures the host and operating system detector.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SystemBlock {
-    /// Who is asked for the name, one after the other until one knows it: `dns` is `/etc/hosts`, then the
-    /// canonical name in DNS, then the name of an address of the host; `os` the kernel; `cname` the
-    /// canonical name; `lookup` the name of an address.
+    /// Sources of the host name, tried in order. `dns` tries `/etc/hosts`, the canonical DNS name
+    /// and a reverse lookup. `os` uses the kernel's host name, `cname` the canonical DNS name, and
+    /// `lookup` a reverse lookup.
     #[attr(default = ["dns", "os"])]
     hostname_sources: Vec<NameSource>,
-    /// Which of the attributes that are found are added.
+    /// Selects the attributes to add.
     #[block(default)]
     pub(super) resource_attributes: Toggles<System>,
 }
 
-/// Who knows the name of the host.
+/// A source of the host name.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NameSource {
     /// `/etc/hosts` and DNS.
     Dns,
-    /// The kernel.
+    /// The kernel's host name.
     Os,
-    /// DNS, by the kernel's name.
+    /// The canonical DNS name of the kernel's host name.
     Cname,
-    /// DNS, by the host's addresses.
+    /// A reverse DNS lookup of the host's addresses.
     Lookup,
 }
 
-pub(super) async fn system(around: &Around, block: &SystemBlock) -> Result<Found, Trouble> {
+pub(super) async fn system(
+    host_env: &HostEnvironment,
+    block: &SystemBlock,
+) -> Result<DetectedAttributes, DetectionError> {
     let mut name = Err("hostname_sources is empty".to_owned());
     for source in &block.hostname_sources {
-        name = name_by(*source, around).await;
+        name = name_by(*source, host_env).await;
         if name.is_ok() {
             break;
         }
     }
-    let name = name.map_err(|why| Trouble::Failed(format!("the host has no name: {why}")))?;
-    let mut found = Found::conventional([("host.name", &*name), ("os.type", std::env::consts::OS)]);
+    let name = name.map_err(|why| {
+        DetectionError::Failed(format!("failed to determine the host name: {why}"))
+    })?;
+    let mut found = DetectedAttributes::conventional([
+        ("host.name", &*name),
+        ("os.type", std::env::consts::OS),
+    ]);
     found.add("host.arch", architecture());
     let id = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
-    let id = id.iter().find_map(|path| around.file(path).ok());
+    let id = id.iter().find_map(|path| host_env.file(path).ok());
     found.add_known("host.id", id.as_deref().map(str::trim));
-    let release = Release::read(around);
+    let release = Release::read(host_env);
     found.add_known("os.name", release.value("ID"));
-    found.add_known("os.version", release.version(around));
+    found.add_known("os.version", release.version(host_env));
     let kernel = rustix::system::uname();
     let build = release.value("BUILD_ID");
     let build = build.unwrap_or_else(|| kernel.release().to_string_lossy().into_owned());
@@ -83,26 +91,26 @@ pub(super) async fn system(around: &Around, block: &SystemBlock) -> Result<Found
             None => kernel,
         },
     );
-    // Only looked at where asked for: on a host with many containers there are many.
+    // Read interfaces only if needed, because a host with many containers has many.
     if block.resource_attributes.has("host.ip")
         || block.resource_attributes.has("host.mac")
         || block.resource_attributes.has("host.interface")
     {
-        add_interfaces(&mut found, around);
+        add_interfaces(&mut found, host_env);
     }
-    add_processor(&mut found, around);
+    add_processor(&mut found, host_env);
     Ok(found)
 }
 
-async fn name_by(source: NameSource, around: &Around) -> Result<String, String> {
-    let own = around.environment.hostname();
-    let own = own.ok_or_else(|| "the kernel has no name for it".to_owned())?;
+async fn name_by(source: NameSource, host_env: &HostEnvironment) -> Result<String, String> {
+    let own = host_env.environment.hostname();
+    let own = own.ok_or_else(|| "the kernel has no host name".to_owned())?;
     match source {
         NameSource::Os => Ok(own),
         NameSource::Cname => canonical(&own).await,
         NameSource::Lookup => by_address(&own).await,
         NameSource::Dns => {
-            let hosts = around.file("/etc/hosts").unwrap_or_default();
+            let hosts = host_env.file("/etc/hosts").unwrap_or_default();
             if let Some(name) = in_hosts(&hosts, &own) {
                 return Ok(name.to_owned());
             }
@@ -114,7 +122,7 @@ async fn name_by(source: NameSource, around: &Around) -> Result<String, String> 
     }
 }
 
-/// The first name in the line of `/etc/hosts` that has `name`.
+/// Returns the canonical name on the `/etc/hosts` line that contains `name`.
 fn in_hosts<'h>(hosts: &'h str, name: &str) -> Option<&'h str> {
     hosts.lines().find_map(|line| {
         let line = line.split('#').next().unwrap_or_default();
@@ -123,7 +131,7 @@ fn in_hosts<'h>(hosts: &'h str, name: &str) -> Option<&'h str> {
     })
 }
 
-/// The name that has the addresses of `name` in DNS.
+/// Resolves the canonical DNS name.
 async fn canonical(name: &str) -> Result<String, String> {
     let resolver = resolver().map_err(|error| error.to_string())?;
     let answer = resolver.lookup(name, RecordType::A).await;
@@ -134,7 +142,7 @@ async fn canonical(name: &str) -> Result<String, String> {
     Ok(record.name.to_string().trim_end_matches('.').to_owned())
 }
 
-/// The name in DNS of the first address of `name` that has one.
+/// Returns the first successful reverse lookup of the addresses of `name`.
 async fn by_address(name: &str) -> Result<String, String> {
     let addresses = tokio::net::lookup_host((name, 0)).await;
     let addresses = addresses.map_err(|error| error.to_string())?;
@@ -143,10 +151,10 @@ async fn by_address(name: &str) -> Result<String, String> {
             return Ok(name.trim_end_matches('.').to_owned());
         }
     }
-    Err(format!("no address of {name} has a name in DNS"))
+    Err(format!("no address of {name} has a reverse DNS record"))
 }
 
-/// The architecture as OpenTelemetry names it.
+/// OpenTelemetry's name of the CPU architecture.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -161,10 +169,10 @@ fn architecture() -> &'static str {
 struct Release(String);
 
 impl Release {
-    fn read(around: &Around) -> Self {
-        let file = around.file("/etc/os-release");
+    fn read(host_env: &HostEnvironment) -> Self {
+        let file = host_env.file("/etc/os-release");
         Self(
-            file.or_else(|_| around.file("/usr/lib/os-release"))
+            file.or_else(|_| host_env.file("/usr/lib/os-release"))
                 .unwrap_or_default(),
         )
     }
@@ -175,10 +183,10 @@ impl Release {
         Some(value.trim().trim_matches(['"', '\'']).to_owned())
     }
 
-    /// The version; Debian's with its point release.
-    fn version(&self, around: &Around) -> Option<String> {
+    /// The OS version, including the point release on Debian.
+    fn version(&self, host_env: &HostEnvironment) -> Option<String> {
         let is_debian = self.value("ID").as_deref() == Some("debian");
-        let point = around
+        let point = host_env
             .file("/etc/debian_version")
             .ok()
             .filter(|_| is_debian);
@@ -196,20 +204,20 @@ impl Release {
     }
 }
 
-/// Adds the network interfaces. Addresses and hardware addresses are those of the ones that are up,
-/// without the loopback.
-fn add_interfaces(found: &mut Found, around: &Around) {
-    /// Flags of an interface in `/sys`.
+/// Adds the network interfaces. IP and MAC addresses come from the interfaces that are up,
+/// excluding loopback.
+fn add_interfaces(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
+    /// Interface flags in `/sys`.
     const UP: u32 = 1;
     const LOOPBACK: u32 = 8;
-    let folder = around.root.join("sys/class/net");
+    let folder = host_env.root.join("sys/class/net");
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .collect();
     names.sort();
     let read = |name: &str, file: &str| {
-        let text = around.file(&format!("/sys/class/net/{name}/{file}"));
+        let text = host_env.file(&format!("/sys/class/net/{name}/{file}"));
         text.unwrap_or_default().trim().to_owned()
     };
     let is_used = |name: &&String| {
@@ -239,9 +247,9 @@ fn add_interfaces(found: &mut Found, around: &Around) {
     }
 }
 
-/// Adds what `/proc/cpuinfo` says of the first processor.
-fn add_processor(found: &mut Found, around: &Around) {
-    let file = around.file("/proc/cpuinfo").unwrap_or_default();
+/// Adds the first CPU's details from `/proc/cpuinfo`.
+fn add_processor(found: &mut DetectedAttributes, host_env: &HostEnvironment) {
+    let file = host_env.file("/proc/cpuinfo").unwrap_or_default();
     let lines = file.lines().take_while(|line| !line.is_empty());
     let pairs: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(':')).collect();
     let value = |name: &str| {

@@ -1,0 +1,292 @@
+//! Runs one test: starts its configuration, sends the inputs at their scheduled times, and checks
+//! the outputs.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    fs,
+    path::Path,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use common::clock;
+use syntax::{
+    Object, SourceFile, Value,
+    ast::Statement,
+    did_you_mean,
+    stdlib::{Environment, Library, System},
+};
+use tokio::runtime;
+
+use super::{
+    super::sources::Sources,
+    check,
+    file::{Input, Output, Test, TestFile},
+    folder,
+    harness::{PausedClock, TestHarness, are_targets},
+};
+use crate::{
+    cli::ConfigOptions,
+    components::{import, test_mode},
+    graph::{Module, Stability, TestMode},
+};
+
+/// How long to wait for tasks to finish after a test.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Memory budget for the test's WAL, which holds only small amounts of data.
+const LOG_BYTES: u64 = 32 << 20;
+
+/// A step of a test.
+enum Event {
+    /// Sends input to a component.
+    SendInput(Input, Vec<String>),
+    /// Checks a component's output.
+    CheckOutput(Output, Option<Vec<Value>>),
+}
+
+/// The schedule of a test.
+struct Plan {
+    /// The steps in order, each with its time relative to the start.
+    events: Vec<(Duration, Event)>,
+    /// Mock exports by component ID.
+    exports: HashMap<String, Object>,
+}
+
+/// Runs a test and returns its failure messages.
+///
+/// # Errors
+/// Fails if the test cannot be set up.
+pub(super) fn run(
+    file: &TestFile,
+    test: &Test,
+    options: &ConfigOptions,
+) -> Result<Vec<String>, String> {
+    let files = configuration(file, test, options)?;
+    let begin = test.time.parse::<jiff::Timestamp>();
+    let begin = begin.map_err(|_| {
+        format!(
+            "invalid time {:?}: expected a value such as 2026-01-01T00:00:00Z",
+            test.time
+        )
+    });
+    let begin = SystemTime::from(begin?);
+    let Plan { events, exports } = plan(file, test)?;
+    let test_mode = TestMode {
+        part: test_mode::part,
+        handle: test_mode::handle,
+        exports,
+        modules: modules(file, test, &files)?,
+        library: library(&test.environment),
+    };
+    let stability = options.stability.into();
+    with_harness(&files, stability, test_mode, begin, async |harness| {
+        run_steps(harness, events).await
+    })
+}
+
+/// Starts a configuration in isolation at the simulated time `begin`, and runs `play` against it.
+///
+/// # Errors
+/// Returns configuration errors, setup errors and the error of `play`.
+pub(super) fn with_harness<T>(
+    files: &[SourceFile],
+    stability: Stability,
+    test_mode: TestMode,
+    begin: SystemTime,
+    run_steps: impl AsyncFnOnce(TestHarness) -> Result<T, String>,
+) -> Result<T, String> {
+    let kept = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let mut storage = wal::Options::new(kept.path()).within(LOG_BYTES);
+    storage.disk_reserve_bytes = 0;
+    let log = wal::Log::open(storage).map_err(|error| error.to_string())?;
+    let runtime = runtime::Builder::new_current_thread()
+        // Without the I/O driver, components cannot open sockets.
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .map_err(|error| error.to_string())?;
+    let played = runtime.block_on(async {
+        let paused_clock = PausedClock::begin();
+        clock::set(begin);
+        ottl::tell_time_by(clock::timestamp);
+        let harness =
+            TestHarness::build(files, stability, test_mode, log.clone(), paused_clock).await;
+        run_steps(harness?).await
+    });
+    runtime.shutdown_timeout(GRACE);
+    log.close();
+    played
+}
+
+/// Runs the steps in order.
+async fn run_steps(
+    mut harness: TestHarness,
+    events: Vec<(Duration, Event)>,
+) -> Result<Vec<String>, String> {
+    for (_, event) in &events {
+        if let Event::CheckOutput(output, data) = event
+            && !harness.has_targets(&output.from, data.as_deref().unwrap_or_default())
+        {
+            harness.watch(&output.from).await?;
+        }
+    }
+    let (mut now, mut failures) = (Duration::ZERO, Vec::new());
+    for (at, event) in events {
+        if at > now {
+            harness.pass(at - now).await;
+            now = at;
+        }
+        match event {
+            Event::SendInput(input, texts) => {
+                harness.send_input(&input.to, &texts, &input.tenant).await?
+            }
+            Event::CheckOutput(output, data) => {
+                failures.extend(check::check_output(&mut harness, &output, data).await?);
+            }
+        }
+    }
+    failures.extend(harness.refusals());
+    Ok(failures)
+}
+
+/// Loads the configuration named by the test or its file, plus the components defined in the test
+/// file.
+fn configuration(
+    file: &TestFile,
+    test: &Test,
+    options: &ConfigOptions,
+) -> Result<Vec<SourceFile>, String> {
+    let mut files = Vec::new();
+    if let Some(path) = test.config.as_ref().or(file.config.as_ref()) {
+        let path = folder(file.source.name()).join(path);
+        files = Sources::new(Some(path)).with_format(options).read()?;
+    }
+    files.extend(file.components.clone());
+    match files.is_empty() {
+        true => Err("the test has no configuration; add config = \"config.alloy\"".to_owned()),
+        false => Ok(files),
+    }
+}
+
+/// Loads the test's replacement modules, by import ID.
+fn modules(
+    file: &TestFile,
+    test: &Test,
+    files: &[SourceFile],
+) -> Result<HashMap<String, Module>, String> {
+    let parsed = files.iter().map(|file| syntax::parse(file).0);
+    let statements = parsed.flat_map(|file| file.body.statements);
+    let imports = statements.filter_map(|statement| match statement {
+        Statement::Block(block) => Some(block.id()).filter(|id| id.starts_with("import.")),
+        Statement::Attribute(_) => None,
+    });
+    let imports: Vec<String> = imports.collect();
+    let given = test.modules.iter().map(|(id, path)| {
+        // Imports nested in modules are not known until those modules are loaded.
+        if !id.contains('/') && !imports.contains(id) {
+            let known = imports.iter().map(|id| &**id);
+            let note = did_you_mean(id, known).map_or(String::new(), |it| format!("; {it}"));
+            return Err(format!("unknown import {id}{note}"));
+        }
+        let module = import::file::module(&folder(file.source.name()).join(path))?;
+        Ok((id.clone(), module))
+    });
+    given.collect()
+}
+
+/// Builds the schedule of a test.
+fn plan(file: &TestFile, test: &Test) -> Result<Plan, String> {
+    let folder = folder(file.source.name());
+    let first = test.first.iter().map(|(to, data)| Input {
+        to: to.clone(),
+        data: data.clone(),
+        ..Input::default()
+    });
+    let (mut events, mut exports) = (Vec::new(), HashMap::new());
+    for mut input in first.chain(test.inputs.iter().cloned()) {
+        if are_targets(&input.data) {
+            let targets = Value::array(std::mem::take(&mut input.data));
+            input.exports.insert("targets", targets);
+        }
+        let mut given =
+            texts(&input.data).map_err(|why| format!("input to {}: {why}", input.to))?;
+        if let Some(path) = &input.file {
+            given.extend(read(&folder.join(path))?);
+        }
+        if !input.exports.is_empty() {
+            if !input.at.is_zero() {
+                let why = "mock exports apply from the start of the test and cannot have `at`";
+                return Err(format!("input to {}: {why}", input.to));
+            }
+            exports.insert(input.to.clone(), input.exports.clone());
+        }
+        if !given.is_empty() {
+            events.push((input.at, Event::SendInput(input, given)));
+        }
+    }
+    let last = test.last.iter().map(|(from, data)| Output {
+        from: from.clone(),
+        data: Some(data.clone()),
+        ..Output::default()
+    });
+    let outputs: Vec<Output> = test.outputs.iter().cloned().chain(last).collect();
+    if outputs.is_empty() {
+        return Err("the test has no expectations; add outputs".to_owned());
+    }
+    let times = events.iter().map(|(at, _)| *at);
+    let times = times.chain(outputs.iter().filter_map(|output| output.at));
+    let end = times.max().unwrap_or_default();
+    for output in outputs {
+        let mut data = output.data.clone();
+        if let Some(path) = &output.file {
+            let more = read(&folder.join(path))?;
+            data.get_or_insert_default()
+                .extend(more.into_iter().map(Value::from));
+        }
+        events.push((output.at.unwrap_or(end), Event::CheckOutput(output, data)));
+    }
+    // The sort is stable, so inputs precede checks at the same time.
+    events.sort_by_key(|(at, _)| *at);
+    Ok(Plan { events, exports })
+}
+
+/// Converts values to strings.
+///
+/// # Errors
+/// Fails if a value is not a string.
+pub(super) fn texts(data: &[Value]) -> Result<Vec<String>, String> {
+    let text = |value: &Value| match value {
+        Value::String(text) => Ok(text.to_string()),
+        other => Err(format!("expected strings, got {}", other.describe())),
+    };
+    data.iter().map(text).collect()
+}
+
+/// Reads a data file: one JSON request, or one item per line.
+fn read(path: &Path) -> Result<Vec<String>, String> {
+    let text = fs::read_to_string(path);
+    let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    if serde_json::from_str::<serde_json::Value>(&text).is_ok() {
+        return Ok(vec![text]);
+    }
+    Ok(text.lines().map(ToOwned::to_owned).collect())
+}
+
+/// The process environment, overridden by a test's variables.
+struct TestEnvironment(BTreeMap<String, String>);
+
+impl Environment for TestEnvironment {
+    fn variable(&self, name: &str) -> Option<String> {
+        self.0.get(name).cloned().or_else(|| System.variable(name))
+    }
+
+    fn hostname(&self) -> Option<String> {
+        System.hostname()
+    }
+}
+
+fn library(environment: &BTreeMap<String, String>) -> Library {
+    let environment = Arc::new(TestEnvironment(environment.clone()));
+    Library::new(environment, env!("CARGO_PKG_VERSION"))
+}

@@ -1,0 +1,138 @@
+//! Totals over a sliding one-hour window.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Key;
+
+/// Length of a bucket.
+const BUCKET: Duration = Duration::from_secs(300);
+
+/// Number of buckets in the window.
+const BUCKETS: usize = 12;
+
+/// Maximum number of groups per bucket. Beyond it, the smallest groups are evicted.
+const KEYS_MAX: usize = 4000;
+
+/// Maximum number of distinct values tracked per label and bucket.
+const VALUES_MAX: usize = 1000;
+
+/// The totals of one group.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Sum {
+    /// Number of log records, data points, profiles or spans.
+    pub items: f64,
+    /// Uncompressed size in bytes.
+    pub bytes: f64,
+    /// Hashes of a label's distinct values.
+    pub values: HashSet<u64>,
+}
+
+/// The totals for the last hour.
+#[derive(Clone, Debug, Default)]
+pub struct Totals {
+    /// The time covered, at most one hour.
+    pub lasted: Duration,
+    /// The totals per group.
+    pub sums: HashMap<Key, Sum>,
+}
+
+/// The buckets of the last hour, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct UsageWindow {
+    parts: VecDeque<(Instant, HashMap<Key, Sum>)>,
+}
+
+impl Sum {
+    /// Creates a total with these counts.
+    pub fn new(items: u64, bytes: u64) -> Self {
+        Self {
+            items: items as f64,
+            bytes: bytes as f64,
+            values: HashSet::new(),
+        }
+    }
+
+    /// Adds another total, scaled by `weight`.
+    pub(super) fn add(&mut self, other: &Self, weight: f64) {
+        self.items += other.items * weight;
+        self.bytes += other.bytes * weight;
+        let room = VALUES_MAX.saturating_sub(self.values.len());
+        self.values.extend(other.values.iter().take(room));
+    }
+}
+
+impl UsageWindow {
+    /// Starts a new bucket when due and drops those older than an hour.
+    pub(super) fn rotate(&mut self) {
+        let now = Instant::now();
+        if self
+            .parts
+            .back()
+            .is_none_or(|(begun, _)| now - *begun >= BUCKET)
+        {
+            self.parts.push_back((now, HashMap::new()));
+        }
+        while let Some((begun, _)) = self.parts.front()
+            && (self.parts.len() > BUCKETS || now - *begun >= BUCKET * BUCKETS as u32)
+        {
+            self.parts.pop_front();
+        }
+    }
+
+    pub(super) fn add(&mut self, key: &Key, sum: &Sum, weight: f64) {
+        let Some((_, sums)) = self.parts.back_mut() else {
+            return;
+        };
+        if sums.len() >= KEYS_MAX && !sums.contains_key(key) {
+            let mut bytes: Vec<f64> = sums.values().map(|sum| sum.bytes).collect();
+            let middle = bytes.len() / 2;
+            let (_, median, _) = bytes.select_nth_unstable_by(middle, f64::total_cmp);
+            let median = *median;
+            sums.retain(|_, sum| sum.bytes > median);
+        }
+        sums.entry(key.clone()).or_default().add(sum, weight);
+    }
+
+    pub(super) fn totals(&self) -> Totals {
+        let lasted = self.parts.front().map(|(begun, _)| begun.elapsed());
+        let mut totals = Totals {
+            lasted: lasted.unwrap_or_default(),
+            sums: HashMap::new(),
+        };
+        for (key, sum) in self.parts.iter().flat_map(|(_, sums)| sums) {
+            totals.sums.entry(key.clone()).or_default().add(sum, 1.0);
+        }
+        totals
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{Form, Kind},
+        *,
+    };
+    use crate::batch::Signal;
+
+    #[tokio::test(start_paused = true)]
+    async fn largest_groups_survive_eviction() {
+        let mut hour = UsageWindow::default();
+        let key = |number: usize| Key {
+            signal: Signal::Metrics,
+            form: Form::Prometheus,
+            kind: Kind::Metric,
+            name: number.to_string().into(),
+        };
+        hour.rotate();
+        for number in 0..3 * KEYS_MAX {
+            hour.add(&key(0), &Sum::new(1, 100), 1.0);
+            hour.add(&key(number), &Sum::new(1, 1), 1.0);
+        }
+        let sums = hour.totals().sums;
+        assert!(sums.len() <= KEYS_MAX, "{}", sums.len());
+        assert_eq!(sums[&key(0)].items, 3.0 * KEYS_MAX as f64 + 1.0);
+    }
+}
