@@ -1,5 +1,5 @@
-//! Sockets, TLS, HTTP and gRPC framing: what receivers, exporters and the admin server have in
-//! common. Knows batches, and nothing of components.
+//! Sockets, TLS, HTTP and gRPC framing, shared by receivers, exporters and the admin server. This
+//! module depends on batches, but not on components.
 
 pub mod accept;
 pub mod activity;
@@ -7,6 +7,7 @@ pub mod answer;
 pub mod body;
 pub mod client;
 pub mod client_certificates;
+mod connection_metrics;
 mod cookies;
 mod cork;
 pub mod cors;
@@ -19,6 +20,7 @@ pub mod grpc_client;
 pub mod grpc_server;
 mod keepalive;
 mod large_frames;
+mod lifetime;
 mod linger;
 pub mod listener;
 mod parts;
@@ -40,10 +42,9 @@ pub mod tenant;
 pub mod tls;
 mod trust;
 pub mod url;
-mod watch;
 mod x509;
 
-pub use gate::Gate;
+pub use gate::AdminAuth;
 pub use listener::{Address, Listener, Listeners};
 pub use resolver::{Names, names_of, resolver, services};
 pub use server::Server;

@@ -1,7 +1,8 @@
-//! Receives Jaeger's spans as its collector and its agent do, and answers when they are on disk.
+//! Receives spans over the protocols of the Jaeger collector and agent, and responds once they are
+//! in the WAL.
 //!
-//! Who sends datagrams hears nothing: what comes while spans are written to disk waits in the kernel, as far as
-//! that has room.
+//! UDP clients get no response. Packets that arrive during a WAL write wait in the kernel's receive
+//! buffer, and are lost if it is full.
 //!
 //! ```alloy
 //! otelcol.receiver.jaeger "default" {
@@ -38,7 +39,7 @@ use engine::{
 use futures::future::try_join_all;
 use http::{StatusCode, request::Parts};
 use protos::{
-    Budget, Signal,
+    Signal,
     jaeger::{Protocol, from_proto, from_thrift},
 };
 use tokio_util::sync::CancellationToken;
@@ -53,34 +54,34 @@ use super::{
     spans::Spans,
 };
 
-/// The servers, and where the spans go.
+/// The arguments of `otelcol.receiver.jaeger`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// What is spoken.
+    /// Configures the protocols to serve.
     #[block]
     protocols: Protocols,
-    /// Where the spans go.
+    /// Configures where to send the spans.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What is spoken: at least one of them.
+/// The protocols to serve. At least one is required.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Protocols {
     /// The collector's gRPC server.
     #[block]
     grpc: Option<Grpc>,
-    /// The collector's HTTP server, which takes Thrift at `/api/traces`.
+    /// The collector's HTTP server, which accepts Thrift at `/api/traces`.
     #[block]
     thrift_http: Option<ThriftHttp>,
-    /// The agent's port for datagrams in the binary encoding of Thrift.
+    /// The agent's UDP server for binary Thrift.
     #[block]
     thrift_binary: Option<Binary>,
-    /// The agent's port for datagrams in the compact encoding of Thrift.
+    /// The agent's UDP server for compact Thrift.
     #[block]
     thrift_compact: Option<Compact>,
 }
@@ -105,12 +106,12 @@ pub struct ThriftHttp {
     endpoint: String,
     #[squash]
     settings: HttpSettings,
-    /// How connections are kept and closed.
-    #[block(unused = "connections are kept as idle_timeout and keep_alives_enabled say")]
+    /// Configures keepalive.
+    #[block(unused = "use idle_timeout and keep_alives_enabled instead")]
     keepalive: Option<Keepalive>,
 }
 
-/// A port for datagrams in the binary encoding.
+/// The UDP server for binary Thrift.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Binary {
@@ -121,7 +122,7 @@ pub struct Binary {
     settings: agent::Settings,
 }
 
-/// A port for datagrams in the compact encoding.
+/// The UDP server for compact Thrift.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Compact {
@@ -132,9 +133,9 @@ pub struct Compact {
     settings: agent::Settings,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
-fn check(address: Result<Address, String>) -> Result<(), Wrong> {
+fn check(address: Result<Address, String>) -> Result<(), ArgumentError> {
     address.map(drop).map_err(|error| ("endpoint", error))
 }
 
@@ -159,34 +160,34 @@ impl Protocols {
 }
 
 impl Grpc {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check(self.settings.address(&self.endpoint))
     }
 }
 
 impl ThriftHttp {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
 }
 
 impl Binary {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
 }
 
 impl Compact {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check(Address::new("tcp", &self.endpoint))
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Up to four servers in front of one pipeline.
+/// The `otelcol.receiver.jaeger` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -199,7 +200,7 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let component = Self { arguments, ctx };
-        // Certificates and handlers are tried here, so that a bad one changes nothing.
+        // Load certificates and handlers now, so that an invalid one fails the reload.
         let protocols = &component.arguments.protocols;
         if let Some(grpc) = &protocols.grpc {
             grpc.settings
@@ -211,7 +212,7 @@ impl graph::Component for Component {
             http.settings
                 .server()
                 .map_err(|error| format!("thrift_http: {error}"))?;
-            component.door(&http.settings)?;
+            component.ingest(&http.settings)?;
         }
         Ok(component)
     }
@@ -261,7 +262,7 @@ impl Component {
         let post_spans = grpc::Method {
             path: "/jaeger.api_v2.CollectorService/PostSpans",
             signal: Signal::Traces,
-            form: Form::Other(Arc::new(|body| from_proto(body, &Budget::default()))),
+            form: Form::all_or_nothing(from_proto),
         };
         let (admission, methods) = (self.admission(), vec![post_spans]);
         Ok(GrpcService::new(
@@ -272,7 +273,7 @@ impl Component {
         ))
     }
 
-    fn door(&self, settings: &HttpSettings) -> Result<HttpIngest, String> {
+    fn ingest(&self, settings: &HttpSettings) -> Result<HttpIngest, String> {
         HttpIngest::of(settings, &self.ctx, &self.arguments.output)
     }
 
@@ -301,7 +302,7 @@ impl Component {
         let listeners = self.ctx.services().listeners();
         let server = settings.server()?;
         let service = service(Spans {
-            door: self.door(settings)?,
+            ingest: self.ingest(settings)?,
             path: Some("/api/traces"),
             form,
         });
@@ -311,10 +312,10 @@ impl Component {
     }
 }
 
-/// How the spans of a request are written.
+/// Returns the translator for a request.
 ///
 /// # Errors
-/// What its sender is to hear if that is not known.
+/// A 400 response if the content type is not supported.
 fn form(head: &Parts) -> Result<Form, Box<Answer>> {
     let kind = content_type(&head.headers).unwrap_or_default();
     if ![
@@ -326,7 +327,5 @@ fn form(head: &Parts) -> Result<Form, Box<Answer>> {
         let text = format!("Unsupported content type: {kind}\n");
         return Err(Box::new(plain(StatusCode::BAD_REQUEST, text)));
     }
-    Ok(Form::Other(Arc::new(|body| {
-        from_thrift(body, &Budget::default())
-    })))
+    Ok(Form::all_or_nothing(from_thrift))
 }

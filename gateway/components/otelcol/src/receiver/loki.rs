@@ -1,7 +1,7 @@
-//! Turns Loki's streams into OpenTelemetry logs.
+//! Converts Loki streams to OpenTelemetry logs.
 //!
-//! As in Alloy, each label becomes an attribute of each line's record, with a hint that says which
-//! attributes were labels, and so does structured metadata. The resource stays empty.
+//! As in Alloy, labels and structured metadata become attributes of each log record, and a hint
+//! attribute lists which of them were labels. The resource stays empty.
 //!
 //! ```alloy
 //! otelcol.receiver.loki "default" {
@@ -25,8 +25,9 @@ use common::{
     receivers::loki::{LogsReceiver, ReceiverExports},
 };
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload},
+    batch::{Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Otlp, Payload, Stream},
     graph::{self, ComponentContext},
+    net::share::Share,
 };
 use protos::{
     Signal,
@@ -39,21 +40,21 @@ use protos::{
 
 use super::super::{Output, output::Outputs};
 
-/// The attribute that says which others become labels on the way back to Loki.
+/// The attribute that lists which attributes become labels again when exporting to Loki.
 const HINT: &str = "loki.attribute.labels";
 
-/// The label under which tailed files are known.
+/// The label with the path of a tailed file.
 const FILENAME: &str = "filename";
 
-/// Where the logs go.
+/// Arguments of `otelcol.receiver.loki`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Where the logs go.
+    /// Where to send the logs.
     #[block]
     output: Output,
 }
 
-/// A translator.
+/// The `otelcol.receiver.loki` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
@@ -82,17 +83,31 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        let loki = batch.payload.loki();
-        let translated = loki.map(|loki| translate(loki, clock::nanoseconds()));
         Box::pin(async move {
-            let payload = Payload::Otlp(translated?);
+            let loki = batch.payload.loki()?;
+            let mut share = Share::new(self.ctx.services().memory().clone());
+            share.reserve(label_copy_bytes(loki.streams()))?;
+            let payload = Payload::Otlp(translate(loki, clock::nanoseconds()));
             let batch = Batch { payload, ..batch };
             self.outputs.consume(batch).await
         })
     }
 }
 
-/// The lines of all streams as one request, observed at this time, in nanoseconds since 1970.
+/// Returns the memory needed to copy the labels of each stream into all its records, first as
+/// attributes and then encoded.
+fn label_copy_bytes(streams: &[Stream]) -> u64 {
+    let copies = streams.iter().map(|stream| {
+        let labels = stream.labels.iter();
+        // The name is repeated in the hint.
+        let text = labels.map(|(name, value)| 2 * name.len() + value.len());
+        let per_record: usize = text.map(|text| size_of::<KeyValue>() + 2 * text).sum();
+        per_record as u64 * stream.entries.len() as u64
+    });
+    copies.sum()
+}
+
+/// Converts all streams to one request, with `now_nanoseconds` as the observed time.
 fn translate(loki: &Loki, now_nanoseconds: u64) -> Otlp {
     let records = loki.streams().iter().flat_map(|stream| {
         let entries = stream.entries.iter();
@@ -146,7 +161,7 @@ fn attributes(labels: &Labels, entry: &Entry) -> Vec<KeyValue> {
     attributes
 }
 
-/// An attribute of a name that is there already replaces it.
+/// Sets an attribute, replacing any with the same key.
 fn put(attributes: &mut Vec<KeyValue>, key: &str, value: &str) {
     match attributes.iter_mut().find(|present| present.key == key) {
         Some(present) => present.value = Some(text(value)),
@@ -164,7 +179,7 @@ fn text(text: &str) -> AnyValue {
     }
 }
 
-/// The last element of a path, as Go's `path.Base` finds it.
+/// Returns the last element of a path, like Go's `path.Base`.
 fn base_name(path: &str) -> &str {
     let trimmed = path.trim_end_matches('/');
     match (path, trimmed) {
@@ -176,13 +191,11 @@ fn base_name(path: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use engine::batch::Stream;
-
     use super::*;
 
     const NOW: u64 = 1_700_000_000_000_000_000;
 
-    /// Labels, the time, structured metadata, and the record's attributes and time.
+    /// Labels, timestamp and structured metadata, then the expected attributes and time.
     type Case<'a> = (
         &'a [(&'a str, &'a str)],
         i64,
@@ -192,7 +205,7 @@ mod tests {
     );
 
     #[test]
-    fn lines_become_records_as_alloy_makes_them() {
+    fn converts_entries_as_alloy_does() {
         let cases: [Case<'_>; 5] = [
             (&[], 5, &[], &[], 5),
             (&[], 0, &[], &[], NOW),
@@ -220,7 +233,7 @@ mod tests {
                 ],
                 7,
             ),
-            // Metadata that is called like a label takes its place.
+            // Structured metadata overrides a label of the same name.
             (
                 &[("app", "b")],
                 -1,
@@ -264,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_element_of_a_path_is_its_base_name() {
+    fn base_name_matches_go() {
         for (path, expected) in [
             ("/var/log/a.log", "a.log"),
             ("a.log", "a.log"),
@@ -274,5 +287,19 @@ mod tests {
         ] {
             assert_eq!(base_name(path), expected, "{path:?}");
         }
+    }
+
+    #[test]
+    fn labels_are_charged_for_every_entry() {
+        let entry = Entry {
+            timestamp_nanoseconds: 1,
+            line: String::new(),
+            metadata: Vec::new(),
+        };
+        let stream = Stream {
+            labels: [("a".to_owned(), "x".repeat(10_000))].into_iter().collect(),
+            entries: vec![entry; 1000],
+        };
+        assert!(label_copy_bytes(&[stream]) > 2 * 1000 * 10_000);
     }
 }

@@ -12,7 +12,7 @@ use engine::{
 };
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode,
-    header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
+    header::{CONTENT_TYPE, RETRY_AFTER},
     request::Parts,
 };
 use http_body::Body;
@@ -33,10 +33,10 @@ use super::{
 
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/x-protobuf");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-/// The paths of OTLP/HTTP.
+/// Routes OTLP/HTTP requests by path.
 #[derive(Debug)]
 pub(super) struct HttpService {
-    door: HttpIngest,
+    ingest: HttpIngest,
     paths: [(String, Signal); 3],
 }
 
@@ -48,10 +48,10 @@ enum Form {
 }
 
 impl HttpService {
-    pub(super) fn new(http: &Http, door: HttpIngest) -> Self {
+    pub(super) fn new(http: &Http, ingest: HttpIngest) -> Self {
         let path = |text: &str| format!("/{}", text.trim_start_matches('/'));
         Self {
-            door,
+            ingest,
             paths: [
                 (path(&http.logs_url_path), Signal::Logs),
                 (path(&http.metrics_url_path), Signal::Metrics),
@@ -73,7 +73,7 @@ impl HttpService {
 
     async fn answer<B: Body<Data = Bytes> + Unpin>(&self, request: Request<B>) -> Answer {
         let route = async |head: &Parts, body| self.route(head, body).await;
-        self.door.answer(request, route).await
+        self.ingest.answer(request, route).await
     }
 
     async fn route<B: Body<Data = Bytes> + Unpin>(&self, head: &Parts, body: B) -> Answer {
@@ -84,14 +84,14 @@ impl HttpService {
         if head.method != Method::POST {
             return only_post();
         }
-        if let Some(reason) = self.door.admission.refuse_unrouted(signal) {
+        if let Some(reason) = self.ingest.admission.refuse_unrouted(signal) {
             return plain(StatusCode::NOT_FOUND, format!("{reason}\n"));
         }
         let Some(form) = Form::of(&head.headers) else {
             let message = "content-type must be application/x-protobuf or application/json\n";
             return plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
         };
-        let codec = match self.door.codec(&head.headers) {
+        let codec = match self.ingest.codec(&head.headers) {
             Ok(codec) => codec,
             Err(answer) => return *answer,
         };
@@ -99,7 +99,7 @@ impl HttpService {
             Form::Protobuf => admission::Form::Protobuf,
             Form::Json => admission::Form::Json,
         };
-        match self.door.take(signal, read_as, codec, head, body).await {
+        match self.ingest.take(signal, read_as, codec, head, body).await {
             Ok(accepted) => {
                 let partial = partial_success(accepted);
                 let body = match form {
@@ -112,7 +112,8 @@ impl HttpService {
         }
     }
 
-    /// A refusal in OTLP/HTTP's words: a status whose body says the same in the request's form.
+    /// Converts a refusal to an OTLP/HTTP error response, whose body is a `Status` in the encoding
+    /// of the request.
     fn refuse(&self, form: Form, refusal: &Refusal) -> Answer {
         let (http, code, delay) = match refusal.kind {
             RefusalKind::Unavailable { retry_after } => (
@@ -143,15 +144,9 @@ impl HttpService {
         );
         let headers = answer.headers_mut();
         if let Some(delay) = delay {
-            // Whole seconds, and never 0: "at once" is what an overloaded server does not want.
+            // Round up to whole seconds, and never send 0, which would invite an immediate retry.
             let seconds = delay.as_secs() + u64::from(delay.subsec_nanos() > 0);
             headers.insert(RETRY_AFTER, seconds.max(1).into());
-        }
-        if http == StatusCode::UNAUTHORIZED
-            && let Some(auth) = &self.door.identification.auth
-            && let Ok(challenge) = auth.challenge().parse()
-        {
-            headers.insert(WWW_AUTHENTICATE, challenge);
         }
         answer
     }
