@@ -9,14 +9,22 @@ fn check(format: &str, source: &str, test: &str) {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("source"), source).unwrap();
     let path = directory.path().join("a.test");
-    fs::write(&path, format!("test \"a\" {{\nconfig = \"source\"\n{test}\n}}\n")).unwrap();
+    fs::write(
+        &path,
+        format!("test \"a\" {{\nconfig = \"source\"\n{test}\n}}\n"),
+    )
+    .unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_corten"))
         .args(["test", "--config.format", format])
         .arg(path)
         .output()
         .unwrap();
     let report = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&report));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&report)
+    );
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::app::App;
 pub(super) struct Choice {
     /// A component ID, which selects all of its endpoints, or one endpoint in the ledger's notation
     /// with `#`.
-    component: String,
+    pub(super) component: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use protos::{Attribute, LogRecord, Metric, Span, resources};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Sum;
 use crate::batch::{Batch, Payload, SERVICE_NAME, Signal};
@@ -89,6 +89,13 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
                     items,
                     bytes,
                 );
+                let id = labels
+                    .iter()
+                    .fold(0, |id, (name, value)| series_id(id, name, value));
+                measure
+                    .sum(Kind::Metric, labels.get(protos::prometheus::NAME))
+                    .values
+                    .insert(id);
                 measure.add(Kind::Service("job"), labels.get("job"), items, bytes);
                 measure.labels(labels.iter(), items);
             }
@@ -119,6 +126,18 @@ pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
     measure.sums
 }
 
+/// Adds a label to a series' hash. The result does not depend on the order of the labels.
+fn series_id(id: u64, name: &str, value: &str) -> u64 {
+    id.wrapping_add(xxh3_64_with_seed(
+        value.as_bytes(),
+        xxh3_64(name.as_bytes()),
+    ))
+}
+
+fn with_attribute(id: u64, attribute: Attribute<'_>) -> u64 {
+    series_id(id, attribute.key, &attribute.value.to_text())
+}
+
 impl BatchTotals {
     fn sum(&mut self, kind: Kind, name: &str) -> &mut Sum {
         let key = Key {
@@ -142,9 +161,9 @@ impl BatchTotals {
     }
 
     fn label(&mut self, kind: Kind, name: &str, value: &str, items: u64) {
-        let mut sum = Sum::new(items, (name.len() + value.len()) as u64);
+        let sum = self.sum(kind, name);
+        sum.add(&Sum::new(items, (name.len() + value.len()) as u64), 1.0);
         sum.values.insert(xxh3_64(value.as_bytes()));
-        self.sum(kind, name).add(&sum, 1.0);
     }
 
     /// Counts the size and distinct values of OTLP attributes.
@@ -163,6 +182,7 @@ impl BatchTotals {
         for resource in resources(body) {
             let service = resource.attribute(SERVICE_ATTRIBUTE);
             let service = service.map(|value| value.to_text()).unwrap_or_default();
+            let resource_id = resource.attributes().fold(0, with_attribute);
             let mut items = 0;
             for entry in resource.scopes().flat_map(|scope| scope.entries()) {
                 items += match self.signal {
@@ -172,6 +192,8 @@ impl BatchTotals {
                         self.add(Kind::Metric, metric.name(), points, entry.len() as u64);
                         for point in metric.points() {
                             self.attributes(Kind::Label, point.attributes(), 1);
+                            let id = point.attributes().fold(resource_id, with_attribute);
+                            self.sum(Kind::Metric, metric.name()).values.insert(id);
                         }
                         points
                     }
@@ -199,7 +221,14 @@ impl BatchTotals {
                 whole.add(sum, 1.0);
             }
         }
-        *self.sum(Kind::Tenant, name) = whole;
+        // A tenant has no rule that depends on the data model, so all its data shares one key.
+        let key = Key {
+            signal: self.signal,
+            form: Form::Otlp,
+            kind: Kind::Tenant,
+            name: name.into(),
+        };
+        self.sums.insert(key, whole);
     }
 }
 
@@ -220,7 +249,7 @@ mod tests {
             let mut sums = sums.iter();
             let found = sums.find(|(key, _)| key.kind == kind && &*key.name == name);
             let sum = found.unwrap().1;
-            (sum.items, sum.bytes, sum.values.len())
+            (sum.items, sum.bytes, sum.values.estimate())
         }
     }
 
@@ -240,6 +269,18 @@ mod tests {
         assert_eq!(sum(Kind::Label, "route"), (3.0, 21.0, 2));
         assert_eq!(sum(Kind::Resource, "pod"), (3.0, 4.0, 1));
         assert_eq!(sum(Kind::Service(SERVICE_ATTRIBUTE), "shop").0, 3.0);
+    }
+
+    #[test]
+    fn metrics_count_distinct_series() {
+        let point = |code: &str| json!({ "attributes": [{ "key": "code", "value": { "stringValue": code } }], "asInt": "1" });
+        let metric = json!({ "name": "m", "gauge": { "dataPoints": [point("200"), point("500"), point("200")] } });
+        let text = json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [metric] }] }] })
+            .to_string();
+        let budget = protos::Budget::for_bodies(text.len() as u64);
+        let body = protos::json::to_protobuf(Signal::Metrics, text.as_bytes(), &budget).unwrap();
+        let sum = sums(Payload::Otlp(Otlp::plain(Signal::Metrics, 3, body.into())));
+        assert_eq!(sum(Kind::Metric, "m").2, 2);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! the overhead is small and independent of throughput.
 
 mod breakdown;
+mod distinct;
 mod rule;
 mod window;
 
@@ -16,6 +17,7 @@ use std::{
 use tokio::{sync::broadcast::error::RecvError, time::timeout};
 
 pub use breakdown::{Form, Key, Kind};
+pub use distinct::DistinctCount;
 pub use rule::{Rule, rule};
 pub use window::{Sum, Totals};
 

@@ -8,6 +8,18 @@ use crate::batch::Signal;
 /// The warning included in a rule that drops a label from series.
 const UNIQUENESS_WARNING: &str = "// Safe only if series stay unique without this label.";
 
+/// Labels without which a backend rejects a series, or merges series that are distinct.
+const ESSENTIAL_LABELS: [&str; 8] = [
+    "__name__",
+    "instance",
+    "job",
+    "le",
+    "quantile",
+    "service.instance.id",
+    "service.name",
+    "service.namespace",
+];
+
 /// A suggested block and the component it belongs in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
@@ -17,10 +29,12 @@ pub struct Rule {
     pub text: String,
 }
 
-/// Returns a rule that drops the group. There is none for unnamed groups and whole tenants.
+/// Returns a rule that drops the group. There is none for unnamed groups, whole tenants and
+/// essential labels.
 pub fn rule(key: &Key) -> Option<Rule> {
     let name = &*key.name;
-    if name.is_empty() {
+    let is_label = matches!(key.kind, Kind::Label | Kind::Resource);
+    if name.is_empty() || (is_label && ESSENTIAL_LABELS.contains(&name)) {
         return None;
     }
     let relabel = |component, label: &str| Rule {

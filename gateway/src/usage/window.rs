@@ -1,10 +1,11 @@
 //! Totals over a sliding one-hour window.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::DistinctCount;
 use super::Key;
 
 /// Length of a bucket.
@@ -16,9 +17,6 @@ const BUCKETS: usize = 12;
 /// Maximum number of groups per bucket. Beyond it, the smallest groups are evicted.
 const KEYS_MAX: usize = 4000;
 
-/// Maximum number of distinct values tracked per label and bucket.
-const VALUES_MAX: usize = 1000;
-
 /// The totals of one group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sum {
@@ -26,8 +24,8 @@ pub struct Sum {
     pub items: f64,
     /// Uncompressed size in bytes.
     pub bytes: f64,
-    /// Hashes of a label's distinct values.
-    pub values: HashSet<u64>,
+    /// The distinct values of a label, or the distinct series of a metric.
+    pub values: DistinctCount,
 }
 
 /// The totals for the last hour.
@@ -51,7 +49,7 @@ impl Sum {
         Self {
             items: items as f64,
             bytes: bytes as f64,
-            values: HashSet::new(),
+            values: DistinctCount::default(),
         }
     }
 
@@ -59,8 +57,7 @@ impl Sum {
     pub(super) fn add(&mut self, other: &Self, weight: f64) {
         self.items += other.items * weight;
         self.bytes += other.bytes * weight;
-        let room = VALUES_MAX.saturating_sub(self.values.len());
-        self.values.extend(other.values.iter().take(room));
+        self.values.merge(&other.values);
     }
 }
 

@@ -33,7 +33,7 @@ function isBusy(box) {
   const selected = getSelection();
   const isTyped = (input) => input.value !== input.defaultValue;
   return document.hidden || box.contains(document.activeElement) && document.activeElement !== box
-    || box.querySelector("details[open]") || [...box.querySelectorAll("input")].some(isTyped)
+    || box.querySelector("details[open]") || [...box.querySelectorAll("input, textarea")].some(isTyped)
     || selected && !selected.isCollapsed;
 }
 

@@ -63,6 +63,7 @@ fn cost() -> Cost {
     };
     let part = |title: &str, spenders: Vec<Spender>| Part {
         title: title.into(),
+        count_heading: String::new(),
         spenders,
         more: 12,
     };
@@ -128,6 +129,7 @@ fn overview(frame: &Frame) -> Overview {
         dead_lettered: vec![("invalid".into(), letters)],
     };
     Overview {
+        range: None,
         troubles: vec![Trouble {
             state: State::Waiting,
             component: Some("otelcol.exporter.otlphttp.loki".into()),
@@ -462,6 +464,7 @@ fn missing() -> Missing {
         dropped,
     };
     Missing {
+        recent: Vec::new(),
         query: "10.0.4.3".into(),
         looked: 14,
         found: vec![Found {

@@ -131,7 +131,8 @@ fn row(frame: &Frame, account: &Account) -> Markup {
             (reasons("refused", &account.dead_lettered))
             (reasons("lost", &account.dropped))
             td {
-                @if account.balances() { (State::Good.mark()) " balanced" }
+                // No green mark: the totals also add up while a destination is down.
+                @if account.balances() { "balanced" }
                 @else { (State::Unknown.mark()) " in flight" }
             }
         }

@@ -13,9 +13,6 @@ const HEIGHT: f64 = 28.0;
 /// Maximum number of points per chart. More would not be visible.
 const POINTS_MAX: usize = 60;
 
-/// Number of values that count as recent.
-const LATELY: usize = 12;
-
 /// The possible time ranges of a chart, in seconds.
 const SPANS: [u64; 6] = [60, 120, 300, 900, 1800, 3600];
 
@@ -49,19 +46,33 @@ impl Span {
 }
 
 impl History {
+    /// Converts readings of a counter to per-second rates, each averaged over `window` intervals.
+    pub fn rate(counter: &[u64], interval: Duration, window: usize) -> Self {
+        let rate = |end: usize| {
+            let start = end.saturating_sub(window.max(1));
+            let increase = counter[end].saturating_sub(counter[start]) as f64;
+            increase / (interval.as_secs_f64() * (end - start) as f64)
+        };
+        Self((1..counter.len()).map(rate).collect())
+    }
+
+    /// Returns a rate window, in intervals, for a counter that grows in bursts such as scrapes. It
+    /// covers at least `min` intervals and a whole number of at least two typical gaps between
+    /// bursts, so that a steady source has a steady rate.
+    pub fn window_for(counter: &[u64], min: usize) -> usize {
+        let bursts: Vec<usize> = (1..counter.len())
+            .filter(|at| counter[*at] > counter[at - 1])
+            .collect();
+        let mut gaps: Vec<usize> = bursts.windows(2).map(|pair| pair[1] - pair[0]).collect();
+        gaps.sort_unstable();
+        // The upper quartile, so that a burst that straddles two readings does not shorten the gap.
+        let gap = gaps.get(gaps.len() * 3 / 4).copied().unwrap_or(1);
+        min.div_ceil(gap).max(2) * gap
+    }
+
     /// Returns the latest value.
     pub fn last(&self) -> f64 {
         self.0.last().copied().unwrap_or_default()
-    }
-
-    /// Returns the maximum of the recent values.
-    pub(crate) fn lately(&self) -> f64 {
-        self.0
-            .iter()
-            .rev()
-            .take(LATELY)
-            .copied()
-            .fold(0.0, f64::max)
     }
 
     /// Returns the mean of all values.
@@ -98,6 +109,7 @@ impl History {
         let area = format!("{line}V{HEIGHT}H{}z", tenths(first));
         let label = format!("{what}, maximum {}", units::short(highest));
         html! {
+            span.axis aria-hidden="true" { (units::short(top)) }
             svg.chart viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img"
                 aria-label=(label) {
                 title { (label) }
@@ -107,6 +119,10 @@ impl History {
                 } @else {
                     path.line d={ "M0 " (HEIGHT - 1.0) "H" (WIDTH) } {}
                 }
+            }
+            span.axis aria-hidden="true" {
+                span { "−" (units::duration(Duration::from_secs(span.seconds))) }
+                span { "now" }
             }
         }
     }
@@ -135,6 +151,25 @@ mod tests {
             let span = Span::of(values, INTERVAL);
             assert_eq!((span.seconds, span.points), (seconds, points), "{values}");
         }
+    }
+
+    #[test]
+    fn periodic_scrapes_have_a_steady_rate() {
+        for period in [1, 6, 30] {
+            let counter: Vec<u64> = (0..200).map(|at| at / period * period * 100).collect();
+            let rates = History::rate(&counter, INTERVAL, History::window_for(&counter, 12));
+            assert!(
+                rates.0[60..].iter().all(|rate| *rate == 10.0),
+                "{period}: {rates:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn rate_falls_to_zero_after_the_window() {
+        let counter: Vec<u64> = (0..40).map(|at| at.min(20)).collect();
+        let rates = History::rate(&counter, INTERVAL, History::window_for(&counter, 12));
+        assert_eq!(rates.last(), 0.0);
     }
 
     #[test]

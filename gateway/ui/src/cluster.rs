@@ -83,7 +83,10 @@ impl Cluster {
                 format!("{active} nodes are active, and {many} are missing."),
             ),
         };
+        let total =
+            |part: fn(&Member) -> u64| crate::units::bytes(self.members.iter().map(part).sum());
         let more = html! {
+            p { "Across all members: " (total(|member| member.owed)) " queued, " (total(|member| member.rate)) "/s throughput." }
             @if !self.name.is_empty() { p { "Cluster name: " (self.name) "." } }
             @for said in self.faults.iter().chain(&self.remarks) { p { (said) } }
             @if !self.missing.is_empty() { p { "Unreachable: " (self.missing.join(", ")) } }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use crate::{
     Account, Frame, State, Statement, account,
-    frame::{Tab, name, nothing, verdict},
+    frame::{Tab, inline_code, name, nothing, verdict},
     pipeline::trail,
     units, value,
 };
@@ -124,13 +124,13 @@ impl Details {
             .first()
             .map_or(State::Unknown, |health| health.state);
         let more = html! {
-            @if !self.purpose.is_empty() { p { (self.purpose) } }
+            @if !self.purpose.is_empty() { p { (inline_code(&self.purpose)) " Reference: " code { "corten docs " (self.name) } } }
             @if let Some(health) = self.health.first() {
-                p { (health.message) ", for " (frame.ago(health.at)) "." }
+                p { (inline_code(&health.message)) " (since " (frame.ago(health.at)) " ago)" }
             }
             @if !self.rates.is_empty() {
                 p.rates {
-                    @for (signal, rate) in &self.rates { span { b { (units::short(*rate)) } " " (signal) "/s" } " " }
+                    @for (signal, rate) in &self.rates { span { b { (units::short(*rate)) } " " (units::item_names(signal).1) "/s" } " " }
                 }
             }
         };

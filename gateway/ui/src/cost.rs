@@ -27,6 +27,8 @@ pub struct Part {
     pub title: String,
     /// The top entries, in descending order.
     pub spenders: Vec<Spender>,
+    /// The heading of the column with distinct counts, such as `Series`. Empty if there is none.
+    pub count_heading: String,
     /// The number of entries that are not shown.
     pub more: usize,
 }
@@ -63,7 +65,7 @@ impl Cost {
             } @else {
                 p.note {
                     "Data that this node accepted for its destinations in the last " (units::duration(self.lasted))
-                    ". Sizes are uncompressed, and all figures are estimated from samples."
+                    ". Sizes are uncompressed, and all figures are estimated from samples. Counts of series and values include only the sampled batches, so they can be too low."
                 }
             }
             @for part in &self.parts { (part.table()) }
@@ -74,7 +76,7 @@ impl Cost {
 
 impl Part {
     fn table(&self) -> Markup {
-        let has_values = self.spenders.iter().any(|spender| spender.values.is_some());
+        let has_values = !self.count_heading.is_empty();
         html! {
             h2 { (self.title) }
             div.scroll {
@@ -86,8 +88,8 @@ impl Part {
                             th.number { "Size" }
                             th { "Share" }
                             th.number { "Items" }
-                            @if has_values { th.number { "Values" } }
-                            th { "Cut it" }
+                            @if has_values { th.number { (self.count_heading) } }
+                            th { "Reduce" }
                         }
                     }
                     tbody { @for spender in &self.spenders { (spender.row(has_values)) } }
@@ -113,12 +115,12 @@ impl Spender {
                     (format!("{percent:.0} %"))
                 }
                 td.number { (units::short(self.items as f64)) }
-                @if has_values { td.number { (self.values.map(|values| units::whole(values as u64)).unwrap_or_default()) } }
+                @if has_values { td.number { (self.values.map(|values| units::short(values as f64)).unwrap_or_default()) } }
                 td {
                     @if let (Some(component), Some(rule)) = (&self.component, &self.rule) {
                         details {
                             summary { "Rule" }
-                            p.note { "In a " (component) " before the destination:" }
+                            p.note { "Add to " code { (component) } " before the destination:" }
                             pre.code { (rule) }
                         }
                     }
@@ -146,6 +148,7 @@ mod tests {
             title: "Services".into(),
             spenders: vec![spender, Spender::default()],
             more: 3,
+            ..Part::default()
         };
         let cost = Cost {
             lasted: Duration::from_secs(1800),

@@ -156,6 +156,15 @@ impl Frame {
 
     /// Renders a complete page.
     pub(crate) fn page(&self, tab: Tab, title: &str, content: &Markup) -> String {
+        self.layout(tab, title, content, tab.is_fresh())
+    }
+
+    /// Renders a page that never refreshes, because a refresh would discard its form and result.
+    pub(crate) fn form_page(&self, tab: Tab, title: &str, content: &Markup) -> String {
+        self.layout(tab, title, content, false)
+    }
+
+    fn layout(&self, tab: Tab, title: &str, content: &Markup, refreshes: bool) -> String {
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -167,7 +176,7 @@ impl Frame {
                     link rel="icon" href=(self.link("/assets/icon.svg"));
                     link rel="stylesheet" href=(self.link("/assets/style.css"));
                     script src=(self.link("/assets/script.js")) defer {}
-                    @if tab.is_fresh() { noscript { meta http-equiv="refresh" content="30"; } }
+                    @if refreshes { noscript { meta http-equiv="refresh" content="30"; } }
                 }
                 body {
                     a.skip href="#content" { "Skip to content" }
@@ -185,7 +194,7 @@ impl Frame {
                         }
                         span.node title={ "Corten " (self.version) } { (self.node) }
                     }
-                    main #content data-fresh[tab.is_fresh()] { (content) }
+                    main #content data-fresh[refreshes] { (content) }
                 }
             }
         };
@@ -196,6 +205,15 @@ impl Frame {
 /// Renders an ID that can wrap after each dot or slash.
 pub(crate) fn name(id: &str) -> Markup {
     html! { @for part in id.split_inclusive(['.', '/']) { (part) wbr; } }
+}
+
+/// Renders text in which backticks delimit code.
+pub(crate) fn inline_code(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
 }
 
 /// Renders the placeholder for an empty section.
@@ -226,6 +244,20 @@ pub(crate) mod tests {
             version: "1".into(),
             now: SystemTime::UNIX_EPOCH,
         }
+    }
+
+    #[test]
+    fn try_a_change_page_does_not_refresh() {
+        let page = crate::Trial::default().render(&frame());
+        assert!(
+            !page.contains("data-fresh") && !page.contains("http-equiv"),
+            "{page}"
+        );
+        assert!(
+            crate::Pipeline::default()
+                .render(&frame())
+                .contains("data-fresh")
+        );
     }
 
     #[test]

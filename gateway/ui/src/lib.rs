@@ -40,7 +40,7 @@ pub use component::{Change, Details, Neighbour, Source};
 pub use cost::{Cost, Part, Spender};
 pub use frame::{Asset, Frame, assets};
 pub use live::Live;
-pub use missing::{Asked, Found, Labels, Missing, Relabelled, Step};
+pub use missing::{Asked, Found, Labels, Missing, RecentData, Relabelled, Step};
 pub use offer::{Offer, Offered};
 pub use overview::{Flow, Overview, Room, Trouble};
 pub use owner::{Holder, Owned, Sought};

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use crate::{
     Frame, State, Statement, Traced,
     frame::{Tab, name, verdict},
+    units,
     value::{code, labels, moment},
 };
 
@@ -25,10 +26,23 @@ pub struct Missing {
     pub relabelled: Vec<Relabelled>,
     /// The matching targets that are scraped or read.
     pub asked: Vec<Asked>,
+    /// The matching metrics and services that reached a destination in the last hour.
+    pub recent: Vec<RecentData>,
     /// Whether the results were truncated.
     pub is_cut: bool,
     /// The result of the trace lookup, if the query is a trace ID.
     pub trace: Option<Traced>,
+}
+
+/// A metric or service whose data reached a destination.
+#[derive(Clone, Debug)]
+pub struct RecentData {
+    /// The label that identifies it, such as `__name__` or `service.name`, and its value.
+    pub label: (String, String),
+    /// `logs`, `metrics`, `profiles` or `traces`.
+    pub signal: String,
+    /// The estimated number of items in the last hour.
+    pub items: u64,
 }
 
 /// A discovered target.
@@ -109,6 +123,7 @@ impl Missing {
                 (self.found(frame))
                 (self.relabelled(frame))
                 (self.asked(frame))
+                (self.recent())
                 @if self.is_cut { p.note { "Some results are not shown. Refine the search to see them." } }
             }
         };
@@ -142,12 +157,16 @@ impl Missing {
                 State::Bad,
                 format!("Rule {} of {} drops it.", rule(way), way.component),
             ),
+            _ if !self.recent.is_empty() => {
+                let text = "Matching data reaches a destination. If it is missing there, check the destination's queue.";
+                (State::Good, text.to_owned())
+            }
             _ if !self.found.is_empty() || !self.relabelled.is_empty() => (
                 State::Bad,
                 "The target was discovered, but no component scrapes it.".to_owned(),
             ),
             _ => (
-                State::Bad,
+                State::Unknown,
                 "No matching target or recent data was found.".to_owned(),
             ),
         }
@@ -157,13 +176,26 @@ impl Missing {
         let (state, sentence) = self.sentence();
         let more = html! {
             p { (self.looked) " components were searched." }
-            @if self.found.is_empty() && self.relabelled.is_empty() && self.asked.is_empty() {
+            @if self.found.is_empty() && self.relabelled.is_empty() && self.asked.is_empty() && self.recent.is_empty() {
                 p { "For a target or file, check the discovery component's settings and \
                      permissions. Metrics and services are found only in sampled batches, so \
                      data with a low volume can be missed; use the Live page to be sure." }
             }
         };
         verdict(state, &sentence, &more)
+    }
+
+    fn recent(&self) -> Markup {
+        html! {
+            @if !self.recent.is_empty() {
+                h2 { "Accepted for destinations in the last hour" }
+                ul.ways {
+                    @for data in &self.recent {
+                        li { (labels(std::slice::from_ref(&data.label))) "about " (units::items(data.items, &data.signal)) }
+                    }
+                }
+            }
+        }
     }
 
     fn found(&self, frame: &Frame) -> Markup {
@@ -209,7 +241,7 @@ impl Missing {
                         li {
                             (asked.state.mark()) " "
                             a.id href=(frame.component(&asked.component)) { (name(&asked.component)) }
-                            " scrapes " b { (asked.address) }
+                            @if asked.address.starts_with('/') { " reads " } @else { " scrapes " } b { (asked.address) }
                             @if !asked.node.is_empty() { " on node " b { (asked.node) } }
                             @if !asked.last.is_empty() { ", last at " (moment(&asked.last)) }
                             @if !asked.error.is_empty() { p.error { (asked.error) } }
@@ -255,6 +287,13 @@ mod tests {
             ..Missing::default()
         };
         assert!(missing.sentence().1.contains("No matching target"));
+        missing.recent.push(RecentData {
+            label: ("job".into(), "shop".into()),
+            signal: "logs".into(),
+            items: 2,
+        });
+        assert_eq!(missing.sentence().0, State::Good);
+        missing.recent.clear();
         missing.found.push(Found {
             component: "discovery.dns.a".into(),
             labels: Vec::new(),

@@ -17,6 +17,9 @@ const ROOM_SHORT: Duration = Duration::from_secs(3600);
 /// Number of problems shown without expanding the list. The rest usually have the same cause.
 const TROUBLES_SHOWN: usize = 6;
 
+/// The time ranges that can be selected for the charts, in seconds.
+const RANGES: [(u64, &str); 3] = [(300, "5 min"), (900, "15 min"), (3600, "1 h")];
+
 /// The data for the overview page.
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
@@ -33,6 +36,8 @@ pub struct Overview {
     pub flows: Vec<Flow>,
     /// The interval between the values of a [`Flow`].
     pub interval: Duration,
+    /// The time range of the charts. By default, they show all available history.
+    pub range: Option<Duration>,
     /// The delivery totals by destination and signal.
     pub accounts: Vec<Account>,
     /// The WAL's disk usage.
@@ -90,8 +95,8 @@ impl Overview {
         let content = html! {
             (verdict(state, &sentence, &self.more()))
             (self.figures(frame))
-            @if self.problems().next().is_some() { (self.troubles(frame)) }
-            (self.charts())
+            @if self.problems().next().is_some() || self.dead_letters > 0 { (self.troubles(frame)) }
+            (self.charts(frame))
             section {
                 h2 { "Delivery" }
                 @if self.accounts.is_empty() {
@@ -99,7 +104,7 @@ impl Overview {
                 } @else {
                     p.note {
                         "The counters are committed with the data and survive restarts: \
-                         accepted = delivered + queued + dead-lettered + dropped."
+                         accepted = delivered + queued + dead-lettered + dropped. Dead-lettered includes items that were later replayed or deleted."
                     }
                     (account::table(frame, &self.accounts))
                 }
@@ -117,7 +122,7 @@ impl Overview {
     pub fn sentence(&self) -> (State, String) {
         let worst = self.troubles.iter().map(|trouble| trouble.state).max();
         let lost = self.flows.iter().any(|flow| flow.lost.mean() > 0.0);
-        let refused = self.flows.iter().any(|flow| flow.refused.lately() > 0.0);
+        let refused = self.flows.iter().any(|flow| flow.refused.last() > 0.0);
         let number = |state| {
             self.troubles
                 .iter()
@@ -217,7 +222,18 @@ impl Overview {
         html! {
             section {
                 h2 { "Problems" }
-                ul.troubles { @for trouble in first { (trouble.draw(frame)) } }
+                ul.troubles {
+                    @for trouble in first { (trouble.draw(frame)) }
+                    @if self.dead_letters > 0 {
+                        li.waiting {
+                            (State::Waiting.mark())
+                            div {
+                                a.id href=(frame.link("/queues#dead-letters")) { "Dead letters" }
+                                p { "Destinations rejected " (units::items(self.dead_letters, "")) "." }
+                            }
+                        }
+                    }
+                }
                 @if !more.is_empty() {
                     details.more {
                         summary { (more.len()) " more" }
@@ -228,9 +244,12 @@ impl Overview {
         }
     }
 
-    fn charts(&self) -> Markup {
+    fn charts(&self, frame: &Frame) -> Markup {
         let known = self.flows.iter().map(|flow| flow.queued.0.len()).max();
-        let span = Span::of(known.unwrap_or_default(), self.interval);
+        let chosen = self
+            .range
+            .map(|range| (range.as_secs().min(3600) / self.interval.as_secs().max(1)) as usize);
+        let span = Span::of(chosen.or(known).unwrap_or_default(), self.interval);
         let title = match span.seconds {
             3600 => "The last hour".to_owned(),
             60 => "The last minute".to_owned(),
@@ -238,7 +257,15 @@ impl Overview {
         };
         html! {
             section {
-                h2 { (title) }
+                div.head.ranges {
+                    h2 { (title) }
+                    nav aria-label="Time range" {
+                        @for (seconds, name) in RANGES {
+                            a href={ (frame.link("/")) "?range=" (seconds) }
+                                aria-current=[(span.seconds == seconds).then_some("true")] { (name) }
+                        }
+                    }
+                }
                 @if self.flows.is_empty() {
                     (nothing("No data has been received yet."))
                 } @else {

@@ -60,7 +60,7 @@ const WIDTH_FITTED: f64 = 1700.0;
 /// Approximate character limits for a node's title with and without a rate, and for its second
 /// line. Wide fonts are clipped.
 const BESIDE_RATE_MAX: usize = 19;
-const TITLE_MAX: usize = 25;
+const LABEL_MAX: usize = 25;
 const NAME_MAX: usize = 31;
 
 impl Pipeline {
@@ -156,6 +156,7 @@ impl Pipeline {
                     clipPath #s { rect width=(WIDTH - 54.0) height=(HEIGHT) {} }
                 }
                 @for (class, path) in self.paths(&drawn, &edges, &layout) { path.(class) d=(path) {} }
+                path.arrows d=(arrowheads(&layout)) {}
                 @if is_few { (nodes(f64::MIN..f64::MAX)) }
             }
         };
@@ -276,10 +277,7 @@ impl Node {
             [module] => frame.module(module),
             _ => frame.component(&self.id),
         };
-        let (title, name) = match self.label.as_str() {
-            "" => (self.name.as_str(), ""),
-            label => (label, self.name.as_str()),
-        };
+
         let is_found = search.is_empty() || self.matches(search);
         let class = match self.state {
             _ if !is_found => Some("dim"),
@@ -289,7 +287,7 @@ impl Node {
         };
         let (room, clip) = match self.rate {
             Some(_) => (BESIDE_RATE_MAX, "url(#s)"),
-            None => (TITLE_MAX, "url(#l)"),
+            None => (LABEL_MAX, "url(#l)"),
         };
         let is_good = self.state == State::Good;
         html! {
@@ -297,12 +295,22 @@ impl Node {
                 title { (self.local) @if !is_good { ": " (self.message) } }
                 use href="#n" {}
                 @if !is_good { g.(self.state.class()) transform="translate(-6 -5)" { (self.state.shape()) } }
-                text x="11" y="18" clip-path=(clip) { (cut(title, room)) }
-                @if let Some(rate) = self.rate { text.r x="194" y="18" { (units::short(rate)) "/s" } }
-                text.t x="11" y="33" clip-path="url(#l)" { (cut(name, NAME_MAX)) }
+                text x="11" y="18" clip-path="url(#l)" { (cut(&self.name, NAME_MAX)) }
+                @if let Some(rate) = self.rate { text.r x="194" y="33" { @if !is_good { "in " } (units::short(rate)) "/s" } }
+                text.t x="11" y="33" clip-path=(clip) { (cut(&self.label, room)) }
             }
         }
     }
+}
+
+/// Returns one path with an arrowhead at the end of each edge. An SVG marker would appear only once
+/// per path, and edges share paths.
+fn arrowheads(layout: &Layout) -> String {
+    let ends = layout.edges.iter().filter_map(|points| points.last());
+    ends.fold(String::new(), |mut path, (x, y)| {
+        let _ = write!(path, "M{} {}l-8-4v8z", x.round(), y.round());
+        path
+    })
 }
 
 /// Truncates a name.

@@ -12,6 +12,9 @@ use crate::{
     units,
 };
 
+/// A queue that takes longer than this to fill up is not at risk. Such forecasts are mostly noise.
+const FORECAST_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
 /// All queues, and the dead letters.
 #[derive(Clone, Debug, Default)]
 pub struct Queues {
@@ -91,16 +94,16 @@ pub struct Letter {
 }
 
 /// An action that an operator has just performed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
     /// This many dead letters were requeued.
     Replayed(u64),
     /// This many dead letters were deleted.
     Removed(u64),
     /// Delivery to this destination was paused.
-    Paused,
+    Paused(String),
     /// Delivery to this destination was resumed.
-    Resumed,
+    Resumed(String),
 }
 
 impl Queues {
@@ -108,7 +111,7 @@ impl Queues {
     pub fn render(&self, frame: &Frame) -> String {
         let content = html! {
             h1 { "Queues" }
-            @if let Some(done) = self.done { p.done role="status" { (State::Good.mark()) " " (done.sentence()) } }
+            @if let Some(done) = &self.done { p.done role="status" { (State::Good.mark()) " " (done.sentence()) } }
             // Only the queues refresh automatically, because dead letters are read from disk.
             section #queued data-fresh=(frame.link("/queues?only=queues")) {
                 @if self.queues.is_empty() {
@@ -137,7 +140,7 @@ impl Queues {
         let has_tenants = self.queues.iter().any(|queue| !queue.tenant.is_empty());
         html! {
             div.scroll {
-                table {
+                table.cards {
                     thead {
                         tr {
                             th { "Destination" }
@@ -178,7 +181,7 @@ impl Queues {
                     (actions(frame, &all, "all"))
                 }
                 div.scroll {
-                    table {
+                    table.cards {
                         thead { tr { th { "Response" } th { "Content" } th { "Rejected" } th { span.hidden { "Actions" } } } }
                         tbody { @for letter in letters { (letter.row(frame)) } }
                     }
@@ -228,12 +231,12 @@ impl Queue {
                 }
                 td { (self.signal) }
                 @if has_tenants { td { (self.tenant) } }
-                td.number title=(units::whole(self.items)) { (units::short(self.items as f64)) }
-                td.number { (units::bytes(self.bytes)) }
-                td.number { @if let Some(oldest) = oldest { (frame.ago(oldest)) } @else { "–" } }
-                td.number.zero[self.items_rate == 0.0] {
+                td.number data-label="Items" title=(units::whole(self.items)) { (units::short(self.items as f64)) }
+                td.number data-label="Size" { (units::bytes(self.bytes)) }
+                td.number data-label="Oldest" { @if let Some(oldest) = oldest { (frame.ago(oldest)) } @else { "–" } }
+                td.number.zero[self.items_rate == 0.0] data-label="Delivered" {
                     (units::short(self.items_rate)) "/s"
-                    br; (units::bytes(self.bytes_rate as u64)) "/s"
+                    " " br; (units::bytes(self.bytes_rate as u64)) "/s"
                 }
                 td.nowrap { (self.room()) }
                 td {
@@ -285,9 +288,9 @@ impl Queue {
                     rect.queued width=(tenths(used.min(1.0) * 100.0)) height="8" {}
                 }
             }
-            @match self.lasts {
+            @match self.lasts.filter(|lasts| *lasts < FORECAST_MAX) {
                 Some(lasts) => { "full in " (units::duration(lasts)) },
-                None => "not filling up",
+                None => "not at risk",
             }
         }
     }
@@ -321,12 +324,12 @@ impl Letter {
 }
 
 impl Done {
-    fn sentence(self) -> String {
+    fn sentence(&self) -> String {
         let (letters, what) = match self {
-            Self::Replayed(letters) => (letters, "replayed"),
-            Self::Removed(letters) => (letters, "deleted"),
-            Self::Paused => return "Delivery is paused.".to_owned(),
-            Self::Resumed => return "Delivery goes on.".to_owned(),
+            Self::Replayed(letters) => (*letters, "replayed"),
+            Self::Removed(letters) => (*letters, "deleted"),
+            Self::Paused(name) => return format!("Delivery to {name} is paused."),
+            Self::Resumed(name) => return format!("Delivery to {name} is resumed."),
         };
         match letters {
             1 => format!("1 dead letter was {what}."),

@@ -89,7 +89,7 @@ impl Trial {
             @if !self.failure.is_empty() { p.error role="alert" { (self.failure) } }
             @if let Some(outcome) = &self.outcome { (outcome.draw()) }
         };
-        frame.page(Tab::Pipeline, &format!("Try {}", self.component), &content)
+        frame.form_page(Tab::Pipeline, &format!("Try {}", self.component), &content)
     }
 
     fn faults(&self) -> Markup {

@@ -38,14 +38,19 @@ pub(crate) fn whole(number: u64) -> String {
 
 /// Formats an item count with the signal's unit, such as `12 spans`.
 pub(crate) fn items(number: u64, signal: &str) -> String {
-    let (one, many) = match signal {
+    let (one, many) = item_names(signal);
+    format!("{} {}", whole(number), if number == 1 { one } else { many })
+}
+
+/// Returns the singular and plural name of a signal's items.
+pub(crate) fn item_names(signal: &str) -> (&'static str, &'static str) {
+    match signal {
         "logs" => ("log record", "log records"),
         "metrics" => ("sample", "samples"),
         "profiles" => ("profile", "profiles"),
         "traces" => ("span", "spans"),
         _ => ("item", "items"),
-    };
-    format!("{} {}", whole(number), if number == 1 { one } else { many })
+    }
 }
 
 /// `512 B`, `1.50 MiB`

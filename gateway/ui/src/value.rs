@@ -284,6 +284,7 @@ fn table(wanted: &str, body: &[Statement], search: &str) -> Markup {
                     None => "",
                     Some(Value::Text(text)) if column == "health" => (health(text)),
                     Some(Value::Text(text)) if column == "job" => (name(text)),
+                    Some(Value::Text(text)) if column.ends_with("duration") => (rounded_duration(text)),
                     Some(Value::Text(text)) => (moment(text)),
                     Some(Value::Object(fields)) => @for (name, value) in fields {
                         span.label {
@@ -299,8 +300,8 @@ fn table(wanted: &str, body: &[Statement], search: &str) -> Markup {
     html! {
         div.scroll {
             table.info {
-                caption { (wanted.replace('_', " ")) " " small { (rows.len()) } }
-                thead { tr { @for column in &columns { th { (column.replace('_', " ")) } } } }
+                caption { (wanted.replace('_', " ")) " " small { "(" (rows.len()) ")" } }
+                thead { tr { @for column in &columns { th { @if *column == "url" { "URL" } @else { (column.replace('_', " ")) } } } } }
                 tbody { @for row in rows.iter().take(SHOWN_MAX) { tr { @for column in &columns { (cell(row, column)) } } } }
             }
         }
@@ -322,6 +323,19 @@ pub(crate) fn moment(text: &str) -> Markup {
             Some(time) => time title=(text) { (time) },
             None => (text),
         }
+    }
+}
+
+/// Rounds a Go duration with a single unit, such as `6.832667ms`, to two decimal places.
+fn rounded_duration(text: &str) -> String {
+    let number = text.trim_end_matches(char::is_alphabetic);
+    match number.parse::<f64>() {
+        Ok(value) => format!(
+            "{} {}",
+            (value * 100.0).round() / 100.0,
+            &text[number.len()..]
+        ),
+        Err(_) => text.to_owned(),
     }
 }
 
@@ -360,6 +374,12 @@ mod tests {
             page.contains("<b class=\"block\">rule</b> <i>&quot;x&quot;</i> {"),
             "{page}"
         );
+    }
+
+    #[test]
+    fn durations_are_rounded() {
+        assert_eq!(rounded_duration("6.832667ms"), "6.83 ms");
+        assert_eq!(rounded_duration("1m2.5s"), "1m2.5s");
     }
 
     #[test]

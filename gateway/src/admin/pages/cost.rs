@@ -28,12 +28,21 @@ fn parts(sums: &HashMap<Key, Sum>) -> Vec<Part> {
     let (tenants, whole) = of_tenants.fold((0, 0.0), |(tenants, bytes), (_, sum)| {
         (tenants + 1, bytes + sum.bytes)
     });
-    let part = |title: &str, is_meant: &dyn Fn(Kind) -> bool| {
-        let meant = sums.iter().filter(|(key, _)| is_meant(key.kind));
+    let part = |title: &str, count_heading: &str, is_meant: &dyn Fn(Kind) -> bool| {
+        let meant = sums
+            .iter()
+            .filter(|(key, _)| is_meant(key.kind) && &*key.name != protos::prometheus::NAME);
         let mut meant: Vec<(&Key, &Sum)> = meant.collect();
-        meant.sort_by(|(one, a), (other, b)| b.bytes.total_cmp(&a.bytes).then(one.cmp(other)));
+        // Metrics are billed by series, so cardinality ranks above size.
+        meant.sort_by(|(one, a), (other, b)| {
+            let by_count = b.values.estimate().cmp(&a.values.estimate());
+            by_count
+                .then(b.bytes.total_cmp(&a.bytes))
+                .then(one.cmp(other))
+        });
         Part {
             title: title.to_owned(),
+            count_heading: count_heading.to_owned(),
             more: meant.len().saturating_sub(SHOWN),
             spenders: meant
                 .into_iter()
@@ -43,12 +52,12 @@ fn parts(sums: &HashMap<Key, Sum>) -> Vec<Part> {
         }
     };
     let mut parts = vec![
-        part("Services", &|kind| matches!(kind, Kind::Service(_))),
-        part("Metrics", &|kind| kind == Kind::Metric),
-        part("Labels", &is_label),
+        part("Services", "", &|kind| matches!(kind, Kind::Service(_))),
+        part("Metrics", "Series", &|kind| kind == Kind::Metric),
+        part("Labels", "Values", &is_label),
     ];
     if tenants > 1 {
-        parts.push(part("Tenants", &|kind| kind == Kind::Tenant));
+        parts.push(part("Tenants", "", &|kind| kind == Kind::Tenant));
     }
     parts.retain(|part| !part.spenders.is_empty());
     parts
@@ -66,7 +75,7 @@ fn spender(key: &Key, sum: &Sum, whole: f64) -> Spender {
         items: sum.items as u64,
         bytes: sum.bytes as u64,
         share: if whole > 0.0 { sum.bytes / whole } else { 0.0 },
-        values: is_label(key.kind).then_some(sum.values.len()),
+        values: Some(sum.values.estimate()),
         component: rule.as_ref().map(|rule| rule.component.to_owned()),
         rule: rule.map(|rule| redact::text(&rule.text).into_owned()),
     }

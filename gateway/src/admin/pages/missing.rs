@@ -7,9 +7,9 @@ use axum::{extract::Query, response::Response};
 use protos::prometheus::LabelSet;
 use serde::Deserialize;
 use syntax::{FromValue, Object, Value};
-use ui::{Asked, Found, Labels, Missing, Relabelled, State, Step};
+use ui::{Asked, Found, Labels, Missing, RecentData, Relabelled, State, Step};
 
-use super::{PageRequest, state, trace, value::statements};
+use super::{PageRequest, missing_data, state, trace, value::statements};
 use crate::{
     admin::{peer_queries::trace_id, redact},
     app::App,
@@ -50,17 +50,36 @@ pub(super) async fn page(visit: PageRequest, Query(search): Query<Search>) -> Re
                 _ => page.found.extend(found(node, &words)),
             }
         }
+        page.recent = missing_data::recent(&visit.app, |label, name| {
+            words.are_in([(label, name)].into_iter())
+        });
         // Problems come first.
         page.asked
             .sort_by_key(|asked| std::cmp::Reverse(asked.state));
         page.relabelled.sort_by_key(|way| way.output.is_some());
-        page.is_cut = [page.found.len(), page.relabelled.len(), page.asked.len()]
-            .iter()
-            .any(|found| *found > SHOWN_MAX);
+        page.is_cut = [
+            page.found.len(),
+            page.relabelled.len(),
+            page.asked.len(),
+            page.recent.len(),
+        ]
+        .iter()
+        .any(|found| *found > SHOWN_MAX);
         page.found.truncate(SHOWN_MAX);
         page.relabelled.truncate(SHOWN_MAX);
         page.asked.truncate(SHOWN_MAX);
+        page.recent.truncate(SHOWN_MAX);
         explain(&visit.app, &mut page.relabelled).await;
+        let is_exact = |data: &RecentData| {
+            page.query
+                .split_whitespace()
+                .any(|term| term.rsplit('=').next() == Some(&data.label.1))
+        };
+        let has_targets =
+            !(page.found.is_empty() && page.relabelled.is_empty() && page.asked.is_empty());
+        if !has_targets && !page.recent.iter().any(is_exact) {
+            page.relabelled = missing_data::dropped(&visit.app, &page.query).await;
+        }
     }
     visit.answer(page.render(&visit.frame))
 }

@@ -7,6 +7,7 @@ mod component;
 mod cost;
 mod live;
 mod missing;
+mod missing_data;
 mod overview;
 mod pipeline;
 mod queues;

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use axum::response::Response;
+use axum::{extract::Query, response::Response};
+use serde::Deserialize;
 use ui::{Account, Flow, History, Overview, Room, State, Trouble};
 
 use super::{PageRequest, Wait, owner, state};
@@ -21,8 +22,23 @@ const FAILURE_LISTED_AFTER: Duration = Duration::from_secs(5);
 /// The number of history rows used to estimate when the disk is full: ten minutes.
 const RECENT_ROWS: usize = 120;
 
-pub(super) async fn page(visit: PageRequest) -> Response {
-    let overview = overview(&visit.app).await;
+/// Minimum number of rows over which a rate is averaged: two minutes, or two scrapes at the default
+/// interval.
+const RATE_ROWS_MIN: usize = 24;
+
+/// Number of rows over which refusals and drops are averaged. It is shorter, so that they clear soon
+/// after an incident.
+const FAILURE_RATE_ROWS: usize = 12;
+
+#[derive(Deserialize)]
+pub(super) struct Parameters {
+    /// The time range of the charts, in seconds.
+    range: Option<u64>,
+}
+
+pub(super) async fn page(visit: PageRequest, Query(parameters): Query<Parameters>) -> Response {
+    let mut overview = overview(&visit.app).await;
+    overview.range = parameters.range.map(Duration::from_secs);
     visit.answer(overview.render(&visit.frame))
 }
 
@@ -43,6 +59,7 @@ pub(in crate::admin) async fn overview(app: &App) -> Overview {
         }),
         flows: flows(&history),
         interval: INTERVAL,
+        range: None,
         accounts: destinations(&views, &accounts),
         room: room(app, &history),
         dead_letters: DeadLetters::new(app.services().log().clone())
@@ -211,17 +228,19 @@ fn flows(history: &[Row]) -> Vec<Flow> {
         if totals(last) == Totals::default() {
             return None;
         }
-        let rate = |part: fn(&Totals) -> u64| {
-            let growth = |pair: &[Row]| {
-                let [before, after] = [&pair[0], &pair[1]].map(|row| part(&totals(row)));
-                after.saturating_sub(before) as f64 / INTERVAL.as_secs_f64()
-            };
-            History(history.windows(2).map(growth).collect())
+        let counter = |part: fn(&Totals) -> u64| -> Vec<u64> {
+            history.iter().map(|row| part(&totals(row))).collect()
         };
+        let rate =
+            |part: fn(&Totals) -> u64| History::rate(&counter(part), INTERVAL, FAILURE_RATE_ROWS);
+        // In and out share a window, so that they agree in a steady state.
+        let window = History::window_for(&counter(|totals| totals.received), RATE_ROWS_MIN);
+        let steady_rate =
+            |part: fn(&Totals) -> u64| History::rate(&counter(part), INTERVAL, window);
         Some(Flow {
             signal: signal.to_string(),
-            received: rate(|totals| totals.received),
-            delivered: rate(|totals| totals.delivered),
+            received: steady_rate(|totals| totals.received),
+            delivered: steady_rate(|totals| totals.delivered),
             queued: History(
                 history
                     .iter()

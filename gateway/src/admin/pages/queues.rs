@@ -1,12 +1,13 @@
 //! The page for queues and dead letters, and its actions.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
 use axum::{
     extract::Query,
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use ui::{Done, Letter, Queue, Queues, RetryableFailure};
 
@@ -32,6 +33,8 @@ pub(super) struct Parameters {
     removed: Option<u64>,
     /// Whether the previous action paused or resumed a destination.
     paused: Option<bool>,
+    /// The destination that the previous action paused or resumed.
+    component: Option<String>,
     /// Set for a partial refresh, which omits the dead letters.
     only: Option<String>,
 }
@@ -40,9 +43,16 @@ impl Parameters {
     fn done(&self) -> Option<Done> {
         let letters = self.replayed.map(Done::Replayed);
         let letters = letters.or(self.removed.map(Done::Removed));
-        letters.or(self.paused.map(|paused| match paused {
-            true => Done::Paused,
-            false => Done::Resumed,
+        let name = self
+            .component
+            .clone()
+            .unwrap_or_else(|| "the destination".to_owned());
+        letters.or(self.paused.map(|paused| {
+            if paused {
+                Done::Paused(name)
+            } else {
+                Done::Resumed(name)
+            }
         }))
     }
 }
@@ -74,25 +84,14 @@ pub(super) async fn page(visit: PageRequest, Query(wanted): Query<Parameters>) -
     visit.answer(page.render(&visit.frame))
 }
 
-/// Groups queues by destination, with blocked and long queues first.
+/// Sorts by name only, so that the buttons do not move between refreshes.
 fn sort(queues: &mut [Queue]) {
-    let weight = |queue: &Queue| {
-        (
-            queue.paused.is_some() || queue.setback.is_some(),
-            queue.items,
-        )
-    };
-    let mut heaviest: HashMap<String, (bool, u64)> = HashMap::new();
-    for queue in queues.iter() {
-        let known = heaviest.entry(queue.destination.clone()).or_default();
-        *known = weight(queue).max(*known);
-    }
     queues.sort_by(|one, other| {
-        let of = |queue: &Queue| (heaviest[&queue.destination], weight(queue));
-        let ((one_all, one_own), (other_all, other_own)) = (of(one), of(other));
-        let by_name = one.destination.cmp(&other.destination);
-        let by_weight = other_all.cmp(&one_all).then(by_name);
-        by_weight.then(other_own.cmp(&one_own))
+        (&one.destination, &one.signal, &one.tenant).cmp(&(
+            &other.destination,
+            &other.signal,
+            &other.tenant,
+        ))
     });
 }
 
@@ -175,8 +174,7 @@ pub(super) async fn pause(
     Query(choice): Query<pause::Choice>,
 ) -> Result<Redirect, Refusal> {
     pause::change(&visit.app, &choice, PauseAction::Pause).await?;
-    let prefix = &visit.frame.prefix;
-    Ok(Redirect::to(&format!("{prefix}/queues?paused=true")))
+    Ok(confirm_pause(&visit, &choice.component, true))
 }
 
 pub(super) async fn resume(
@@ -184,8 +182,18 @@ pub(super) async fn resume(
     Query(choice): Query<pause::Choice>,
 ) -> Result<Redirect, Refusal> {
     pause::change(&visit.app, &choice, PauseAction::Resume).await?;
-    let prefix = &visit.frame.prefix;
-    Ok(Redirect::to(&format!("{prefix}/queues?paused=false")))
+    Ok(confirm_pause(&visit, &choice.component, false))
+}
+
+/// Redirects to the page with a confirmation that names the destination.
+fn confirm_pause(visit: &PageRequest, component: &str, is_paused: bool) -> Redirect {
+    let (prefix, component) = (
+        &visit.frame.prefix,
+        utf8_percent_encode(component, NON_ALPHANUMERIC),
+    );
+    Redirect::to(&format!(
+        "{prefix}/queues?paused={is_paused}&component={component}"
+    ))
 }
 
 /// Redirects to the page, with the result of the action.

@@ -56,3 +56,19 @@ fn suggested_rules_are_valid_configuration() {
     };
     assert_eq!(rule(&nameless), None);
 }
+
+#[test]
+fn essential_labels_are_never_dropped() {
+    let rule_for = |name: &str| {
+        rule(&Key {
+            signal: Signal::Metrics,
+            form: Form::Prometheus,
+            kind: Kind::Label,
+            name: name.into(),
+        })
+    };
+    for name in ["__name__", "instance", "job", "le"] {
+        assert!(rule_for(name).is_none(), "{name}");
+    }
+    assert!(rule_for("user_id").is_some());
+}

@@ -1,0 +1,171 @@
+//! Looks for metrics, log streams and services, as opposed to targets, for the "Why missing?" page.
+
+use std::collections::BTreeMap;
+
+use ui::{RecentData, Relabelled, Statement, Step, Value};
+
+use super::value::statements;
+use crate::{admin::redact, app::App, components::otelcol::statements::pattern, usage::Kind};
+
+/// Returns the services and metrics that reached a destination and whose `label=name` pair passes
+/// `matches`, largest first.
+pub(super) fn recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Vec<RecentData> {
+    let totals = app.usage().totals();
+    let found = totals.sums.iter().filter_map(|(key, sum)| {
+        let label = match key.kind {
+            Kind::Service(label) => label,
+            Kind::Metric => protos::prometheus::NAME,
+            _ => return None,
+        };
+        matches(label, &key.name).then(|| RecentData {
+            label: (label.to_owned(), redact::text(&key.name).into_owned()),
+            signal: key.signal.to_string(),
+            items: sum.items as u64,
+        })
+    });
+    let mut found: Vec<RecentData> = found.collect();
+    found.sort_by(|one, other| {
+        other
+            .items
+            .cmp(&one.items)
+            .then(one.label.cmp(&other.label))
+    });
+    found
+}
+
+/// Returns the relabel components that would drop a series or stream with the labels in `query`.
+/// A term without `=` is a metric name.
+pub(super) async fn dropped(app: &App, query: &str) -> Vec<Relabelled> {
+    let terms = query.split_whitespace();
+    let labels: BTreeMap<&str, &str> = terms
+        .map(|term| {
+            term.split_once('=')
+                .unwrap_or((protos::prometheus::NAME, term))
+        })
+        .collect();
+    let mut found = Vec::new();
+    for view in app.components().await {
+        if !matches!(view.name.as_str(), "prometheus.relabel" | "loki.relabel") {
+            continue;
+        }
+        let mut detail = app.engine().detail(&view.id).await;
+        if detail.is_none() {
+            detail = app.remote().detail(&view.id).await;
+        }
+        let body = detail.map(|detail| statements(detail.arguments));
+        if let Some(step) = dropping_rule(&body.unwrap_or_default(), &labels) {
+            let labels = labels
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            found.push(Relabelled {
+                component: view.id.to_string(),
+                labels: labels.collect(),
+                steps: vec![step],
+                output: None,
+            });
+        }
+    }
+    found
+}
+
+/// Finds the first rule that drops data with these labels, whatever its other labels are.
+fn dropping_rule(body: &[Statement], labels: &BTreeMap<&str, &str>) -> Option<Step> {
+    let mut known = labels.clone();
+    let rules = body.iter().filter_map(|statement| match statement {
+        Statement::Block { name, body, .. } if name == "rule" => Some((statement, body)),
+        _ => None,
+    });
+    for (index, (rule, body)) in rules.enumerate() {
+        match text(body, "action").unwrap_or("replace") {
+            action @ ("drop" | "keep") => {
+                if is_match(body, &known) == Some(action == "drop") {
+                    return Some(Step {
+                        number: index + 1,
+                        rule: vec![rule.clone()],
+                        changed: Vec::new(),
+                        dropped: true,
+                    });
+                }
+            }
+            // These can change any label, so later rules cannot be predicted.
+            "labelmap" | "labelkeep" => return None,
+            "labeldrop" => known.retain(|name, _| matches_regex(body, name) == Some(false)),
+            "dropequal" | "keepequal" => {}
+            _ => {
+                known.remove(text(body, "target_label").unwrap_or_default());
+            }
+        }
+    }
+    None
+}
+
+/// Whether a rule matches, or `None` if it reads a label that is not known.
+fn is_match(rule: &[Statement], labels: &BTreeMap<&str, &str>) -> Option<bool> {
+    let Value::Array(sources) = attribute(rule, "source_labels")? else {
+        return None;
+    };
+    let values = sources.iter().map(|source| match source {
+        Value::Text(name) => labels.get(name.as_str()).copied(),
+        _ => None,
+    });
+    let values: Vec<&str> = values.collect::<Option<_>>()?;
+    matches_regex(rule, &values.join(text(rule, "separator").unwrap_or(";")))
+}
+
+fn matches_regex(rule: &[Statement], value: &str) -> Option<bool> {
+    let regex = text(rule, "regex").unwrap_or("(.*)");
+    Some(pattern(&format!("^(?s:{regex})$")).ok()?.is_match(value))
+}
+
+fn attribute<'a>(body: &'a [Statement], wanted: &str) -> Option<&'a Value> {
+    body.iter().find_map(|statement| match statement {
+        Statement::Attribute(name, value) if name == wanted => Some(value),
+        _ => None,
+    })
+}
+
+fn text<'a>(body: &'a [Statement], name: &str) -> Option<&'a str> {
+    match attribute(body, name)? {
+        Value::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule(action: &str, source: &str, regex: &str) -> Statement {
+        let text = |text: &str| Value::Text(text.to_owned());
+        let attributes = [
+            ("action", text(action)),
+            ("source_labels", Value::Array(vec![text(source)])),
+            ("target_label", text(source)),
+            ("regex", text(regex)),
+        ];
+        Statement::Block {
+            name: "rule".to_owned(),
+            label: String::new(),
+            body: attributes
+                .map(|(name, value)| Statement::Attribute(name.to_owned(), value))
+                .into(),
+        }
+    }
+
+    #[test]
+    fn finds_only_rules_that_certainly_drop() {
+        let labels = BTreeMap::from([("__name__", "go_threads")]);
+        let number = |rules: &[Statement]| dropping_rule(rules, &labels).map(|step| step.number);
+        let drop_go = rule("drop", "__name__", "go_.*");
+        assert_eq!(
+            number(&[rule("keep", "job", "a"), drop_go.clone()]),
+            Some(2)
+        );
+        assert_eq!(number(&[rule("keep", "__name__", "go")]), Some(1));
+        assert_eq!(number(&[rule("keep", "__name__", "go_.*")]), None);
+        assert_eq!(
+            number(&[rule("replace", "__name__", "(.*)"), drop_go]),
+            None
+        );
+    }
+}
