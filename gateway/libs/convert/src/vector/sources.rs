@@ -83,7 +83,9 @@ pub(super) fn lacks(kind: &str, path: &str) -> bool {
             "kafka" => matches!(root, "offset" | "message_key" | "headers"),
             "kubernetes_logs" => root == "kubernetes" && !lines::POD_FIELDS.iter().any(is_mapped),
             // Severities have other names, and dotted paths are structured data.
-            "syslog" => matches!(path, "severity" | "version") || root != path,
+            "syslog" => {
+                matches!(path, "severity" | "version") || (root != path && root != "kubernetes")
+            }
             _ => false,
         }
 }
