@@ -8,7 +8,7 @@ use std::{
 
 use axum::{Json, extract::State};
 use serde_json::{Value, json};
-use ui::{Account, Flow, Overview, Trouble};
+use ui::{Account, Flow, Overview, Problem};
 
 use super::{pages, redact};
 use crate::{app::App, batch::Signal, ledger};
@@ -98,12 +98,12 @@ fn describe(overview: &Overview) -> Value {
     status
 }
 
-fn problem(trouble: &Trouble) -> Value {
+fn problem(problem: &Problem) -> Value {
     json!({
-        "state": trouble.state.word(),
-        "component": trouble.component,
-        "message": trouble.message,
-        "since": trouble.since.map(seconds),
+        "state": problem.state.word(),
+        "component": problem.component,
+        "message": problem.message,
+        "since": problem.since.map(seconds),
     })
 }
 

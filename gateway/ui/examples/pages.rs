@@ -8,9 +8,10 @@ use std::{
 };
 
 use ui::{
-    Account, Asked, Change, Cluster, Cost, Details, Finding, Flow, Found, Frame, History, Holder,
-    Letter, Live, Member, Missing, Neighbour, Node, Overview, Owned, Part, Pipeline, Queue, Queues,
-    Relabelled, RetryableFailure, Room, Sought, Spender, State, Statement, Step, Traced, Trouble,
+    Account, Cluster, ComponentDetails, Cost, CostEntry, CostTable, DeadLetterRow,
+    DiscoveredTarget, DiskCapacity, Finding, Flow, Frame, HealthChange, History, Live, Member,
+    Missing, Neighbour, Node, Overview, OwnerQuery, Pipeline, Problem, Queue, Queues, Relabelled,
+    RetryableFailure, ScrapedTarget, State, Statement, Step, TenantHolder, TraceOwner, Traced,
     Value,
 };
 
@@ -49,7 +50,7 @@ fn main() -> io::Result<()> {
 }
 
 fn cost() -> Cost {
-    let spender = |name: &str, signal: &str, share: f64| Spender {
+    let spender = |name: &str, signal: &str, share: f64| CostEntry {
         name: name.into(),
         signal: signal.into(),
         items: (share * 4e6) as u64,
@@ -59,9 +60,9 @@ fn cost() -> Cost {
         rule: Some(format!(
             "stage.match {{\n\tselector = \"{{app=\\\"{name}\\\"}}\"\n\taction   = \"drop\"\n}}"
         )),
-        ..Spender::default()
+        ..CostEntry::default()
     };
-    let part = |title: &str, spenders: Vec<Spender>| Part {
+    let part = |title: &str, spenders: Vec<CostEntry>| CostTable {
         title: title.into(),
         count_heading: String::new(),
         spenders,
@@ -130,7 +131,7 @@ fn overview(frame: &Frame) -> Overview {
     };
     Overview {
         range: None,
-        troubles: vec![Trouble {
+        pipeline_problems: vec![Problem {
             state: State::Waiting,
             component: Some("otelcol.exporter.otlphttp.loki".into()),
             message:
@@ -170,7 +171,7 @@ fn overview(frame: &Frame) -> Overview {
                 0,
             ),
         ],
-        room: Room {
+        room: DiskCapacity {
             owed: 312 << 20,
             free: Some(38 << 30),
             lasts: Some(Duration::from_secs(9 * 3600 + 1200)),
@@ -280,7 +281,7 @@ fn many(count: usize) -> Pipeline {
     }
 }
 
-fn component(frame: &Frame) -> Details {
+fn component(frame: &Frame) -> ComponentDetails {
     let text = |text: &str| Value::Text(text.into());
     let attribute = |name: &str, value| Statement::Attribute(name.into(), value);
     let neighbour = |id: &str, state| Neighbour {
@@ -288,7 +289,7 @@ fn component(frame: &Frame) -> Details {
         local: id.into(),
         state,
     };
-    let change = |seconds, state, message: &str| Change {
+    let change = |seconds, state, message: &str| HealthChange {
         at: frame.now - Duration::from_secs(seconds),
         state,
         message: message.into(),
@@ -320,7 +321,7 @@ fn component(frame: &Frame) -> Details {
             body,
         }
     };
-    Details {
+    ComponentDetails {
         id: "prometheus.scrape.shop".into(),
         name: "prometheus.scrape".into(),
         purpose: "Scrapes targets and forwards their metrics.".into(),
@@ -360,7 +361,7 @@ fn component(frame: &Frame) -> Details {
         ],
         info: (1..12).map(target).collect(),
         can_be_watched: true,
-        ..Details::default()
+        ..ComponentDetails::default()
     }
 }
 
@@ -385,7 +386,7 @@ fn queues(frame: &Frame) -> Queues {
         since: Some(ago(760)),
         again: frame.now + Duration::from_secs(12),
     });
-    let letter = |id: &str, items, reason: &str, words: &str| Letter {
+    let letter = |id: &str, items, reason: &str, words: &str| DeadLetterRow {
         id: id.into(),
         destination: "otelcol.exporter.otlphttp.tempo".into(),
         signal: "traces".into(),
@@ -467,7 +468,7 @@ fn missing() -> Missing {
         recent: Vec::new(),
         query: "10.0.4.3".into(),
         looked: 14,
-        found: vec![Found {
+        found: vec![DiscoveredTarget {
             component: "discovery.kubernetes.pods".into(),
             labels: labels("10.0.4.3:9090", "till"),
         }],
@@ -477,7 +478,7 @@ fn missing() -> Missing {
             steps: vec![rule(1, "replace", false), rule(2, "keep", true)],
             output: None,
         }],
-        asked: Vec::<Asked>::new(),
+        asked: Vec::<ScrapedTarget>::new(),
         is_cut: false,
         trace: None,
     }
@@ -485,8 +486,8 @@ fn missing() -> Missing {
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
-fn owned(frame: &Frame) -> Owned {
-    Owned {
+fn owned(frame: &Frame) -> TraceOwner {
+    TraceOwner {
         now: Some("gateway-2".into()),
         before: Some(("gateway-4".into(), frame.now - Duration::from_secs(400))),
     }
@@ -549,10 +550,10 @@ fn cluster(frame: &Frame) -> Cluster {
         faults: Vec::new(),
         remarks: Vec::new(),
         missing: vec!["gateway-4".into()],
-        sought: Sought {
+        sought: OwnerQuery {
             query: TRACE.into(),
             trace: Some(owned(frame)),
-            holders: vec![Holder {
+            holders: vec![TenantHolder {
                 node: "gateway-1".into(),
                 taken: 1_204_000,
                 queued: 12_000,

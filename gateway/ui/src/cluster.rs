@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::{
-    Frame, Sought, State,
+    Frame, OwnerQuery, State,
     frame::{Tab, nothing, verdict},
     units,
 };
@@ -22,7 +22,7 @@ pub struct Cluster {
     /// Members that became unreachable without leaving.
     pub missing: Vec<String>,
     /// The owner lookup.
-    pub sought: Sought,
+    pub sought: OwnerQuery,
 }
 
 /// A member.

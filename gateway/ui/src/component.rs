@@ -16,7 +16,7 @@ const LINES_MAX: usize = 400;
 
 /// The data for a component's page.
 #[derive(Clone, Debug, Default)]
-pub struct Details {
+pub struct ComponentDetails {
     /// The component ID.
     pub id: String,
     /// The enclosing module's ID, or empty at the top level.
@@ -26,7 +26,7 @@ pub struct Details {
     /// A one-sentence description of the component type.
     pub purpose: String,
     /// The health history, newest first.
-    pub health: Vec<Change>,
+    pub health: Vec<HealthChange>,
     /// Items received per second, by signal.
     pub rates: Vec<(String, f64)>,
     /// The components that it references.
@@ -66,7 +66,7 @@ pub struct Source {
 
 /// A change of a component's health.
 #[derive(Clone, Debug)]
-pub struct Change {
+pub struct HealthChange {
     /// The time of the change.
     pub at: SystemTime,
     /// The new state.
@@ -86,7 +86,7 @@ pub struct Neighbour {
     pub state: State,
 }
 
-impl Details {
+impl ComponentDetails {
     /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
         let content = html! {

@@ -17,16 +17,16 @@ pub struct Cost {
     /// The time covered, at most one hour.
     pub lasted: Duration,
     /// The tables.
-    pub parts: Vec<Part>,
+    pub parts: Vec<CostTable>,
 }
 
 /// The table for one dimension.
 #[derive(Clone, Debug, Default)]
-pub struct Part {
+pub struct CostTable {
     /// The title, such as `Services`.
     pub title: String,
     /// The top entries, in descending order.
-    pub spenders: Vec<Spender>,
+    pub spenders: Vec<CostEntry>,
     /// The heading of the column with distinct counts, such as `Series`. Empty if there is none.
     pub count_heading: String,
     /// The number of entries that are not shown.
@@ -35,7 +35,7 @@ pub struct Part {
 
 /// A service, a metric, a label or a tenant.
 #[derive(Clone, Debug, Default)]
-pub struct Spender {
+pub struct CostEntry {
     /// The name, which may be empty.
     pub name: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
@@ -74,7 +74,7 @@ impl Cost {
     }
 }
 
-impl Part {
+impl CostTable {
     fn table(&self) -> Markup {
         let has_values = !self.count_heading.is_empty();
         html! {
@@ -100,7 +100,7 @@ impl Part {
     }
 }
 
-impl Spender {
+impl CostEntry {
     fn row(&self, has_values: bool) -> Markup {
         let percent = self.share * 100.0;
         html! {
@@ -137,18 +137,18 @@ mod tests {
 
     #[test]
     fn names_are_escaped_and_rules_are_shown() {
-        let spender = Spender {
+        let spender = CostEntry {
             name: "<b>shop</b>".into(),
             share: 0.25,
             component: Some("loki.process".into()),
             rule: Some("stage.match { }".into()),
-            ..Spender::default()
+            ..CostEntry::default()
         };
-        let part = Part {
+        let part = CostTable {
             title: "Services".into(),
-            spenders: vec![spender, Spender::default()],
+            spenders: vec![spender, CostEntry::default()],
             more: 3,
-            ..Part::default()
+            ..CostTable::default()
         };
         let cost = Cost {
             lasted: Duration::from_secs(1800),

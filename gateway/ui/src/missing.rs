@@ -21,11 +21,11 @@ pub struct Missing {
     /// The number of components that were searched.
     pub looked: usize,
     /// The matching discovered targets.
-    pub found: Vec<Found>,
+    pub found: Vec<DiscoveredTarget>,
     /// The matching label sets with the effect of their relabel rules.
     pub relabelled: Vec<Relabelled>,
     /// The matching targets that are scraped or read.
-    pub asked: Vec<Asked>,
+    pub asked: Vec<ScrapedTarget>,
     /// The matching metrics and services that reached a destination in the last hour.
     pub recent: Vec<RecentData>,
     /// Whether the results were truncated.
@@ -47,7 +47,7 @@ pub struct RecentData {
 
 /// A discovered target.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct DiscoveredTarget {
     /// The ID of the discovery component.
     pub component: String,
     /// The target's labels.
@@ -82,7 +82,7 @@ pub struct Step {
 
 /// A target that a component scrapes or reads.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct ScrapedTarget {
     /// The ID of that component.
     pub component: String,
     /// The target's URL, address or path.
@@ -294,7 +294,7 @@ mod tests {
         });
         assert_eq!(missing.sentence().0, State::Good);
         missing.recent.clear();
-        missing.found.push(Found {
+        missing.found.push(DiscoveredTarget {
             component: "discovery.dns.a".into(),
             labels: Vec::new(),
         });
@@ -315,7 +315,7 @@ mod tests {
             missing.sentence().1,
             "Rule 2 of discovery.relabel.b drops it."
         );
-        missing.asked.push(Asked {
+        missing.asked.push(ScrapedTarget {
             component: "prometheus.scrape.c".into(),
             address: "http://shop:1".into(),
             labels: Vec::new(),

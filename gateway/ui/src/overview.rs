@@ -15,7 +15,7 @@ use crate::{
 const ROOM_SHORT: Duration = Duration::from_secs(3600);
 
 /// Number of problems shown without expanding the list. The rest usually have the same cause.
-const TROUBLES_SHOWN: usize = 6;
+const PROBLEMS_SHOWN: usize = 6;
 
 /// The time ranges that can be selected for the charts, in seconds.
 const RANGES: [(u64, &str); 3] = [(300, "5 min"), (900, "15 min"), (3600, "1 h")];
@@ -24,10 +24,10 @@ const RANGES: [(u64, &str); 3] = [(300, "5 min"), (900, "15 min"), (3600, "1 h")
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
     /// The current problems.
-    pub troubles: Vec<Trouble>,
+    pub pipeline_problems: Vec<Problem>,
     /// Components with targets that cannot be scraped. They are healthy, and no accepted data is at
     /// risk.
-    pub targets_down: Vec<Trouble>,
+    pub targets_down: Vec<Problem>,
     /// The number of running components.
     pub components: usize,
     /// The number of active and of known cluster members, or `None` without a cluster.
@@ -41,14 +41,14 @@ pub struct Overview {
     /// The delivery totals by destination and signal.
     pub accounts: Vec<Account>,
     /// The WAL's disk usage.
-    pub room: Room,
+    pub room: DiskCapacity,
     /// The number of items currently stored as dead letters.
     pub dead_letters: u64,
 }
 
 /// A problem with the node or a component.
 #[derive(Clone, Debug)]
-pub struct Trouble {
+pub struct Problem {
     /// The severity.
     pub state: State,
     /// The component ID, if the problem concerns a component.
@@ -78,7 +78,7 @@ pub struct Flow {
 
 /// The WAL's disk usage and remaining capacity.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Room {
+pub struct DiskCapacity {
     /// Bytes queued for destinations.
     pub owed: u64,
     /// Bytes that can be added before new data is refused.
@@ -95,7 +95,7 @@ impl Overview {
         let content = html! {
             (verdict(state, &sentence, &self.more()))
             (self.figures(frame))
-            @if self.problems().next().is_some() || self.dead_letters > 0 { (self.troubles(frame)) }
+            @if self.problems().next().is_some() || self.dead_letters > 0 { (self.problem_list(frame)) }
             (self.charts(frame))
             section {
                 h2 { "Delivery" }
@@ -114,19 +114,23 @@ impl Overview {
     }
 
     /// Returns all problems, most severe first.
-    pub fn problems(&self) -> impl Iterator<Item = &Trouble> {
-        self.troubles.iter().chain(&self.targets_down)
+    pub fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.pipeline_problems.iter().chain(&self.targets_down)
     }
 
     /// Returns the overall state and a headline.
     pub fn sentence(&self) -> (State, String) {
-        let worst = self.troubles.iter().map(|trouble| trouble.state).max();
+        let worst = self
+            .pipeline_problems
+            .iter()
+            .map(|problem| problem.state)
+            .max();
         let lost = self.flows.iter().any(|flow| flow.lost.mean() > 0.0);
         let refused = self.flows.iter().any(|flow| flow.refused.last() > 0.0);
         let number = |state| {
-            self.troubles
+            self.pipeline_problems
                 .iter()
-                .filter(|trouble| trouble.state == state)
+                .filter(|problem| problem.state == state)
                 .count()
         };
         let (sentence, state) = match worst.unwrap_or_default() {
@@ -177,9 +181,9 @@ impl Overview {
     /// Renders the summary below the headline.
     fn more(&self) -> Markup {
         let healthy = match self
-            .troubles
+            .pipeline_problems
             .iter()
-            .filter(|trouble| trouble.component.is_some() && trouble.state != State::Paused)
+            .filter(|problem| problem.component.is_some() && problem.state != State::Paused)
             .count()
         {
             0 => format!("{} components are running", self.components),
@@ -216,14 +220,14 @@ impl Overview {
         }
     }
 
-    fn troubles(&self, frame: &Frame) -> Markup {
-        let problems: Vec<&Trouble> = self.problems().collect();
-        let (first, more) = problems.split_at(problems.len().min(TROUBLES_SHOWN));
+    fn problem_list(&self, frame: &Frame) -> Markup {
+        let problems: Vec<&Problem> = self.problems().collect();
+        let (first, more) = problems.split_at(problems.len().min(PROBLEMS_SHOWN));
         html! {
             section {
                 h2 { "Problems" }
-                ul.troubles {
-                    @for trouble in first { (trouble.draw(frame)) }
+                ul.problems {
+                    @for problem in first { (problem.draw(frame)) }
                     @if self.dead_letters > 0 {
                         li.waiting {
                             (State::Waiting.mark())
@@ -237,7 +241,7 @@ impl Overview {
                 @if !more.is_empty() {
                     details.more {
                         summary { (more.len()) " more" }
-                        ul.troubles { @for trouble in more { (trouble.draw(frame)) } }
+                        ul.problems { @for problem in more { (problem.draw(frame)) } }
                     }
                 }
             }
@@ -278,7 +282,7 @@ impl Overview {
     }
 }
 
-impl Trouble {
+impl Problem {
     fn draw(&self, frame: &Frame) -> Markup {
         html! {
             li.(self.state.class()) {
@@ -319,7 +323,7 @@ impl Flow {
     }
 }
 
-impl Room {
+impl DiskCapacity {
     fn figure(&self) -> Markup {
         let free = match self.free {
             Some(free) => format!("{} free", units::bytes(free)),
@@ -344,8 +348,8 @@ fn figure(name: &str, value: &Markup, note: &str) -> Markup {
 mod tests {
     use super::*;
 
-    fn trouble(state: State) -> Trouble {
-        Trouble {
+    fn problem(state: State) -> Problem {
+        Problem {
             state,
             component: None,
             message: "no".into(),
@@ -357,16 +361,16 @@ mod tests {
     fn headline_reflects_the_worst_problem() {
         let mut overview = Overview::default();
         assert_eq!(overview.sentence().0, State::Good);
-        overview.targets_down.push(trouble(State::Waiting));
+        overview.targets_down.push(problem(State::Waiting));
         assert!(overview.sentence().1.contains("cannot be scraped"));
         overview.flows.push(Flow::default());
-        overview.troubles.push(trouble(State::Paused));
+        overview.pipeline_problems.push(problem(State::Paused));
         assert_eq!(overview.sentence().0, State::Paused);
-        overview.troubles.push(trouble(State::Waiting));
+        overview.pipeline_problems.push(problem(State::Waiting));
         assert_eq!(overview.sentence().0, State::Waiting);
         overview.flows[0].lost = History(vec![0.0, 1.0, 0.0]);
         assert!(overview.sentence().1.contains("dropped"));
-        overview.troubles.push(trouble(State::Bad));
+        overview.pipeline_problems.push(problem(State::Bad));
         assert_eq!(
             overview.sentence(),
             (State::Bad, "One problem needs your attention.".into())

@@ -8,20 +8,20 @@ use crate::{Frame, State, frame::nothing, units};
 
 /// An owner lookup and its result.
 #[derive(Clone, Debug, Default)]
-pub struct Sought {
+pub struct OwnerQuery {
     /// The search text.
     pub query: String,
     /// The trace's owner, if the query is a trace ID.
-    pub trace: Option<Owned>,
+    pub trace: Option<TraceOwner>,
     /// The members that have data of the tenant with this name.
-    pub holders: Vec<Holder>,
+    pub holders: Vec<TenantHolder>,
     /// Members that did not respond.
     pub silent: Vec<String>,
 }
 
 /// The current and previous owner of a trace.
 #[derive(Clone, Debug, Default)]
-pub struct Owned {
+pub struct TraceOwner {
     /// The current owner, or `None` if no member is active.
     pub now: Option<String>,
     /// The owner before the last membership change, and the time of that change.
@@ -30,7 +30,7 @@ pub struct Owned {
 
 /// A member that has data of a tenant.
 #[derive(Clone, Debug, Default)]
-pub struct Holder {
+pub struct TenantHolder {
     /// The dead letter's ID.
     pub node: String,
     /// Items accepted.
@@ -41,7 +41,7 @@ pub struct Holder {
     pub bytes: u64,
 }
 
-impl Sought {
+impl OwnerQuery {
     /// Renders the search field and the result.
     pub(crate) fn draw(&self, frame: &Frame) -> Markup {
         html! {
@@ -94,7 +94,7 @@ impl Sought {
     }
 }
 
-impl Owned {
+impl TraceOwner {
     pub(crate) fn draw(&self, frame: &Frame) -> Markup {
         html! {
             p #trace {
@@ -124,7 +124,7 @@ mod tests {
     fn shows_current_and_previous_owner() {
         let frame = crate::frame::tests::frame();
         let draw = |now: &str, before: Option<&str>| {
-            let owned = Owned {
+            let owned = TraceOwner {
                 now: Some(now.to_owned()),
                 before: before.map(|before| (before.to_owned(), SystemTime::UNIX_EPOCH)),
             };
@@ -133,10 +133,10 @@ mod tests {
         assert!(draw("a", None).contains("<b>a</b> owns this trace."));
         assert!(draw("a", Some("a")).contains("as it did before"));
         assert!(draw("a", Some("b<i>")).contains("<b>b&lt;i&gt;</b> did."));
-        let unknown = Sought {
+        let unknown = OwnerQuery {
             query: "x".into(),
             silent: vec!["c".into()],
-            ..Sought::default()
+            ..OwnerQuery::default()
         };
         let page = unknown.draw(&frame).into_string();
         assert!(

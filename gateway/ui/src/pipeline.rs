@@ -57,8 +57,8 @@ pub struct Node {
 /// A graph up to this width is scaled to fit. A wider one scrolls.
 const WIDTH_FITTED: f64 = 1700.0;
 
-/// Approximate character limits for a node's title with and without a rate, and for its second
-/// line. Wide fonts are clipped.
+/// Approximate character limits for a node's label with and without a rate, and for its type.
+/// Wide fonts are clipped.
 const BESIDE_RATE_MAX: usize = 19;
 const LABEL_MAX: usize = 25;
 const NAME_MAX: usize = 31;

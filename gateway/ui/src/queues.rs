@@ -21,11 +21,11 @@ pub struct Queues {
     /// One queue per destination, signal and tenant, grouped by destination.
     pub queues: Vec<Queue>,
     /// The newest dead letters. The list may be truncated.
-    pub letters: Vec<Letter>,
+    pub letters: Vec<DeadLetterRow>,
     /// The number of dead-lettered items per destination.
     pub kept: Vec<(String, u64)>,
     /// The action to confirm, if the operator has just performed one.
-    pub done: Option<Done>,
+    pub done: Option<CompletedAction>,
 }
 
 /// A queue.
@@ -72,7 +72,7 @@ pub struct RetryableFailure {
 
 /// A request, or part of one, that a destination permanently rejected.
 #[derive(Clone, Debug)]
-pub struct Letter {
+pub struct DeadLetterRow {
     /// The dead letter's ID.
     pub id: String,
     /// The destination that rejected it.
@@ -95,7 +95,7 @@ pub struct Letter {
 
 /// An action that an operator has just performed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Done {
+pub enum CompletedAction {
     /// This many dead letters were requeued.
     Replayed(u64),
     /// This many dead letters were deleted.
@@ -168,7 +168,7 @@ impl Queues {
 
     /// Renders the dead letters of one destination.
     fn refused(&self, frame: &Frame, destination: &str, items: u64) -> Markup {
-        let letters: Vec<&Letter> = self
+        let letters: Vec<&DeadLetterRow> = self
             .letters
             .iter()
             .filter(|letter| letter.destination == destination)
@@ -307,7 +307,7 @@ impl RetryableFailure {
     }
 }
 
-impl Letter {
+impl DeadLetterRow {
     fn row(&self, frame: &Frame) -> Markup {
         html! {
             tr {
@@ -323,7 +323,7 @@ impl Letter {
     }
 }
 
-impl Done {
+impl CompletedAction {
     fn sentence(&self) -> String {
         let (letters, what) = match self {
             Self::Replayed(letters) => (*letters, "replayed"),
@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn backend_messages_and_names_are_escaped() {
         let hostile = "\"><script>alert(1)</script>";
-        let letter = Letter {
+        let letter = DeadLetterRow {
             id: hostile.into(),
             destination: hostile.into(),
             signal: "logs".into(),
@@ -395,7 +395,7 @@ mod tests {
         let page = Queues {
             letters: vec![letter],
             kept: vec![(hostile.into(), 1)],
-            done: Some(Done::Removed(1)),
+            done: Some(CompletedAction::Removed(1)),
             ..Queues::default()
         };
         let page = page.render(&crate::frame::tests::frame());

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 
 use crate::{
-    Frame, Owned, State,
+    Frame, State, TraceOwner,
     frame::{name, verdict},
 };
 
@@ -15,7 +15,7 @@ pub struct Traced {
     /// The events, grouped by node and in chronological order.
     pub findings: Vec<Finding>,
     /// The trace's owner, or `None` without a cluster.
-    pub owner: Option<Owned>,
+    pub owner: Option<TraceOwner>,
     /// Members that did not respond.
     pub silent: Vec<String>,
 }

@@ -31,16 +31,16 @@ pub struct Trial {
     /// Whether live debugging is enabled, so that real data can be captured.
     pub is_allowed: bool,
     /// The diagnostics for the block.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<BlockDiagnostic>,
     /// The reason why the dry run failed, or empty.
     pub failure: String,
     /// The result of the dry run, once it has run.
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<TrialOutput>,
 }
 
 /// A diagnostic for the edited block.
 #[derive(Clone, Debug, Default)]
-pub struct Fault {
+pub struct BlockDiagnostic {
     /// Its line.
     pub line: u32,
     /// Whether it is an error rather than a warning.
@@ -51,7 +51,7 @@ pub struct Fault {
 
 /// The component's output before and after the change.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct TrialOutput {
     /// The output of the running configuration, or an error.
     pub before: Result<Vec<String>, String>,
     /// The output of the edited block, or an error.
@@ -120,7 +120,7 @@ impl Trial {
     }
 }
 
-impl Outcome {
+impl TrialOutput {
     fn draw(&self) -> Markup {
         let none = Vec::new();
         let items = |side: &Result<Vec<String>, String>| side.as_ref().unwrap_or(&none).clone();
@@ -181,12 +181,12 @@ mod tests {
         let trial = Trial {
             component: "loki.process.a".into(),
             block: "</textarea><script>".into(),
-            faults: vec![Fault {
+            faults: vec![BlockDiagnostic {
                 line: 3,
                 is_error: true,
                 message: "<b>".into(),
             }],
-            outcome: Some(Outcome {
+            outcome: Some(TrialOutput {
                 before: items(&["a", "a", "b"]),
                 after: items(&["a", "<c>"]),
             }),

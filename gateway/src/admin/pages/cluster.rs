@@ -2,7 +2,7 @@
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use ui::{Cluster, Holder, Member, Owned, Sought};
+use ui::{Cluster, Member, OwnerQuery, TenantHolder, TraceOwner};
 
 use super::PageRequest;
 use crate::{
@@ -35,17 +35,17 @@ fn cluster(standing: Standing) -> Cluster {
         name: standing.cluster,
         members: standing.peers.into_iter().map(member).collect(),
         missing: standing.missing,
-        sought: Sought::default(),
+        sought: OwnerQuery::default(),
     }
 }
 
 /// Finds the owners for a query. It is searched as both a trace ID and a tenant, because a tenant
 /// can look like a trace ID.
-async fn seek(app: &App, query: &str) -> Sought {
-    let mut sought = Sought {
+async fn seek(app: &App, query: &str) -> OwnerQuery {
+    let mut sought = OwnerQuery {
         query: query.to_owned(),
         trace: trace_id(query).and_then(|id| owned(app, &id)),
-        ..Sought::default()
+        ..OwnerQuery::default()
     };
     if query.is_empty() {
         return sought;
@@ -56,7 +56,7 @@ async fn seek(app: &App, query: &str) -> Sought {
     let holders = given.into_iter();
     let holders = holders.filter(|(_, holding)| *holding != TenantCounts::default());
     sought.holders = holders
-        .map(|(node, holding)| Holder {
+        .map(|(node, holding)| TenantHolder {
             node,
             taken: holding.taken,
             queued: holding.queued,
@@ -68,9 +68,9 @@ async fn seek(app: &App, query: &str) -> Sought {
 }
 
 /// Returns the owner of a trace, or `None` without a cluster.
-pub(super) fn owned(app: &App, id: &TraceId) -> Option<Owned> {
+pub(super) fn owned(app: &App, id: &TraceId) -> Option<TraceOwner> {
     let ownership = app.services().tier().ownership(RingKey::of(id))?;
-    Some(Owned {
+    Some(TraceOwner {
         now: ownership.now,
         before: ownership.before,
     })

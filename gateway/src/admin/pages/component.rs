@@ -7,7 +7,7 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
-use ui::{Change, Details, Neighbour, Source};
+use ui::{ComponentDetails, HealthChange, Neighbour, Source};
 
 use super::{
     PageRequest, Wait, overview::destinations, owner, state, value::statements, with_remote,
@@ -46,7 +46,7 @@ pub(super) async fn page(
     let rates = Signal::ALL.into_iter().zip(rates.into_iter().flatten());
     accounts.retain(|account| owner(&account.component) == &*view.id);
     let around = |names: &[String]| neighbours(&views, view.module_id(), names);
-    let details = Details {
+    let details = ComponentDetails {
         id: view.id.to_string(),
         module: view.module_id().to_owned(),
         name: view.name.clone(),
@@ -92,8 +92,8 @@ fn source(block: Option<Written>, name: &str) -> Source {
     }
 }
 
-fn change(health: Health) -> Change {
-    Change {
+fn change(health: Health) -> HealthChange {
+    HealthChange {
         at: health.updated,
         state: state(health.state),
         message: redact::text(&health.message).into_owned(),
@@ -101,10 +101,10 @@ fn change(health: Health) -> Change {
 }
 
 /// Returns the longest-lasting reason why the destination receives no data, if there is one.
-fn waits(accounts: &[Account]) -> Option<Change> {
+fn waits(accounts: &[Account]) -> Option<HealthChange> {
     let waits = accounts.iter().filter_map(Wait::of);
     let wait = waits.min_by_key(|wait| wait.since)?;
-    Some(Change {
+    Some(HealthChange {
         at: wait.since.unwrap_or_else(SystemTime::now),
         state: wait.state,
         message: wait.message,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use axum::response::Response;
-use ui::{Cost, Part, Spender};
+use ui::{Cost, CostEntry, CostTable};
 
 use super::PageRequest;
 use crate::{
@@ -23,7 +23,7 @@ pub(super) async fn page(visit: PageRequest) -> Response {
     visit.answer(cost.render(&visit.frame))
 }
 
-fn parts(sums: &HashMap<Key, Sum>) -> Vec<Part> {
+fn parts(sums: &HashMap<Key, Sum>) -> Vec<CostTable> {
     let of_tenants = sums.iter().filter(|(key, _)| key.kind == Kind::Tenant);
     let (tenants, whole) = of_tenants.fold((0, 0.0), |(tenants, bytes), (_, sum)| {
         (tenants + 1, bytes + sum.bytes)
@@ -40,7 +40,7 @@ fn parts(sums: &HashMap<Key, Sum>) -> Vec<Part> {
                 .then(b.bytes.total_cmp(&a.bytes))
                 .then(one.cmp(other))
         });
-        Part {
+        CostTable {
             title: title.to_owned(),
             count_heading: count_heading.to_owned(),
             more: meant.len().saturating_sub(SHOWN),
@@ -67,9 +67,9 @@ fn is_label(kind: Kind) -> bool {
     matches!(kind, Kind::Label | Kind::Resource)
 }
 
-fn spender(key: &Key, sum: &Sum, whole: f64) -> Spender {
+fn spender(key: &Key, sum: &Sum, whole: f64) -> CostEntry {
     let rule = rule(key);
-    Spender {
+    CostEntry {
         name: redact::text(&key.name).into_owned(),
         signal: key.signal.to_string(),
         items: sum.items as u64,

@@ -7,7 +7,7 @@ use axum::{extract::Query, response::Response};
 use protos::prometheus::LabelSet;
 use serde::Deserialize;
 use syntax::{FromValue, Object, Value};
-use ui::{Asked, Found, Labels, Missing, RecentData, Relabelled, State, Step};
+use ui::{DiscoveredTarget, Labels, Missing, RecentData, Relabelled, ScrapedTarget, State, Step};
 
 use super::{PageRequest, missing_data, state, trace, value::statements};
 use crate::{
@@ -148,11 +148,11 @@ fn targets(value: Option<&Value>) -> Vec<Target> {
 }
 
 /// Returns the matching targets that a component exports.
-fn found(node: &NodeValues, words: &Words) -> Vec<Found> {
+fn found(node: &NodeValues, words: &Words) -> Vec<DiscoveredTarget> {
     let exports = node.exports.as_object();
     let targets = targets(exports.as_ref().and_then(|exports| exports.get("targets")));
     let meant = targets.iter().filter(|target| words.are_in(target.iter()));
-    let found = meant.map(|target| Found {
+    let found = meant.map(|target| DiscoveredTarget {
         component: node.id.to_string(),
         labels: labels(target.iter()),
     });
@@ -249,9 +249,9 @@ async fn explain(app: &App, ways: &mut [Relabelled]) {
 
 /// Returns the matching targets that a component consumes. Scrapers report a result per target;
 /// other components only have their health.
-fn asked(node: &NodeValues, words: &Words) -> Vec<Asked> {
+fn asked(node: &NodeValues, words: &Words) -> Vec<ScrapedTarget> {
     let shown = node.info.iter().filter(|(name, _)| *name == "target");
-    let shown: Vec<Asked> = shown
+    let shown: Vec<ScrapedTarget> = shown
         .filter_map(|(_, info)| scraped(node, info, words))
         .collect();
     if !shown.is_empty() {
@@ -261,7 +261,7 @@ fn asked(node: &NodeValues, words: &Words) -> Vec<Asked> {
     let meant = targets(node.argument.as_ref())
         .into_iter()
         .filter(|target| words.are_in(target.iter()));
-    let asked = meant.map(|target| Asked {
+    let asked = meant.map(|target| ScrapedTarget {
         component: node.id.to_string(),
         address: ["__address__", "__path__"]
             .into_iter()
@@ -285,7 +285,7 @@ fn asked(node: &NodeValues, words: &Words) -> Vec<Asked> {
 }
 
 /// Returns the result of a target's last scrape, if the target matches.
-fn scraped(node: &NodeValues, info: &Object, words: &Words) -> Option<Asked> {
+fn scraped(node: &NodeValues, info: &Object, words: &Words) -> Option<ScrapedTarget> {
     let text = |name: &str| match info.get(name) {
         Some(Value::String(text)) => text.to_string(),
         _ => String::new(),
@@ -309,7 +309,7 @@ fn scraped(node: &NodeValues, info: &Object, words: &Words) -> Option<Asked> {
         "down" => State::Bad,
         _ => State::Unknown,
     };
-    Some(Asked {
+    Some(ScrapedTarget {
         component: node.id.to_string(),
         address: redact::text(&address).into_owned(),
         labels: labels(of_target()),

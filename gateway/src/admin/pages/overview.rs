@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use ui::{Account, Flow, History, Overview, Room, State, Trouble};
+use ui::{Account, DiskCapacity, Flow, History, Overview, Problem, State};
 
 use super::{PageRequest, Wait, owner, state};
 use crate::{
@@ -49,7 +49,7 @@ pub(in crate::admin) async fn overview(app: &App) -> Overview {
     let history = app.services().ledger().history();
     let standing = app.services().tier().standing();
     Overview {
-        troubles: troubles(app, &views, &accounts),
+        pipeline_problems: pipeline_problems(app, &views, &accounts),
         targets_down: targets_down(app).await,
         components: views.len(),
         members: standing.map(|standing| {
@@ -71,8 +71,8 @@ pub(in crate::admin) async fn overview(app: &App) -> Overview {
 }
 
 /// Returns the current problems, worst first.
-fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Trouble> {
-    let of_node = |message: String| Trouble {
+fn pipeline_problems(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Problem> {
+    let of_node = |message: String| Problem {
         state: State::Bad,
         component: None,
         message: redact::text(&message).into_owned(),
@@ -85,7 +85,7 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
     let gossip = app.services().tier().gossip_fault();
     let gossip =
         gossip.map(|fault| format!("this node receives no gossip from its cluster: {fault}"));
-    let mut troubles: Vec<Trouble> = load
+    let mut pipeline_problems: Vec<Problem> = load
         .into_iter()
         .chain(gossip)
         .chain(app.log_problems())
@@ -94,7 +94,7 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
     let ill = views
         .iter()
         .filter(|view| view.health.state != HealthState::Healthy);
-    troubles.extend(ill.map(|view| Trouble {
+    pipeline_problems.extend(ill.map(|view| Problem {
         state: state(view.health.state),
         component: Some(view.id.to_string()),
         message: redact::text(&view.health.message).into_owned(),
@@ -120,12 +120,12 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
             .and_then(|since| since.elapsed().ok())
             .unwrap_or_default();
         let id = owner(component);
-        let is_named = troubles
+        let is_named = pipeline_problems
             .iter()
-            .any(|trouble| trouble.component.as_deref() == Some(id));
+            .any(|problem| problem.component.as_deref() == Some(id));
         if lasts >= FAILURE_LISTED_AFTER && !is_named {
             let said = redact::text(&setback.message);
-            troubles.push(Trouble {
+            pipeline_problems.push(Problem {
                 state: State::Waiting,
                 component: Some(id.to_owned()),
                 message: format!("{said} ({items} items queued)"),
@@ -133,34 +133,34 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
             });
         }
     }
-    troubles.extend(paused(app, accounts));
-    troubles.sort_by_key(|trouble| std::cmp::Reverse(trouble.state));
-    troubles
+    pipeline_problems.extend(paused(app, accounts));
+    pipeline_problems.sort_by_key(|problem| std::cmp::Reverse(problem.state));
+    pipeline_problems
 }
 
-async fn targets_down(app: &App) -> Vec<Trouble> {
+async fn targets_down(app: &App) -> Vec<Problem> {
     let mut down = app.engine().targets_down().await;
     down.extend(app.remote().targets_down().await);
-    let trouble = |(id, down): (Arc<str>, TargetsDown)| {
+    let problem = |(id, down): (Arc<str>, TargetsDown)| {
         let TargetsDown { count, all, first } = down;
         let message = match (count, all) {
             (1, 1) => format!("its target is down: {first}"),
             (1, _) => format!("1 of {all} targets is down: {first}"),
             _ => format!("{count} of {all} targets are down, including {first}"),
         };
-        Trouble {
+        Problem {
             state: State::Waiting,
             component: Some(id.to_string()),
             message: redact::text(&message).into_owned(),
             since: None,
         }
     };
-    down.into_iter().map(trouble).collect()
+    down.into_iter().map(problem).collect()
 }
 
 /// Returns the destinations that an operator has paused, including those without queued data.
-fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
-    let trouble = |halt: ManualPause| {
+fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Problem> {
+    let problem = |halt: ManualPause| {
         let owed = accounts.iter().filter_map(|account| account.owed.as_ref());
         let owed = owed.filter(|owed| owed.halt.as_ref() == Some(&halt));
         let items: u64 = owed.map(|owed| owed.items).sum();
@@ -169,7 +169,7 @@ fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
             message,
             since,
         } = Wait::paused(&halt);
-        Trouble {
+        Problem {
             state,
             component: Some(owner(&halt.name).to_owned()),
             message: format!("{message} ({items} items queued)"),
@@ -180,7 +180,7 @@ fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
         .ledger()
         .halted()
         .all()
-        .map(trouble)
+        .map(problem)
         .collect()
 }
 
@@ -256,7 +256,7 @@ fn flows(history: &[Row]) -> Vec<Flow> {
 }
 
 /// Returns the free WAL space, and how long it would last if nothing were delivered.
-fn room(app: &App, history: &[Row]) -> Room {
+fn room(app: &App, history: &[Row]) -> DiskCapacity {
     let (owed, free) = app.services().log().room();
     let lately = &history[history.len().saturating_sub(RECENT_ROWS + 1)..];
     let rate = match lately {
@@ -267,7 +267,7 @@ fn room(app: &App, history: &[Row]) -> Room {
         _ => 0.0,
     };
     let lasts = free.filter(|_| rate > 0.0).map(|free| free as f64 / rate);
-    Room {
+    DiskCapacity {
         owed,
         free,
         lasts: lasts.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)),

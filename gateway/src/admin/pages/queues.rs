@@ -9,7 +9,7 @@ use axum::{
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use ui::{Done, Letter, Queue, Queues, RetryableFailure};
+use ui::{CompletedAction, DeadLetterRow, Queue, Queues, RetryableFailure};
 
 use super::PageRequest;
 use crate::{
@@ -40,18 +40,18 @@ pub(super) struct Parameters {
 }
 
 impl Parameters {
-    fn done(&self) -> Option<Done> {
-        let letters = self.replayed.map(Done::Replayed);
-        let letters = letters.or(self.removed.map(Done::Removed));
+    fn done(&self) -> Option<CompletedAction> {
+        let letters = self.replayed.map(CompletedAction::Replayed);
+        let letters = letters.or(self.removed.map(CompletedAction::Removed));
         let name = self
             .component
             .clone()
             .unwrap_or_else(|| "the destination".to_owned());
         letters.or(self.paused.map(|paused| {
             if paused {
-                Done::Paused(name)
+                CompletedAction::Paused(name)
             } else {
-                Done::Resumed(name)
+                CompletedAction::Resumed(name)
             }
         }))
     }
@@ -130,13 +130,13 @@ fn queue(account: ledger::Account) -> Option<Queue> {
 }
 
 /// Returns the newest dead letters of a destination.
-fn newest(kept: Kept) -> impl Iterator<Item = Letter> {
+fn newest(kept: Kept) -> impl Iterator<Item = DeadLetterRow> {
     let Kept { component, letters } = kept;
     letters
         .into_iter()
         .rev()
         .take(SHOWN_MAX)
-        .map(move |letter| Letter {
+        .map(move |letter| DeadLetterRow {
             id: letter.id(),
             destination: component.clone(),
             signal: letter.key.signal.to_string(),

@@ -14,7 +14,7 @@ use tokio::{
     sync::broadcast::error::RecvError,
     time::{Instant, timeout_at},
 };
-use ui::{Fault, Offer, Offered, Outcome, Trial};
+use ui::{BlockDiagnostic, Completion, Completions, Trial, TrialOutput};
 use url::form_urlencoded;
 
 use super::{PageRequest, trial_files};
@@ -111,7 +111,7 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
     let allowed = check_single_block(&after, view.local_id());
     let answer = match allowed.and_then(|()| trial_files::check(&task.before, &task.after)) {
         Err((line, message)) => {
-            trial.faults.push(Fault {
+            trial.faults.push(BlockDiagnostic {
                 line,
                 is_error: true,
                 message,
@@ -125,7 +125,7 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
     };
     match answer {
         Ok(answer) => {
-            let faults = answer.found.into_iter().map(|found| Fault {
+            let faults = answer.found.into_iter().map(|found| BlockDiagnostic {
                 line: found.line,
                 is_error: found.is_error,
                 message: redact::text(&found.message).into_owned(),
@@ -134,7 +134,7 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
             trial.outcome = answer
                 .before
                 .zip(answer.after)
-                .map(|(before, after)| Outcome {
+                .map(|(before, after)| TrialOutput {
                     before: shown(before),
                     after: shown(after),
                 });
@@ -155,15 +155,15 @@ pub(super) async fn complete(visit: PageRequest, Path(id): Path<String>, form: B
     // Between words, completions are only shown for values or on request.
     let is_wanted = found.replaces.0 > 0 || found.is_value || !field("asked").is_empty();
     let all = found.all.into_iter().filter(|_| is_wanted);
-    let offered = Offered {
+    let offered = Completions {
         replaces: found.replaces,
         all: all.map(offer).collect(),
     };
     visit.answer(offered.render())
 }
 
-fn offer(candidate: Candidate) -> Offer {
-    Offer {
+fn offer(candidate: Candidate) -> Completion {
+    Completion {
         label: candidate.label,
         detail: candidate.detail,
         about: candidate.documentation,

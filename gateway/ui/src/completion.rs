@@ -4,17 +4,17 @@ use maud::html;
 
 /// The completions at a cursor position.
 #[derive(Clone, Debug, Default)]
-pub struct Offered {
+pub struct Completions {
     /// The number of bytes before and after the cursor that a completion replaces. Names are ASCII,
     /// so these are also UTF-16 lengths.
     pub replaces: (usize, usize),
     /// The completions, best match first.
-    pub all: Vec<Offer>,
+    pub all: Vec<Completion>,
 }
 
 /// One completion.
 #[derive(Clone, Debug, Default)]
-pub struct Offer {
+pub struct Completion {
     /// The dead letter's ID.
     pub label: String,
     /// A short description, such as the type.
@@ -25,7 +25,7 @@ pub struct Offer {
     pub text: (String, String),
 }
 
-impl Offered {
+impl Completions {
     /// Renders the list as an HTML fragment.
     pub fn render(&self) -> String {
         let (before, behind) = self.replaces;
@@ -50,12 +50,12 @@ mod tests {
 
     #[test]
     fn completions_are_escaped() {
-        let offer = Offer {
+        let offer = Completion {
             label: "<b>".into(),
             text: ("\"a\" {\n\t".into(), "\n}".into()),
-            ..Offer::default()
+            ..Completion::default()
         };
-        let list = Offered {
+        let list = Completions {
             replaces: (2, 0),
             all: vec![offer],
         };
