@@ -259,7 +259,7 @@ def pause(page, origin, see):
     page.run("document.querySelector('.problems .paused').textContent.includes('can resume it')") or sys.exit("not said")
     page.open(origin + "/queues")
     push("resume")
-    page.until("document.querySelector('[role=status]')?.textContent.includes('goes on')")
+    page.until("document.querySelector('[role=status]')?.textContent.includes('is resumed')")
 
 
 def attempt(page, origin, see):
