@@ -1,8 +1,8 @@
-//! What reading an exposition costs: finding each series and its value, with and without the guess of
-//! a series cache, in all three formats.
+//! Benchmarks parsing an exposition in all three formats, with and without the prediction of a
+//! series cache.
 //!
-//! The body is 20,000 series of about 150 bytes in 200 families: counters, gauges and histograms with
-//! the labels that services have. `EXPOSITION=path` reads another one in the text format.
+//! The body holds 20,000 series of about 150 bytes in 200 families: counters, gauges and histograms
+//! with typical labels. Set `EXPOSITION=path` to use a file in the text format instead.
 
 use std::fmt::Write;
 use std::hint::black_box;
@@ -15,7 +15,7 @@ use protos::prometheus::messages::client::{
 };
 use protos::prometheus::{LabelSet, SeriesWriter};
 
-/// Bytes that are fed at once, as they come from a socket.
+/// Bytes fed at a time, as from a socket.
 const CHUNK: usize = 64 * 1024;
 
 fn text() -> String {
@@ -135,12 +135,12 @@ fn protobuf() -> Vec<u8> {
     body
 }
 
-/// Reads everything; the sum of all values, so that nothing is left out.
+/// Parses everything. Returns the sum of all values, so that no work is optimized away.
 fn read(format: Format, body: &[u8]) -> (u64, f64) {
     let mut parser = Parser::new(format, Options::default());
     let (mut samples, mut sum) = (0, 0.0);
     let mut take = |parser: &mut Parser| {
-        while let Some(entry) = parser.next().expect("a good exposition") {
+        while let Some(entry) = parser.next().expect("a valid exposition") {
             if let Entry::Sample(sample) = entry {
                 samples += 1;
                 sum += sample.value;
@@ -156,7 +156,7 @@ fn read(format: Format, body: &[u8]) -> (u64, f64) {
     (samples, sum)
 }
 
-/// Reads with the guess that the series are those of the scrape before, and writes a request.
+/// Parses with the prediction that the series match the previous scrape, and writes a request.
 fn read_again(
     format: Format,
     body: &[u8],
@@ -169,7 +169,7 @@ fn read_again(
         parser.feed(chunk);
         loop {
             let expected = cache.get(next).map_or(&[][..], |(raw, _)| raw);
-            let Some(entry) = parser.next_expecting(expected).expect("a good exposition") else {
+            let Some(entry) = parser.next_expecting(expected).expect("a valid exposition") else {
                 break;
             };
             if let Entry::Sample(sample) = entry {
@@ -182,14 +182,14 @@ fn read_again(
     }
 }
 
-/// Reads and makes labels of every series, as the first scrape does.
+/// Parses and builds the labels of every series, as the first scrape does.
 fn cache(format: Format, body: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut parser = Parser::new(format, Options::default());
     let mut set = LabelSet::new();
     let mut cache = Vec::new();
     parser.feed(body);
     parser.finish();
-    while let Some(entry) = parser.next().expect("a good exposition") {
+    while let Some(entry) = parser.next().expect("a valid exposition") {
         if let Entry::Sample(sample) = entry {
             let mut labels = Vec::new();
             sample.series.labels(&mut set).expect("no duplicates");

@@ -1,8 +1,8 @@
-//! What looking at a request costs: the walk of `check` beside a full decode of the same bytes, and
-//! what splitting and translating it costs.
+//! Benchmarks `check` against a full decode of the same bytes, and splitting, editing and JSON
+//! translation.
 //!
-//! The bodies are 512 log records of about 360 bytes, 512 spans of about 800 and 512 data points of
-//! about 200, with the attributes that SDKs send.
+//! The bodies hold 512 log records of about 360 bytes, 512 spans of about 800 and 512 data points
+//! of about 200, with typical SDK attributes.
 
 use std::hint::black_box;
 use std::num::NonZeroU64;
@@ -25,7 +25,7 @@ use protos::otlp::{
 };
 use protos::{Budget, Grain, Signal, check, json, split, split_items};
 
-/// Items in a body.
+/// Items per request.
 const ITEMS: usize = 512;
 
 const TIME: u64 = 1_767_225_600_000_000_000;
@@ -179,7 +179,7 @@ fn traces() -> Vec<u8> {
     .encode_to_vec()
 }
 
-/// Data points of about 200 bytes, 16 to a metric.
+/// Data points of about 200 bytes, 16 per metric.
 fn metrics() -> Vec<u8> {
     let point = |item: usize| NumberDataPoint {
         attributes: vec![
@@ -281,7 +281,7 @@ fn json_forms(criterion: &mut Criterion, signal: Signal, body: &[u8]) {
     group.finish();
 }
 
-/// One attribute more for each log record: in the bytes, and by way of structs.
+/// Adds an attribute to each log record, in place and through decoded structs.
 fn insert(criterion: &mut Criterion) {
     const RECORDS: usize = 1000;
     let body = logs(RECORDS);

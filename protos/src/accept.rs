@@ -1,12 +1,10 @@
-//! Requests of clients, as every backend takes them.
-//!
-//! Requests are merged before they are sent, and backends refuse one as a whole for a single span that they
-//! cannot read. So what no backend takes is left here, with its client, and nobody else's data is with it:
-//!
-//! - an item with an id of a wrong length, a span without ids, a metric without a name are left out, as is
-//!   told by OTLP's partial success;
-//! - a byte that is not UTF-8 becomes a question mark. The Collector takes such texts, and clients in C send
-//!   them; but a reader that keeps protobuf's rules would refuse all of the request.
+//! Sanitises client requests so that every backend accepts them.
+//! Requests are merged before export, and a backend rejects a whole request because of one invalid
+//! span. Invalid data is therefore handled at the receiver, where it affects only its own client:
+//! - Items with an ID of the wrong length, spans without IDs and metrics without a name are dropped
+//!   and reported as OTLP partial success.
+//! - Invalid UTF-8 bytes become question marks. The Collector accepts such strings and C clients
+//!   send them, but a strict protobuf decoder would reject the whole request.
 
 mod invalid;
 mod utf8;
@@ -18,24 +16,22 @@ use crate::{Budget, Counts, Signal, WireError, check};
 pub use invalid::Invalid;
 pub(crate) use utf8::replace_invalid_utf8;
 
-/// What is taken of a request.
+/// The accepted part of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accepted {
-    /// What is in it. Elements and memory are those of the request as it came.
+    /// Counts of the accepted items. Element and memory counts refer to the original request.
     pub counts: Counts,
-    /// The request, if it is not the one that came.
+    /// The modified request, or `None` if it is unchanged.
     pub body: Option<Vec<u8>>,
-    /// Log records, data points or spans that were left out.
+    /// Number of dropped log records, data points or spans.
     pub rejected: u64,
-    /// Why the first of them was.
+    /// Why the first item was dropped.
     pub reason: Option<Invalid>,
 }
 
-/// Takes a request of a client: what [`check`] takes, without what no backend does.
-///
+/// Validates a client request with [`check`] and drops the items that backends would reject.
 /// # Errors
-///
-/// As [`check`], but for texts that are not UTF-8.
+/// Same as [`check`], except that invalid UTF-8 is repaired.
 pub fn accept(signal: Signal, body: &[u8], budget: &Budget) -> Result<Accepted, WireError> {
     let mut valid = None;
     let counts = match check(signal, body, budget) {

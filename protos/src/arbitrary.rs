@@ -1,4 +1,4 @@
-//! Requests of every shape that the messages allow, for property tests.
+//! Property test strategies for arbitrary OTLP requests.
 
 use proptest::collection::vec;
 use proptest::option::of;
@@ -24,7 +24,7 @@ use crate::otlp::{
     ExportLogsServiceRequest, ExportMetricsServiceRequest, ExportTraceServiceRequest,
 };
 
-/// Short and long, ASCII and not, with what JSON must escape.
+/// Short and long strings, including non-ASCII characters and ones that JSON escapes.
 fn text() -> BoxedStrategy<String> {
     prop_oneof![
         4 => "[a-z.]{0,12}",
@@ -34,7 +34,7 @@ fn text() -> BoxedStrategy<String> {
     .boxed()
 }
 
-/// Mostly as it should be; missing, all zeros, and of another length.
+/// IDs that are mostly valid, but sometimes missing, all zeros or of the wrong length.
 fn id(length: usize) -> BoxedStrategy<Vec<u8>> {
     prop_oneof![
         20 => vec(any::<u8>(), length),
@@ -53,7 +53,7 @@ fn span_id() -> BoxedStrategy<Vec<u8>> {
     id(8)
 }
 
-/// Numbers at their edges, and others. No NaN, which is not equal to itself.
+/// Floats including edge cases. NaN is excluded because it is not equal to itself.
 fn double() -> BoxedStrategy<f64> {
     prop_oneof![
         Just(0.0),
@@ -144,7 +144,7 @@ fn scope() -> BoxedStrategy<Option<InstrumentationScope>> {
     .boxed()
 }
 
-/// A request of log records.
+/// A logs request.
 pub(crate) fn logs() -> BoxedStrategy<ExportLogsServiceRequest> {
     let record = (
         (time(), time(), 0..25i32, text(), of(value()), attributes()),
@@ -184,7 +184,7 @@ pub(crate) fn logs() -> BoxedStrategy<ExportLogsServiceRequest> {
         .boxed()
 }
 
-/// A request of spans.
+/// A traces request.
 pub(crate) fn traces() -> BoxedStrategy<ExportTraceServiceRequest> {
     let event = (time(), text(), attributes(), any::<u32>()).prop_map(
         |(time_unix_nano, name, attributes, dropped_attributes_count)| Event {
@@ -254,7 +254,7 @@ pub(crate) fn traces() -> BoxedStrategy<ExportTraceServiceRequest> {
         .boxed()
 }
 
-/// A request of data points of all kinds.
+/// A metrics request with all metric types.
 pub(crate) fn metrics() -> BoxedStrategy<ExportMetricsServiceRequest> {
     let metric = (text(), text(), text(), attributes(), of(data())).prop_map(
         |(name, description, unit, metadata, data)| Metric {
@@ -447,7 +447,7 @@ fn summary_point() -> BoxedStrategy<SummaryDataPoint> {
         .boxed()
 }
 
-/// The data points of a request, counted in the structs.
+/// Counts the data points of a decoded request.
 pub(crate) fn count_points(request: &ExportMetricsServiceRequest) -> u64 {
     request
         .resource_metrics

@@ -1,4 +1,4 @@
-//! Attributes and their values, read in place.
+//! Zero-copy views of attributes and their values.
 
 mod text;
 
@@ -26,29 +26,29 @@ impl<'a> Attribute<'a> {
     }
 }
 
-/// What an attribute, or the body of a log record, holds.
+/// The value of an attribute or a log body.
 #[derive(Clone, Debug)]
 pub enum AttributeValue<'a> {
-    /// Nothing, or something newer than this reader.
+    /// No value, or a value of an unknown type.
     Empty,
-    /// A text.
+    /// A string.
     Text(&'a str),
-    /// Yes or no.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// A number.
+    /// A float.
     Double(f64),
-    /// A list of values.
+    /// An array.
     Array(Values<'a>),
-    /// Attributes within the attribute.
+    /// A nested key-value list.
     Map(Attributes<'a>),
-    /// Bytes without a meaning that is known here.
+    /// Opaque bytes.
     Bytes(&'a [u8]),
 }
 
 impl<'a> AttributeValue<'a> {
-    /// Reads an encoded `AnyValue`. Of several values the last one counts.
+    /// Reads an encoded `AnyValue`. If it has several values, the last one wins.
     pub fn new(message: &'a [u8]) -> Self {
         Fields::new(message).fold(Self::Empty, |last, field| {
             match (field.number, field.value) {
@@ -64,7 +64,7 @@ impl<'a> AttributeValue<'a> {
         })
     }
 
-    /// The text, if it is one.
+    /// Returns the value if it is a string.
     pub fn as_str(&self) -> Option<&'a str> {
         match self {
             Self::Text(text) => Some(text),
@@ -72,7 +72,7 @@ impl<'a> AttributeValue<'a> {
         }
     }
 
-    /// The value as it is shown, without a copy if it is a text.
+    /// Formats the value as a string, borrowing if it already is one.
     pub fn to_text(&self) -> Cow<'a, str> {
         match self {
             Self::Text(text) => Cow::Borrowed(text),
@@ -81,7 +81,7 @@ impl<'a> AttributeValue<'a> {
     }
 }
 
-/// Iterates over the values of a list.
+/// Iterates over the values of an array.
 #[derive(Clone, Debug)]
 pub struct Values<'a>(Fields<'a>);
 
@@ -93,7 +93,7 @@ impl<'a> Iterator for Values<'a> {
     }
 }
 
-/// Iterates over attributes in the order of the wire.
+/// Iterates over attributes in wire order.
 #[derive(Clone, Debug)]
 pub struct Attributes<'a> {
     fields: Fields<'a>,
@@ -109,8 +109,8 @@ impl<'a> Attributes<'a> {
         }
     }
 
-    /// The value of `key`. Keys are unique by OTLP's rules; where a sender broke them, the first one
-    /// is meant.
+    /// Returns the value of `key`. OTLP forbids duplicate keys; if there are any, the first one
+    /// wins.
     pub fn get(mut self, key: &str) -> Option<AttributeValue<'a>> {
         self.find(|attribute| attribute.key == key)
             .map(|attribute| attribute.value)
@@ -125,7 +125,7 @@ impl<'a> Iterator for Attributes<'a> {
     }
 }
 
-/// The next content of field `number`.
+/// Returns the next occurrence of field `number`.
 fn next_message<'a>(fields: &mut Fields<'a>, number: u32) -> Option<&'a [u8]> {
     fields.find_map(|field| match field {
         Field {

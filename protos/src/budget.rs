@@ -1,31 +1,29 @@
-//! What a request may cost, and what one was found to hold.
-//!
-//! A limit on bytes is not enough: an empty sub-message takes two bytes on the wire and up to 264 in
-//! memory, so that 64 MiB (65 kB of gzip) would decode into 8.6 GiB. Elements are counted while the
-//! bytes are still bytes.
+//! Resource limits for a request, and the counts they are checked against.
+//! A size limit is not enough: an empty sub-message takes two bytes on the wire and up to 264 in
+//! memory, so 64 MiB (65 kB of gzip) would decode into 8.6 GiB. Elements are therefore counted
+//! before decoding.
 
-/// The customary limit on the body of a request, for which the limits below are made.
+/// The usual request body limit, which the limits below are scaled to.
 const BODY: u64 = 20 * 1024 * 1024;
 
-/// Sub-messages allowed in a request. Honest traffic has one for each eight bytes at the densest
-/// (short attributes), so a body at the customary limit holds 2.6 million.
+/// Maximum sub-messages per request. The densest real traffic (short attributes) has one per eight
+/// bytes, or 2.6 million in a 20 MiB body.
 const ELEMENTS: u64 = 4 * 1024 * 1024;
 
-/// Levels of messages within messages allowed, the request itself not counted. It is the limit of the
-/// protobuf decoders in Rust, Java and C++: deeper bodies would be accepted here and refused there.
+/// Maximum nesting depth below the request. This matches the Rust, Java and C++ protobuf decoders,
+/// which would reject deeper bodies downstream.
 pub(crate) const NESTING: u32 = 100;
 
-/// Bytes of memory that the decoded form may take by estimate. The densest honest 20 MiB takes about
-/// 250 MiB; a body over this limit is made to hurt, or belongs in several requests.
+/// Maximum estimated size of the decoded request in bytes. The densest real 20 MiB body decodes to
+/// about 250 MiB.
 const HEAP: u64 = 512 * 1024 * 1024;
 
-/// The limits that [`check`](crate::check) and the JSON reader hold a request to.
+/// The limits that [`check`](crate::check), the JSON reader and the translators enforce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Sub-messages in the whole request, at every level.
+    /// Maximum number of sub-messages at all levels.
     pub elements: u64,
-    /// Levels of nesting below the request. More than 100 is taken as 100, which is where the
-    /// decoders stop.
+    /// Maximum nesting depth below the request. Capped at 100, the limit of protobuf decoders.
     pub depth: u32,
     /// Memory limit in bytes. [`check`](crate::check) compares it with the estimated size of the decoded request. A
     /// translator may use half of it for its output and half for intermediate structures.
@@ -33,15 +31,15 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// No limit but the nesting that decoders can take.
+    /// No limits other than the nesting depth that decoders support.
     pub const UNLIMITED: Self = Self {
         elements: u64::MAX,
         depth: NESTING,
         heap: u64::MAX,
     };
 
-    /// The default for servers that take bodies of up to `bytes_max`: above the customary 20 MiB the
-    /// limits grow with it, so that what the operator allows is not refused for being large.
+    /// The default budget for a server that accepts bodies up to `bytes_max`. Above 20 MiB the
+    /// limits scale with it, so that bodies the operator allows are not refused for their size.
     pub fn for_bodies(bytes_max: u64) -> Self {
         let times = bytes_max.div_ceil(BODY).max(1);
         Self {
@@ -51,7 +49,7 @@ impl Budget {
         }
     }
 
-    /// The levels that may be entered.
+    /// The effective depth limit.
     pub(crate) fn levels(&self) -> usize {
         self.depth.min(NESTING) as usize
     }
@@ -63,20 +61,20 @@ impl Default for Budget {
     }
 }
 
-/// What one walk over a request found.
+/// Counts gathered while validating a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Log records, data points or spans.
     pub items: u64,
-    /// Sub-messages and repeated strings, at every level.
+    /// Sub-messages and repeated strings at all levels.
     pub elements: u64,
-    /// Bytes that the decoded form is expected to take: strings, and structs in vectors that grow by
-    /// doubling, and those inside of others. It is up to four times that where lists are just full.
+    /// Estimated size of the decoded request in bytes, allowing for vector doubling. It can be up
+    /// to four times the real size.
     pub heap_estimate: u64,
     /// `ResourceLogs`, `ResourceMetrics` or `ResourceSpans`.
     pub resources: u32,
-    /// Signs of what can be decoded and no backend takes: ids of a wrong length, spans without ids, metrics
-    /// without a name.
+    /// Number of problems that decode but that backends reject: IDs of the wrong length, spans
+    /// without IDs, metrics without a name.
     pub invalid: u64,
 }
 
@@ -85,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn larger_bodies_may_hold_more() {
+    fn budget_scales_with_body_limit() {
         let budget = Budget::default();
         assert_eq!(Budget::for_bodies(0), budget);
         assert_eq!(Budget::for_bodies(4 * 1024 * 1024), budget);

@@ -1,13 +1,11 @@
-//! One walk over an encoded request: is it valid, how much is it, may it be that much?
-//!
-//! It accepts exactly what the generated decoder accepts, because requests are merged without being
-//! decoded: one that the backend could not decode would take the whole merged batch with it. That
-//! includes encodings which no encoder writes (numbers longer than necessary, groups under unknown
-//! numbers, fields given twice) and the nesting limit of 100. Only the budget refuses more. Lengths of
-//! ids, ranges of enums and times are the backends' to judge.
-//!
-//! The walk is a loop over a table: for each message type, what to do about each key. Attributes,
-//! to which most fields belong, have a shape that is recognised at once (`attribute.rs`).
+//! Validates an encoded request, counts its contents and enforces limits in a single pass.
+//! It accepts exactly what the generated decoder accepts. Requests are merged without decoding, so
+//! one that the backend cannot decode would fail the whole merged batch. This includes unusual
+//! encodings (overlong varints, groups in unknown fields, duplicate fields) and the nesting limit
+//! of 100. Only the budget is stricter. ID lengths, enum ranges and timestamps do not fail
+//! validation.
+//! The pass is table-driven, with one action per message type and tag. Attributes, which make up
+//! most fields, have a fast path in `attribute.rs`.
 
 mod attribute;
 mod skip;
@@ -22,25 +20,22 @@ use crate::{Budget, Counts, Signal, WireError, varint};
 use table::{Action, Scalar, Shape};
 use tally::Tally;
 
-/// Checks `body`, an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
-/// `ExportTraceServiceRequest`, and counts what it holds, without allocating.
-///
-/// Counted is what is on the wire. A field that is given twice although it can be there once counts
-/// twice, where a decoder would merge or replace it.
-///
+/// Validates an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
+/// `ExportTraceServiceRequest` and counts its contents without allocating.
+/// Counts reflect the wire: a singular field that occurs twice counts twice, although a decoder
+/// would merge or replace it.
 /// # Errors
-///
-/// When the body is malformed, or holds more than `budget` allows ([`Reason::is_limit`]).
+/// Fails if the body is malformed or exceeds `budget` (see [`Reason::is_limit`]).
 pub fn check(signal: Signal, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {
     check_message(Name::request(signal), body, budget)
 }
 
-/// The same for a body that is a message of type `root`.
+/// Like [`check`], for a message of type `root`.
 pub(crate) fn check_message(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {
     walk(root, body, budget).map_err(|fault| WireError::locate(root, body, fault))
 }
 
-/// A message that is open while one inside it is walked.
+/// An enclosing message on the parser's stack.
 #[derive(Clone, Copy)]
 struct Frame {
     end: usize,
@@ -121,7 +116,8 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
     }
 }
 
-/// Counts the plain attributes from the one whose key of one byte is at `at` on, and says where they end: not behind `end`.
+/// Counts a run of simple attributes that starts with the one-byte tag at `at`. Returns the end of
+/// the run, at most `end`.
 #[inline(always)]
 fn attributes(body: &[u8], mut at: usize, end: usize, tally: &mut Tally) -> Result<usize, Fault> {
     let key = body[at];
@@ -135,8 +131,8 @@ fn attributes(body: &[u8], mut at: usize, end: usize, tally: &mut Tally) -> Resu
     Ok(at)
 }
 
-// The functions below say where the value at `value` ends. What is wrong with it is reported at the
-// field's key, `at`.
+// The functions below return the end offset of the value at `value`. Errors are reported at the
+// field's tag, `at`.
 
 #[inline(always)]
 fn number(window: &[u8], at: usize, value: usize) -> Result<usize, Fault> {
@@ -154,7 +150,7 @@ fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, 
     Ok(value + width)
 }
 
-/// Here also where the content begins, behind its length.
+/// Returns the start and end offsets of a length-delimited value.
 #[inline(always)]
 fn delimited(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), Fault> {
     let Some((len, start)) = varint::read(window, value) else {
@@ -177,7 +173,7 @@ fn string(window: &[u8], at: usize, value: usize) -> Result<usize, Fault> {
     }
 }
 
-/// One value of a repeated field, or a packed run of them.
+/// Validates one value of a repeated field, or a packed run.
 fn repeated(
     window: &[u8],
     at: usize,

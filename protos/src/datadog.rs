@@ -1,4 +1,5 @@
-//! What Datadog's agents, tracers and libraries send, as OTLP, as the Collector's receiver translates it.
+//! Translates Datadog agent, tracer and library payloads to OTLP, matching the Collector's
+//! receiver.
 
 mod columns;
 mod indexed;
@@ -26,49 +27,49 @@ use crate::{
     spans::{AttributeMap, Elements, FormatError, ScopeId, Spans},
 };
 
-/// The instrumentation that everything is said to come from.
+/// Instrumentation scope name for all translated data.
 const SCOPE: &str = "Datadog";
 
-/// The priority of a chunk that has none.
+/// Sentinel for a chunk without a sampling priority.
 const NO_PRIORITY: i64 = i8::MIN as i64;
 
-/// How spans are written.
+/// Trace payload formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traces {
-    /// Lists of spans, in JSON or MessagePack: `/v0.3/traces` and `/v0.4/traces`.
+    /// Lists of spans in JSON or MessagePack: `/v0.3/traces` and `/v0.4/traces`.
     Lists,
-    /// The same with each text once: `/v0.5/traces`.
+    /// Lists of spans with a string table: `/v0.5/traces`.
     Dictionary,
-    /// With what a tracer says of itself: `/v0.7/traces`.
+    /// Spans with tracer metadata: `/v0.7/traces`.
     Payload,
-    /// What an agent has collected, in protobuf: `/api/v0.2/traces`.
+    /// An agent payload in protobuf: `/api/v0.2/traces`.
     Agent,
 }
 
-/// What the headers of a request say of the tracer that sent it.
+/// Tracer metadata from the request headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracer {
-    /// The language of the application.
+    /// The application's language.
     pub language: String,
-    /// Its version.
+    /// The language version.
     pub language_version: String,
     /// The tracer's version.
     pub version: String,
-    /// The container that it runs in.
+    /// The container ID.
     pub container: String,
 }
 
-/// The upper halves of trace ids by the lower ones, as long as they are remembered: not every span has both, and those
-/// of a trace can come in several requests.
+/// Cache of the upper halves of trace IDs, keyed by the lower halves. Not every span carries both,
+/// and a trace can span several requests.
 #[derive(Debug)]
 pub struct TraceIds {
     size: usize,
-    /// The last ones, and those before them.
+    /// The current and the previous generation.
     known: Mutex<[HashMap<u64, u64>; 2]>,
 }
 
 impl TraceIds {
-    /// Remembers the last ids, this many at least.
+    /// Creates a cache that retains at least the last `size` IDs.
     pub fn new(size: usize) -> Self {
         Self {
             size,
@@ -76,7 +77,7 @@ impl TraceIds {
         }
     }
 
-    /// The upper half for a trace, which may have been told just now.
+    /// Returns the upper half for a trace, and caches it if the request carried one.
     fn high(&self, low: u64, told: Option<u64>) -> u64 {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let found = || known.iter().find_map(|ids| ids.get(&low).copied());
@@ -93,10 +94,9 @@ impl TraceIds {
     }
 }
 
-/// Translates spans into a request.
-///
+/// Translates spans into an OTLP request.
 /// # Errors
-/// When they are malformed, or over `budget`.
+/// Fails if the body is malformed or exceeds `budget`.
 pub fn traces(
     format: Traces,
     body: &[u8],
@@ -109,7 +109,7 @@ pub fn traces(
     let text: Cow<'_, str>;
     match format {
         Traces::Lists => {
-            // In MessagePack a list does not begin with a character of JSON.
+            // A MessagePack array starts with a non-ASCII byte, unlike JSON.
             let lists = match body.first() {
                 Some(0x80..) => Tree::msgpack(body, elements)?,
                 _ => {
@@ -148,7 +148,7 @@ fn add_lists(
     ids: &TraceIds,
     items: &mut Spans,
 ) -> Result<(), FormatError> {
-    // A tracer says of itself in its spans what it has no other place for.
+    // These formats carry the environment and version only in span tags.
     let [env, version] = ["env", "version"].map(|name| {
         let mut all = lists.iter().flat_map(Tree::elements);
         let found = all.find_map(|span| {
@@ -179,7 +179,7 @@ fn add_lists(
     Ok(())
 }
 
-/// What a tracer says of itself, and the agent that it was sent to.
+/// Adds a tracer payload, using the agent's metadata as a fallback.
 fn add_payload(
     payload: &Tree<'_>,
     agent: &Tree<'_>,
@@ -219,7 +219,7 @@ fn add_payload(
     Ok(())
 }
 
-/// What all spans of a tracer have in common.
+/// Builds the resource attributes shared by all spans of a tracer.
 fn resource<const N: usize>(
     known: [(&str, &str); N],
     tags: &Tree<'_>,
@@ -249,7 +249,7 @@ fn resource<const N: usize>(
     attributes
 }
 
-/// Where the spans of a tracer go.
+/// Output state for the spans of one tracer.
 struct Target<'t> {
     resource: AttributeMap,
     /// The output scope of each service seen so far.
@@ -296,7 +296,7 @@ impl Target<'_> {
     }
 }
 
-/// How metrics are written.
+/// Metrics payload formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Metrics {
     /// `/api/v1/series`, in JSON.
@@ -313,10 +313,10 @@ pub enum Metrics {
     Sketches,
 }
 
-/// Translates metrics into a request. `now` is the time of checks that have none, in nanoseconds since 1970.
-///
+/// Translates metrics into an OTLP request. `now`, in Unix nanoseconds, is used for service checks
+/// without a timestamp.
 /// # Errors
-/// When they are malformed, or over `budget`.
+/// Fails if the body is malformed or exceeds `budget`.
 pub fn metrics(
     format: Metrics,
     body: &[u8],
@@ -360,10 +360,9 @@ pub fn metrics(
     Ok(items.finish())
 }
 
-/// Translates log records in JSON into a request.
-///
+/// Translates JSON log records into an OTLP request.
 /// # Errors
-/// When they are malformed, or over `budget`.
+/// Fails if the body is malformed or exceeds `budget`.
 pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let text = String::from_utf8_lossy(body);
     let mut elements = Elements::new(budget);
@@ -375,12 +374,14 @@ pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>
     Ok(items.finish())
 }
 
-/// The elements of a list, or the one object that stands there without it.
+/// Returns the elements of an array, or a single object as one element.
 fn one_or_more<'t, 'a>(body: &'t Tree<'a>) -> Result<&'t [Tree<'a>], FormatError> {
     match body {
         Tree::List(list) => Ok(list),
         Tree::Map(_) => Ok(std::slice::from_ref(body)),
-        _ => Err(FormatError::new("expected an object or a list of them")),
+        _ => Err(FormatError::new(
+            "expected an object or an array of objects",
+        )),
     }
 }
 

@@ -1,9 +1,7 @@
-//! A request with other attributes, or with less in it, without decoding it.
-//!
-//! The request is gone through once, and what nobody changes is copied in runs as long as they are: a log
-//! record that gets one attribute more is its old bytes, the attribute, and new lengths around both. A
-//! length stands in front of what it measures. So it is copied as it was, and corrected when its message
-//! is behind; only where it then takes more bytes is anything moved.
+//! Edits attributes and removes items in an encoded request without decoding it.
+//! The request is traversed once, and unchanged bytes are copied in runs that are as long as
+//! possible. Length prefixes are copied unchanged and patched at the end of their message. Data
+//! moves only when a prefix changes width.
 
 mod attributes;
 mod splice;
@@ -18,7 +16,7 @@ use crate::metric::MetricKind;
 use crate::outline::leads_on;
 use splice::Splice;
 
-/// The level of a request's messages below it, as an [`Outline`](crate::outline) counts them.
+/// Depth of a message below the request, numbered as in [`outline`](crate::outline).
 type Level = usize;
 
 const REQUEST: Level = 0;
@@ -27,15 +25,14 @@ const SCOPE: Level = 2;
 const ENTRY: Level = 3;
 const KIND: Level = 4;
 
-/// The field that holds the `Resource` of a resource's entries, and the `InstrumentationScope` of a
-/// scope's.
+/// The field that holds the `Resource` or `InstrumentationScope`.
 const IDENTITY: u32 = 1;
 
-/// The fields that hold the events and the links of a span, and those with the attributes in them.
+/// The span fields for events and links, each with its attributes field.
 const PARTS_OF_SPANS: [(u32, u32); 2] = [(11, 3), (13, 4)];
 
-/// Goes through the resources of a request and gives back what `visit` makes of it, or nothing if it
-/// leaves everything as it is. The body must have passed [`check`](crate::check()).
+/// Calls `visit` for each resource and returns the edited request, or `None` if nothing changed.
+/// The body must have passed [`check`](crate::check()).
 pub fn edit<'a>(
     signal: Signal,
     body: &'a [u8],
@@ -57,36 +54,36 @@ pub fn edit<'a>(
     splice.finish()
 }
 
-/// A message that can be changed: a resource with its entries, a scope, a log record, span or metric, a
-/// data point. It is shown as it came, and changed once in each part, in the order of the bytes: first
-/// its attributes, then what is in it.
+/// An editable resource, scope, log record, span, metric or data point.
+/// Reads return the original bytes. Each part can be edited once, in wire order: attributes first,
+/// then children.
 pub struct Message<'r, 'a> {
     splice: &'r mut Splice<'a>,
-    /// Memory for one list of attributes after the other.
+    /// Buffer reused for each attribute list.
     list: &'r mut AttributeList<'a>,
     signal: Signal,
     level: Level,
-    /// The field that holds its attributes.
+    /// Field number of its attributes.
     attributes: u32,
     content: &'a [u8],
-    /// New contents of fields, by their numbers. Written when all else is.
+    /// Replacement field contents by field number, written last.
     fields: Vec<(u32, Cow<'a, [u8]>)>,
     is_removed: bool,
 }
 
 impl<'a> Message<'_, 'a> {
-    /// The encoded message as it came.
+    /// The original encoded message.
     pub fn bytes(&self) -> &'a [u8] {
         self.content
     }
 
-    /// Leaves it out. What holds nothing else goes with it.
+    /// Removes the message, along with any parent that becomes empty.
     pub fn remove(&mut self) {
         self.is_removed = true;
     }
 
-    /// Goes through what is in it: the scopes of a resource, the log records, spans or metrics of a scope,
-    /// the data points of a metric, the events and links of a span.
+    /// Visits the children: scopes of a resource, items of a scope, data points of a metric, or
+    /// events and links of a span.
     pub fn each(&mut self, visit: &mut dyn FnMut(&mut Message<'_, 'a>)) {
         if (self.level, self.signal) == (ENTRY, Signal::Traces) {
             return self.each_part_of_span(visit);
@@ -107,7 +104,7 @@ impl<'a> Message<'_, 'a> {
             };
             parts += 1;
             let attributes = self.attributes_below(field.number);
-            // What says of which kind a metric is, is no message to those who look at metrics.
+            // The wrapper for the metric type is hidden from callers.
             removed += usize::from(match self.level {
                 ENTRY => self.enter(&field, content, attributes, |kind| kind.each(&mut *visit)),
                 _ => self.enter(&field, content, attributes, &mut *visit),
@@ -126,7 +123,7 @@ impl<'a> Message<'_, 'a> {
         }
     }
 
-    /// Changes its attributes: those of the sender for a resource.
+    /// Edits the attributes.
     pub fn attributes(&mut self, change: impl FnOnce(&mut AttributeList<'a>)) {
         if !matches!(self.level, RESOURCE | SCOPE) {
             return self.change(change);
@@ -149,7 +146,7 @@ impl<'a> Message<'_, 'a> {
         }
     }
 
-    /// Gives another value to a text of it, by the number of its field.
+    /// Replaces the string in field `number`.
     pub fn set_text(&mut self, number: u32, text: impl Into<Cow<'a, str>>) {
         let bytes = match text.into() {
             Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
@@ -158,12 +155,12 @@ impl<'a> Message<'_, 'a> {
         self.fields.push((number, bytes));
     }
 
-    /// Puts an encoded message in the place of one in it, by the number of its field.
+    /// Replaces the encoded message in field `number`.
     pub fn set_message(&mut self, number: u32, message: impl Into<Cow<'a, [u8]>>) {
         self.fields.push((number, message.into()));
     }
 
-    /// The field with the attributes of what is in field `number` of this message.
+    /// Field number of the attributes of the child in field `number`.
     fn attributes_below(&self, number: u32) -> u32 {
         match (self.level, self.signal) {
             (REQUEST, _) => 1,
@@ -176,7 +173,7 @@ impl<'a> Message<'_, 'a> {
         }
     }
 
-    /// Shows the message `content` in `field` to `visit`. Whether it was removed.
+    /// Visits the child `content` in `field`. Returns whether it was removed.
     fn enter(
         &mut self,
         field: &Field<'a>,

@@ -1,43 +1,42 @@
-//! Why a body is refused: a short sentence, a place, and whose fault it is.
-//!
-//! The walk itself reports only an offset and a reason. The field's name is found afterwards, by going
-//! down to that offset once more, so that honest traffic does not pay for good messages.
+//! Validation errors, with the reason, byte offset and field path.
+//! The validator reports only an offset and a reason. The field path is found by a second pass, so
+//! valid traffic does not pay for it.
 
 use std::fmt;
 
 use crate::schema::{Kind, Name};
 use crate::varint;
 
-/// Names in the path of an error. Nested values could name hundreds, and each error goes to a log and
-/// to a client.
+/// Maximum number of names in a field path. Nested values could produce hundreds, and errors go to
+/// logs and clients.
 const PATH_NAMES: usize = 6;
 
-/// What is wrong with a body.
+/// Why a body is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
-    /// A value reaches beyond the message that holds it.
+    /// A value extends past the end of its message.
     Truncated,
-    /// A number that does not end, or has more than 64 bits.
+    /// A varint is unterminated or exceeds 64 bits.
     Number,
-    /// A field with number 0 or above the highest, or of a wire type that does not exist.
+    /// A tag has an invalid field number or wire type.
     Key,
-    /// A known field in a wire type that is not its own.
+    /// A known field has the wrong wire type.
     WireType,
-    /// A group that ends without having begun, or under another number.
+    /// An end-group tag has no matching start.
     Group,
-    /// Text that is not UTF-8.
+    /// A string is not valid UTF-8.
     Utf8,
-    /// Deeper nesting than this many levels.
+    /// Nesting exceeds this depth.
     Depth(u32),
-    /// More sub-messages than this.
+    /// The number of sub-messages exceeds this limit.
     Elements(u64),
-    /// More bytes of memory, once decoded, than this.
+    /// The estimated decoded size exceeds this many bytes.
     Heap(u64),
 }
 
 impl Reason {
-    /// Whether the body broke a limit, and might be well formed.
+    /// Whether the body exceeded a limit, in which case it may be well formed.
     pub const fn is_limit(self) -> bool {
         matches!(self, Self::Depth(_) | Self::Elements(_) | Self::Heap(_))
     }
@@ -59,7 +58,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// What the walk knows of a mistake.
+/// A validation error before its field path is resolved.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fault {
     pub(crate) at: usize,
@@ -73,7 +72,7 @@ impl Fault {
     }
 }
 
-/// A body that is not what it should be, or more than it may be.
+/// A body that is malformed or exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireError {
     reason: Reason,
@@ -82,7 +81,7 @@ pub struct WireError {
 }
 
 impl WireError {
-    /// Names the field at the fault in `body`, a message of type `root`.
+    /// Resolves the field path of an error in `body`, a message of type `root`.
     #[cold]
     pub(crate) fn locate(root: Name, body: &[u8], fault: Fault) -> Self {
         Self {
@@ -92,7 +91,7 @@ impl WireError {
         }
     }
 
-    /// A fault in a message that has no schema here.
+    /// An error in a message without a known schema.
     #[cold]
     pub(crate) fn unnamed(fault: Fault) -> Self {
         Self {
@@ -102,18 +101,18 @@ impl WireError {
         }
     }
 
-    /// What is wrong.
+    /// Why the body is invalid.
     pub fn reason(&self) -> Reason {
         self.reason
     }
 
-    /// Where, in bytes from the start of the body.
+    /// Byte offset of the error in the body.
     pub fn offset(&self) -> usize {
         self.offset
     }
 
-    /// The field there as a path of names (`resource_spans.scope_spans.spans.name`), cut after six,
-    /// and empty when the mistake is outside any known field.
+    /// Path of the invalid field, such as `resource_spans.scope_spans.spans.name`. It is truncated
+    /// after six names, and empty outside any known field.
     pub fn field(&self) -> &str {
         &self.field
     }
@@ -131,8 +130,8 @@ impl fmt::Display for WireError {
 
 impl std::error::Error for WireError {}
 
-/// The names from the root down to the field that holds `target`. The body may be broken at and after
-/// `target`, and is well formed before it.
+/// Returns the path from the root to the field that contains `target`. The body must be well formed
+/// before `target`.
 fn path(root: Name, body: &[u8], target: usize) -> String {
     let mut names = Vec::new();
     let mut message = root;
@@ -167,8 +166,8 @@ fn path(root: Name, body: &[u8], target: usize) -> String {
     names.join(".")
 }
 
-/// Where the value that starts at `at` ends; `None` when it is broken. Groups end the search, because
-/// no known field is one.
+/// Returns the end of the value at `at`, or `None` if it is malformed. Groups end the search
+/// because no known field is one.
 fn value_end(window: &[u8], at: usize, wire_type: u8) -> Option<usize> {
     let end = match wire_type {
         0 => varint::read(window, at)?.1,

@@ -1,25 +1,24 @@
-//! A cursor over the fields of one encoded message.
-//!
-//! Everything that reads encoded bytes is built on it. It is for bodies that [`check`](crate::check)
-//! has accepted: at a field that is broken it stops, because there is nothing to be read from there.
+//! An iterator over the fields of an encoded message.
+//! All zero-copy readers are built on it. It is meant for bodies that passed
+//! [`check`](crate::check), and stops at the first malformed field.
 
 use std::str;
 
 use crate::error::{Fault, Reason};
 use crate::{WireError, varint};
 
-/// One field as it is on the wire.
+/// An encoded field.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Field<'a> {
-    /// Its number.
+    /// The field number.
     pub number: u32,
-    /// Its value.
+    /// The value.
     pub value: Value<'a>,
-    /// All its bytes, key and length included: what is copied to move it to another message.
+    /// The whole field including tag and length, ready to copy into another message.
     pub raw: &'a [u8],
 }
 
-/// The value of a field, as far as the wire type tells.
+/// A field value by wire type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
     /// A bool, an enum, or an integer.
@@ -28,14 +27,14 @@ pub enum Value<'a> {
     Fixed64(u64),
     /// A `fixed32`, `sfixed32` or `float`.
     Fixed32(u32),
-    /// A message, text, bytes, or a packed run of numbers.
+    /// A message, string, bytes, or packed numbers.
     Bytes(&'a [u8]),
-    /// A group, without its end. No message of OTLP has one.
+    /// A group without its end tag. OTLP has none.
     Group(&'a [u8]),
 }
 
 impl<'a> Value<'a> {
-    /// The bytes, if it is a value that has a length.
+    /// Returns the content of a length-delimited value.
     #[inline]
     pub fn bytes(self) -> Option<&'a [u8]> {
         match self {
@@ -45,7 +44,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Iterates over the fields of a message in the order of the wire.
+/// Iterates over the fields of a message in wire order.
 #[derive(Clone, Debug)]
 pub struct Fields<'a> {
     message: &'a [u8],
@@ -53,23 +52,21 @@ pub struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// The fields of `message`, which is the content of a message without key and length.
+    /// Iterates over `message`, which excludes the enclosing tag and length.
     #[inline]
     pub fn new(message: &'a [u8]) -> Self {
         Self { message, at: 0 }
     }
 
-    /// The offset in the message of the field that comes next.
+    /// Offset of the next field.
     #[inline]
     pub fn offset(&self) -> usize {
         self.at
     }
 
-    /// What stopped the iteration: nothing but the end, or a broken field.
-    ///
+    /// Checks that iteration reached the end of the message.
     /// # Errors
-    ///
-    /// When there are bytes left.
+    /// Fails if bytes remain, which means a field is malformed.
     pub fn finish(&self) -> Result<(), WireError> {
         if self.at == self.message.len() {
             Ok(())
@@ -78,7 +75,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The field at `start`, and where it ends.
+    /// Returns the field at `start` and its end offset.
     #[inline]
     fn read(message: &'a [u8], start: usize) -> Option<(Field<'a>, usize)> {
         let (key, at) = varint::read(message, start)?;
@@ -123,8 +120,8 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// Where the content of the group that begins at `at` ends, and where its end key ends. Counts levels
-/// instead of calling itself, so that it needs no limit of its own.
+/// Returns the end of the content and the end of the closing tag for the group at `at`. It is
+/// iterative, so it needs no depth limit.
 fn group(message: &[u8], mut at: usize) -> Option<(usize, usize)> {
     let mut open = 1usize;
     loop {
@@ -157,19 +154,19 @@ fn group(message: &[u8], mut at: usize) -> Option<(usize, usize)> {
     }
 }
 
-/// The contents of the messages, texts or byte strings of field `number`.
+/// Iterates over the length-delimited values of field `number`.
 pub(crate) fn all(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> + Clone {
     Fields::new(message)
         .filter(move |field| field.number == number)
         .filter_map(|field| field.value.bytes())
 }
 
-/// The bytes of field `number`. Of several the last one counts, as for a decoder.
+/// The bytes of field `number`. The last occurrence wins, as in a decoder.
 pub(crate) fn bytes(message: &[u8], number: u32) -> Option<&[u8]> {
     all(message, number).last()
 }
 
-/// The text of field `number`, empty when absent.
+/// The string in field `number`, empty when absent.
 pub(crate) fn text(message: &[u8], number: u32) -> &str {
     bytes(message, number).map_or("", utf8)
 }
@@ -230,7 +227,7 @@ pub fn write_varint(out: &mut Vec<u8>, number: u32, value: u64) {
     varint::write(out, value);
 }
 
-/// Appends a message, text or byte string as field `number`.
+/// Appends a message, string or bytes as field `number`.
 #[inline]
 pub fn write_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     varint::write(out, u64::from(number) << 3 | 2);
@@ -252,7 +249,7 @@ pub fn write_fixed32(out: &mut Vec<u8>, number: u32, value: u32) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
-/// Text of a checked body, which is UTF-8; empty if it is not.
+/// Converts a string from a validated body. Returns an empty string for invalid UTF-8.
 pub(crate) fn utf8(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
 }
@@ -262,13 +259,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_wire_type_is_read() {
+    fn all_wire_types_are_read() {
         let message = [
             0x08, 0x96, 0x01, // 1: 150
             0x11, 1, 0, 0, 0, 0, 0, 0, 0, // 2: 1
             0x1a, 2, b'h', b'i', // 3: "hi"
             0x25, 2, 0, 0, 0, // 4: 2
-            0x2b, 0x08, 0x01, 0x33, 0x34, 0x2c, // 5: a group with a group in it
+            0x2b, 0x08, 0x01, 0x33, 0x34, 0x2c, // 5: nested groups
         ];
         let values: Vec<_> = Fields::new(&message)
             .map(|field| (field.number, field.value))
@@ -290,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_field_ends_the_iteration() {
+    fn malformed_field_stops_iteration() {
         let whole = [0x0a, 1, b'a', 0x12, 3, b'b', b'c', b'd'];
         for end in 3..whole.len() {
             let fields = Fields::new(&whole[..end]);
@@ -304,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_several_counts() {
+    fn last_occurrence_wins() {
         let message = [0x0a, 1, b'a', 0x0a, 1, b'b', 0x10, 1, 0x10, 2];
         assert_eq!(text(&message, 1), "b");
         assert_eq!(varint(&message, 2), 2);

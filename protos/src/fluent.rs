@@ -1,7 +1,6 @@
-//! Events of Fluent's Forward protocol as OTLP, as the Collector's receiver translates them.
-//!
-//! They are written in MessagePack, and come in three forms: one record, a list of them, or a list that is packed into
-//! a text and maybe compressed.
+//! Translates Fluent Forward events to OTLP, matching the Collector's receiver.
+//! Events are MessagePack in one of three modes: Message (one record), Forward (an array of
+//! records), or PackedForward (concatenated records, optionally compressed).
 
 use std::borrow::Cow;
 
@@ -20,17 +19,17 @@ use crate::{
     spans::{Elements, FormatError, ScopeId, Spans, attribute},
 };
 
-/// The attribute with the tag of an event.
+/// Attribute that holds the event's tag.
 const TAG: &str = "fluent.tag";
 
-/// Levels of lists and maps that a record may have.
+/// Maximum nesting depth of a record.
 const LEVELS: u32 = 50;
 
-/// Finds out where the first event of a stream ends, without looking at what it has seen already.
+/// Finds the end of the first event in a stream, resuming where it left off.
 #[derive(Clone, Debug)]
 pub struct Scan {
     at: usize,
-    /// Values that are still to come.
+    /// Number of values still expected.
     left: u64,
 }
 
@@ -41,10 +40,9 @@ impl Default for Scan {
 }
 
 impl Scan {
-    /// The length of the event; nothing if it is not there as a whole.
-    ///
+    /// Returns the length of the event, or `None` if it is incomplete.
     /// # Errors
-    /// If the stream is no MessagePack.
+    /// Fails if the stream is not valid MessagePack.
     pub fn end(&mut self, stream: &[u8]) -> Result<Option<usize>, FormatError> {
         while self.left > 0 {
             let rest = stream.get(self.at..).unwrap_or_default();
@@ -61,20 +59,20 @@ impl Scan {
         Ok(Some(self.at))
     }
 
-    /// Bytes that were looked at.
+    /// Number of bytes scanned.
     pub fn seen(&self) -> usize {
         self.at
     }
 }
 
-/// The records of an event.
+/// A translated event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
-    /// A request with them.
+    /// The encoded OTLP request.
     pub body: Vec<u8>,
-    /// How many there are.
+    /// Number of records.
     pub records: u64,
-    /// What the sender is to hear when they are taken, if it wants to.
+    /// The acknowledgement to send once the records are accepted, if the client requested one.
     pub answer: Option<Vec<u8>>,
     /// Number of invalid records that were skipped.
     pub dropped: u64,
@@ -82,12 +80,11 @@ pub struct Event {
     pub reason: Option<FormatError>,
 }
 
-/// Reads an event that is there as a whole. `now` is the present time in nanoseconds since 1970, and `inflate` takes a
-/// compression by its name off some bytes.
-///
+/// Translates a complete event. `now` is the current time in Unix nanoseconds, and `inflate`
+/// decompresses bytes with the named codec.
 /// # Errors
-/// Fails if the event is malformed or exceeds `budget`; an invalid record is only skipped and counted. The element limit
-/// applies to each record, because one event can hold a minute of logs.
+/// Fails if the event is malformed or exceeds `budget`; an invalid record is only skipped and
+/// counted. The element limit applies to each record, because one event can hold a minute of logs.
 pub fn event(
     event: &[u8],
     now: u64,
@@ -103,7 +100,9 @@ pub fn event(
         return Ok(Event::default());
     }
     let Head::List(parts @ 2..=4) = reader.head()? else {
-        return Err(FormatError::new("an event is no list of two to four parts"));
+        return Err(FormatError::new(
+            "an event must be an array of two to four elements",
+        ));
     };
     let tag = reader.text()?.into_owned();
     let mut items = Spans::new(budget);
@@ -119,7 +118,7 @@ pub fn event(
     let read = match reader.peek()? {
         Head::List(_) if !reader.is_time_of_record(parts) => {
             let Head::List(entries) = reader.head()? else {
-                return Err(FormatError::new("no entries"));
+                return Err(FormatError::new("expected an array of entries"));
             };
             for _ in 0..entries {
                 records.add_entry(&mut reader)?;
@@ -171,7 +170,7 @@ pub fn event(
     })
 }
 
-/// `{"ack": chunk}`.
+/// Encodes `{"ack": chunk}`.
 fn answer(chunk: &str) -> Vec<u8> {
     let mut out = b"\x81\xa3ack".to_vec();
     match u8::try_from(chunk.len()) {
@@ -189,7 +188,7 @@ fn answer(chunk: &str) -> Vec<u8> {
 struct Records<'b> {
     tag: String,
     now: u64,
-    /// For each of them.
+    /// Applies to each record separately.
     budget: &'b Budget,
     items: Spans,
     scope: ScopeId,
@@ -225,7 +224,7 @@ impl Records<'_> {
         self.items.drop_item(error)
     }
 
-    /// Adds a record, behind its time.
+    /// Reads a time and a record, and adds the record.
     fn add(&mut self, reader: &mut Reader<'_>) -> Result<(), FormatError> {
         let time = reader.time()?;
         let (mut body, mut attributes) = (
@@ -237,7 +236,7 @@ impl Records<'_> {
         );
         for found in reader.map(LEVELS)? {
             match &*found.key {
-                // Fluentd says message, Fluent Bit log.
+                // Fluentd uses `message`, Fluent Bit uses `log`.
                 "log" | "message" => body = found.value,
                 _ => attributes.push(found),
             }
@@ -256,8 +255,8 @@ impl Records<'_> {
 }
 
 impl Reader<'_> {
-    /// Whether the list that comes next is the time of a single record, as Fluent Bit writes it, with what it knows of
-    /// the record: a map follows then, and it is not the last part.
+    /// Whether the next array is Fluent Bit's `[time, metadata]` pair of a single record. If so, a
+    /// map follows it and the event has more than two elements.
     fn is_time_of_record(&self, parts: u64) -> bool {
         let mut behind = Scan::default();
         let end = behind.end(self.rest).ok().flatten();
@@ -274,7 +273,7 @@ impl Reader<'_> {
         parts > 2 && is_pair && is_time && matches!(next, Some((Head::Map(_), _)))
     }
 
-    /// A time, in nanoseconds since 1970.
+    /// Reads a time as Unix nanoseconds.
     fn time(&mut self) -> Result<u64, FormatError> {
         let time = match self.head()? {
             Head::Extension(0, 8) => {
@@ -334,7 +333,7 @@ impl Reader<'_> {
 
     fn value(&mut self, levels: u32) -> Result<Option<Value>, FormatError> {
         let deeper = || {
-            let why = || FormatError::new(format!("more than {LEVELS} levels"));
+            let why = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
             levels.checked_sub(1).ok_or_else(why)
         };
         let text = |bytes: &[u8]| Value::StringValue(String::from_utf8_lossy(bytes).into_owned());
@@ -375,9 +374,9 @@ mod tests {
         out.extend(text.as_bytes());
     }
 
-    /// `[time, {"log": ..., "n": {"a": [1, nil]}}]` without its head.
+    /// Encodes `[time, {"log": ..., "n": {"a": [1, nil]}}]` without the array header.
     fn record(out: &mut Vec<u8>, line: &str) {
-        // The 5000th second and seven nanoseconds.
+        // 5000 seconds and 7 nanoseconds.
         out.extend([0xd7, 0, 0, 0, 0x13, 0x88, 0, 0, 0, 7]);
         out.push(0x82);
         text(out, "log");
@@ -411,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn all_forms_of_events_are_read() {
+    fn all_event_modes_are_translated() {
         let line = |line: &str| format!("5000000000007: {line} fluent.tag,n");
         let mut single = vec![0x93];
         text(&mut single, "tag");
@@ -447,7 +446,7 @@ mod tests {
             assert_eq!(read(&packed).unwrap(), (expected.clone(), None));
         }
 
-        // As Fluent Bit writes it since version 2: a time with what is known of the record.
+        // Fluent Bit 2 and later pair the time with metadata.
         let mut dated = vec![0x93];
         text(&mut dated, "tag");
         dated.extend([0x92, 0x05, 0x80, 0x81]);
@@ -457,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn each_record_has_the_budget_for_itself() {
+    fn element_limit_applies_per_record() {
         let mut list = vec![0x92];
         text(&mut list, "tag");
         list.extend([0xdc, 0x01, 0x00]);
@@ -475,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_event_is_found_however_it_comes() {
+    fn event_end_is_found_incrementally() {
         let mut event = vec![0x93];
         text(&mut event, "tag");
         record(&mut event, "one");
@@ -491,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_in_all_lengths() {
+    fn all_number_widths_are_read() {
         for (bytes, expected) in [
             (&[0x7f][..], Head::Int(127)),
             (&[0xff], Head::Int(-1)),

@@ -1,7 +1,6 @@
-//! InfluxDB's line protocol as metrics of OTLP, as the Collector's receiver translates them.
-//!
-//! A field that is a number becomes a gauge with the names of the measurement and of itself. What Telegraf has read from
-//! Prometheus becomes what it was, in both of the forms in which Telegraf writes it.
+//! Translates InfluxDB line protocol to OTLP metrics, matching the Collector's receiver.
+//! A numeric field becomes a gauge named `<measurement>_<field>`. Prometheus metrics scraped by
+//! Telegraf regain their original types, in both of Telegraf's metric versions.
 
 use std::{borrow::Cow, collections::HashMap};
 
@@ -20,10 +19,10 @@ use crate::{
     spans::{Elements, FormatError, ScopeId, Spans},
 };
 
-/// The measurement that holds metrics of Prometheus under their own names.
+/// The measurement whose fields are Prometheus metric names (Telegraf's `metric_version = 2`).
 const PROMETHEUS: &str = "prometheus";
 
-/// How the names of tags begin that describe a resource.
+/// Prefixes of tags that become resource attributes.
 const OF_RESOURCES: [&str; 17] = [
     "service.",
     "telemetry.",
@@ -44,14 +43,14 @@ const OF_RESOURCES: [&str; 17] = [
     "faas.max_memory",
 ];
 
-/// How times are read.
+/// Options for reading timestamps.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
-    /// The nanoseconds that a time counts in.
+    /// Nanoseconds per timestamp unit.
     pub unit: u64,
-    /// The time of lines that have none, in nanoseconds since 1970.
+    /// Timestamp for lines without one, in Unix nanoseconds.
     pub now: u64,
-    /// Reads a date and time of RFC 3339 as nanoseconds since 1970.
+    /// Parses an RFC 3339 timestamp into Unix nanoseconds.
     pub date: fn(&str) -> Option<u64>,
 }
 
@@ -106,10 +105,10 @@ pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translate
     }
 }
 
-/// Why a line is not taken.
+/// Why a line cannot be parsed.
 enum Wrong {
     Line(&'static str),
-    /// There are too many things in all lines together.
+    /// The request exceeds its budget.
     Budget(FormatError),
 }
 
@@ -119,7 +118,7 @@ impl From<FormatError> for Wrong {
     }
 }
 
-/// The nanoseconds of a unit of time, by the names that clients use.
+/// Returns the nanoseconds per unit for a `precision` parameter.
 pub fn unit(name: &str) -> Option<u64> {
     Some(match name {
         "" | "ns" | "n" => 1,
@@ -173,7 +172,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Goes to the next line that is neither empty nor a comment. Whether there is one.
+    /// Skips blank lines and comments. Returns whether a line follows.
     fn is_there(&mut self) -> bool {
         loop {
             self.skip(|byte| byte.is_ascii_whitespace() || byte == 0);
@@ -200,7 +199,7 @@ impl<'a> Reader<'a> {
             elements.count()?;
             let key = self.name(b"=, ");
             if key.is_empty() || !self.take(b'=') {
-                return Err(wrong("a tag is no pair of a key and a value"));
+                return Err(wrong("a tag is not a key=value pair"));
             }
             line.tags.push((key, self.name(b", ")));
         }
@@ -209,7 +208,7 @@ impl<'a> Reader<'a> {
             elements.count()?;
             let key = self.name(b"=, ");
             if key.is_empty() || !self.take(b'=') {
-                return Err(wrong("a field is no pair of a key and a value"));
+                return Err(wrong("a field is not a key=value pair"));
             }
             let value = self.value().ok_or_else(|| wrong("a field has no value"))?;
             line.fields.push((key, value));
@@ -225,11 +224,11 @@ impl<'a> Reader<'a> {
                 .parse::<u64>()
                 .ok()
                 .map(|time| lenient::timestamp(time, unit));
-            line.time = Some(time.ok_or_else(|| wrong("the time is no number"))?);
+            line.time = Some(time.ok_or_else(|| wrong("the timestamp is not a number"))?);
         }
         match self.peek() {
             None | Some(b'\n') => Ok(line),
-            Some(_) => Err(wrong("there is something behind the time")),
+            Some(_) => Err(wrong("unexpected data after the timestamp")),
         }
     }
 
@@ -254,7 +253,7 @@ impl<'a> Reader<'a> {
         self.until(|byte| !is_skipped(byte));
     }
 
-    /// What stands before one of these, if there is no backslash before it.
+    /// Reads a name up to an unescaped delimiter.
     fn name(&mut self, ends: &[u8]) -> Cow<'a, str> {
         let start = self.at;
         let mut is_escaped = false;
@@ -289,7 +288,7 @@ impl<'a> Reader<'a> {
                     b'"' => break,
                     _ => self.at += 1,
                 }
-                // Whatever follows a backslash, it ends no text.
+                // An escaped character never ends the string.
                 self.at += self.text[self.at..].chars().next()?.len_utf8();
             }
             let text = &self.text[start..self.at];
@@ -314,7 +313,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Where a metric belongs, and the attributes of its points.
+/// The scope and point attributes derived from a line's tags.
 #[derive(Clone, Debug)]
 struct Place {
     scope: ScopeId,
@@ -375,7 +374,7 @@ impl Place {
     }
 }
 
-/// What comes of a histogram or a summary in several lines.
+/// A histogram or summary, which may be assembled from several lines.
 #[derive(Debug)]
 struct Whole {
     name: String,
@@ -383,7 +382,7 @@ struct Whole {
     time: u64,
     count: Option<f64>,
     sum: Option<f64>,
-    /// By their upper bounds, with those below them.
+    /// Upper bounds with cumulative counts.
     buckets: Vec<(f64, f64)>,
     quantiles: Vec<(f64, f64)>,
 }
@@ -435,7 +434,8 @@ impl Metrics {
         Ok(())
     }
 
-    /// A metric of Prometheus whose fields say what it is. False if it is none.
+    /// Adds a Prometheus metric in Telegraf's version 1 layout. Returns false if the line is not
+    /// one.
     fn add_telegraf(
         &mut self,
         line: &Line<'_>,
@@ -491,7 +491,8 @@ impl Metrics {
         Ok(true)
     }
 
-    /// A part of a metric of Prometheus that has its own name. False if it is none.
+    /// Adds part of a Prometheus metric in Telegraf's version 2 layout. Returns false if the line
+    /// is not one.
     fn add_prometheus(
         &mut self,
         line: &Line<'_>,
@@ -685,7 +686,7 @@ mod tests {
         let show = |attributes: &[KeyValue]| {
             let pairs = attributes.iter().map(|found| {
                 let Some(Value::StringValue(text)) = found.value.clone().unwrap().value else {
-                    panic!("no text");
+                    panic!("expected a string");
                 };
                 format!("{}={text}", found.key)
             });
@@ -757,7 +758,7 @@ mod tests {
     }
 
     #[test]
-    fn metrics_of_prometheus_become_what_they_were() {
+    fn prometheus_metrics_regain_their_types() {
         let one = "cache,engine=0 gauge=23.9\nrequests,temporality=delta counter=3,start_time=\"then\"\n\
                    took 0.05=24054,0.1=33444,0.2=100392,0.5=129389,1=133988,count=144320,sum=53423\n\
                    rpc 0.01=3102,0.05=3272,0.5=4773,0.9=9001,0.99=76656,count=2693,sum=17560473";
@@ -788,7 +789,7 @@ mod tests {
     }
 
     #[test]
-    fn one_malformed_line_costs_no_other() {
+    fn malformed_line_does_not_affect_others() {
         let lines = b"a b=1\nc d=\"open\ne\nf g=2";
         let times = Times {
             unit: 1,
@@ -807,16 +808,16 @@ mod tests {
     }
 
     #[test]
-    fn malformed_lines_are_named() {
+    fn errors_name_the_line() {
         for (lines, expected) in [
-            ("\nc", "line 2: a field is no pair"),
+            ("\nc", "line 2: a field is not a key=value pair"),
             (",a=b c=1", "line 1: the measurement has no name"),
-            ("a,b c=1", "line 1: a tag is no pair"),
+            ("a,b c=1", "line 1: a tag is not a key=value pair"),
             ("a b=", "line 1: a field has no value"),
             ("a b=\"open", "line 1: a field has no value"),
             ("a b=x", "line 1: a field has no value"),
-            ("a b=1 now", "line 1: the time is no number"),
-            ("a b=1 2 3", "line 1: there is something behind"),
+            ("a b=1 now", "line 1: the timestamp is not a number"),
+            ("a b=1 2 3", "line 1: unexpected data after"),
         ] {
             let wrong = read(lines).unwrap_err().to_string();
             assert!(wrong.starts_with(expected), "{lines}: {wrong}");

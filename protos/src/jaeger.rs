@@ -1,7 +1,6 @@
-//! Jaeger's spans as OTLP, as the Collector's receiver translates them.
-//!
-//! Clients have sent them in protobuf over gRPC, in Thrift over HTTP, and in Thrift as datagrams to an agent.
-//! Each form is read into the same span here, and that becomes OTLP's.
+//! Translates Jaeger spans to OTLP, matching the Collector's receiver.
+//! Clients send protobuf over gRPC, Thrift over HTTP, or Thrift in UDP packets to an agent. All are
+//! read into one intermediate span type.
 
 mod proto;
 mod thrift;
@@ -23,22 +22,22 @@ use crate::spans::{
     AttributeMap, ERROR, FormatError, OK, ResourceId, Spans, UNSET, status_of_http,
 };
 
-/// A service that is none: what had no name on its way through a Collector.
+/// Placeholder that the Collector uses for a resource without a service name.
 const NO_SERVICE: &str = "OTLPResourceNoServiceName";
 
-/// Whose spans these are.
+/// The process that produced a batch.
 #[derive(Clone, Debug, Default)]
 struct Process {
     service: String,
     tags: AttributeMap,
 }
 
-/// A span of Jaeger.
+/// A Jaeger span.
 #[derive(Debug, Default)]
 struct JaegerSpan {
     trace_id: Vec<u8>,
     span_id: Vec<u8>,
-    /// None where only the references say it.
+    /// `None` if the parent is given only by references.
     parent_id: Option<Vec<u8>>,
     name: String,
     references: Vec<Reference>,
@@ -49,10 +48,10 @@ struct JaegerSpan {
     logs: Vec<(u64, AttributeMap)>,
 }
 
-/// The flag of a span whose trace is kept.
+/// The sampled flag.
 const SAMPLED: u64 = 1;
 
-/// How a span refers to another.
+/// A reference to another span.
 #[derive(Debug, Default)]
 struct Reference {
     trace_id: Vec<u8>,
@@ -135,7 +134,7 @@ impl JaegerSpan {
         }
     }
 
-    /// The parent: a reference of the same trace, if nothing else says it; first one of which it is a child.
+    /// Returns the explicit parent, or else a reference in the same trace, preferring `CHILD_OF`.
     fn parent(&self) -> Vec<u8> {
         let same = || {
             let references = self.references.iter();
@@ -149,7 +148,7 @@ impl JaegerSpan {
     }
 }
 
-/// What stands for a value of a type that nobody knows.
+/// Placeholder for a tag value of an unknown type.
 fn unknown(number: impl std::fmt::Display) -> Value {
     Value::StringValue(format!("<Unknown Jaeger TagType {number}>"))
 }
@@ -179,7 +178,8 @@ fn link(reference: Reference) -> Link {
     }
 }
 
-/// The status that tags tell: `error` before `otel.status_code`, and that before the status of HTTP.
+/// Derives the status from tags, in order of precedence: `error`, `otel.status_code`, the HTTP
+/// status.
 fn status(tags: &mut AttributeMap, kind: SpanKind) -> Option<Status> {
     const HTTP_MESSAGE: &str = "http.status_message";
     let is_error = tags.get("error") == Some(&Value::BoolValue(true));
@@ -211,7 +211,7 @@ fn status(tags: &mut AttributeMap, kind: SpanKind) -> Option<Status> {
         Value::StringValue(code) => code.parse().ok()?,
         _ => return None,
     };
-    // What a server answers to a bad request is no error of its own.
+    // A 4xx response is not an error for a server span.
     let is_clients = kind == SpanKind::Server && (400..500).contains(&code);
     let code = if is_clients {
         UNSET

@@ -1,4 +1,4 @@
-//! The latest data point of each series, out of many requests.
+//! Keeps the latest data point of each series across requests.
 
 use indexmap::IndexMap;
 use indexmap::map::Entry;
@@ -7,19 +7,19 @@ use crate::field::{Field, Fields, write_bytes};
 use crate::metric::{DataPoint, Metric, MetricKind, POINTS};
 use crate::resource::{ENTRIES, RESOURCES, SCOPES, resources};
 
-/// What tells a thing from others of its kind.
+/// Canonical bytes that identify a resource, scope, metric or series.
 pub(crate) type Identity = Box<[u8]>;
 
-/// Data points by their resources, scopes, metrics and attributes, each as it came.
+/// The latest encoded data points, by resource, scope, metric and attributes.
 #[derive(Debug, Default)]
 pub struct Latest {
     resources: IndexMap<Identity, Group<Group<Series>>>,
 }
 
-/// Things that have something around them.
+/// A resource or scope with its children.
 #[derive(Debug)]
 struct Group<T> {
-    /// The fields of the message around them but for themselves.
+    /// The message's fields other than its children.
     head: Vec<u8>,
     inside: IndexMap<Identity, T>,
 }
@@ -27,9 +27,9 @@ struct Group<T> {
 /// A metric.
 #[derive(Debug)]
 struct Series {
-    /// The fields of the metric but for its data.
+    /// The metric's fields other than its data.
     head: Vec<u8>,
-    /// The field that holds its data, and the fields of these but for the points.
+    /// The number of the data field, and its fields other than the points.
     data: (u32, Vec<u8>),
     points: IndexMap<Identity, Point>,
 }
@@ -37,14 +37,14 @@ struct Series {
 #[derive(Debug)]
 struct Point {
     time: u64,
-    /// The request that it came in.
+    /// The request that the point came from.
     request: usize,
     message: Box<[u8]>,
 }
 
 impl Latest {
-    /// Takes the points of a request of metrics, which has a number. `passed` hears the request of each point
-    /// that does not count: a later one has come, now or before.
+    /// Adds the points of metrics request number `request`. Calls `passed` with the request number
+    /// of each superseded point.
     pub fn take(&mut self, request: usize, body: &[u8], mut passed: impl FnMut(usize)) {
         for resource in resources(body) {
             let around = self.resources.entry(identity(resource.identity()));
@@ -70,7 +70,7 @@ impl Latest {
         }
     }
 
-    /// Forgets points from before then, in nanoseconds since 1970.
+    /// Removes points older than `before`, in Unix nanoseconds.
     pub fn forget(&mut self, before: u64) {
         self.resources.retain(|_, resource| {
             resource.inside.retain(|_, scope| {
@@ -84,7 +84,7 @@ impl Latest {
         });
     }
 
-    /// The request of all of them; empty if there are none.
+    /// Encodes all points as one request, which is empty if there are none.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for resource in self.resources.values() {
@@ -113,7 +113,7 @@ impl<T> Group<T> {
 }
 
 impl Series {
-    /// A metric without its points; none if it has no data.
+    /// Copies a metric without its points. Returns `None` if it has no data.
     fn new(metric: Metric<'_>) -> Option<Self> {
         let is_data = |field: &Field<'_>| MetricKind::from_field(field.number).is_some();
         let data = metric.fields().filter(is_data).last()?;
@@ -126,7 +126,8 @@ impl Series {
         })
     }
 
-    /// Takes a point. Gives back the request of the one that does not count, if there are two now.
+    /// Adds a point. If the series already has one, returns the request number of the superseded
+    /// point.
     fn take(&mut self, request: usize, point: DataPoint<'_>) -> Option<usize> {
         let number = point.kind().attributes();
         let attributes = point.fields().filter(|field| field.number == number);
@@ -162,19 +163,19 @@ fn join<'a>(fields: impl Iterator<Item = Field<'a>>) -> Vec<u8> {
     fields.flat_map(|field| field.raw).copied().collect()
 }
 
-/// Fields in an order of their own: that of attributes means nothing.
+/// Concatenates fields in sorted order, so that attribute order does not affect identity.
 pub(crate) fn sorted<'a>(fields: impl Iterator<Item = Field<'a>>) -> Identity {
     let mut fields: Vec<&[u8]> = fields.map(|field| field.raw).collect();
     fields.sort_unstable();
     fields.concat().into()
 }
 
-/// What tells a resource or a scope from others.
+/// Identity of a resource or scope.
 pub(crate) fn identity(message: &[u8]) -> Identity {
     sorted(Fields::new(message))
 }
 
-/// What tells a metric from others of its scope: not what is said of it in words.
+/// Identity of a metric within its scope, excluding its description.
 pub(crate) fn metric_identity(metric: Metric<'_>) -> Identity {
     let mut identity = Vec::new();
     write_bytes(&mut identity, 1, metric.name().as_bytes());
@@ -195,7 +196,8 @@ mod tests {
     use crate::otlp::Message;
     use crate::{Budget, Signal, arbitrary, check, merge};
 
-    /// Each series in words, with the time and the bytes of its latest point: the first of several at one time.
+    /// Reference implementation: the time and bytes of each series' latest point. The first point
+    /// wins a tie.
     fn by_hand(body: &[u8]) -> BTreeMap<String, (u64, Vec<u8>)> {
         let mut latest = BTreeMap::new();
         for resource in resources(body) {
@@ -225,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_latest_of_all_series_are_left(requests in prop::collection::vec(arbitrary::metrics(), 1..4)) {
+        fn latest_point_of_each_series_is_kept(requests in prop::collection::vec(arbitrary::metrics(), 1..4)) {
             let bodies: Vec<bytes::Bytes> = requests.iter().map(|request| request.encode_to_vec().into()).collect();
             let mut latest = Latest::default();
             let mut passed = 0;

@@ -1,24 +1,20 @@
-//! The wire: messages of OTLP, Prometheus, Loki and Pyroscope, and readers that walk encoded bytes without
-//! decoding them.
-//!
-//! A request that nobody edits stays the bytes it came in. What a gateway must know of it is read in
-//! place:
-//!
+//! Wire formats: OTLP, Prometheus, Loki and Pyroscope messages, with readers that work on encoded
+//! bytes.
+//! A request that is not edited is never re-encoded. Everything the gateway needs is read in place:
 //! ```text
-//!   body ── check ──▶ Counts            once, at the door: valid, counted, within a budget
-//!        ├─ accept ▶ the same, without what every backend would refuse
-//!        ├─ resources ▶ scopes ▶ items  views over byte ranges, nothing copied
+//!   body ── check ──▶ Counts            once, on receipt: validated, counted, within a budget
+//!        ├─ accept ▶ the same, without items that backends would reject
+//!        ├─ resources ▶ scopes ▶ items  zero-copy views
 //!        ├─ split / split_items / split_bytes ──▶ parts
 //!        ├─ merge ──▶ one request
-//!        ├─ Latest ──▶ one request, with the last point of each series
-//!        ├─ Deltas, Totals ──▶ the same with increments in the place of totals, or the other way round
-//!        └─ edit ──▶ the same with other attributes, or with less in it
+//!        ├─ Latest ──▶ one request with the last point of each series
+//!        ├─ Deltas, Totals ──▶ cumulative to delta temporality, and back
+//!        └─ edit ──▶ the same with changed attributes or removed items
 //! ```
-//!
-//! Whoever wants structs decodes with the types in [`otlp`]; [`check`] has then already said that this
-//! will succeed and about how much memory it takes. Prometheus's series and expositions are in
-//! [`prometheus`], Loki's push requests in [`loki`], Pyroscope's in [`pyroscope`] and profiles in
-//! [`pprof`]. Spans of [`zipkin`] and [`jaeger`], and all that [`datadog`] sends, become requests of OTLP. Nothing here does I/O, and nothing knows of tenants, queues or components.
+//! The types in [`otlp`] decode a request into structs; [`check`] guarantees that decoding succeeds
+//! and estimates its memory. See [`prometheus`] for remote write and exposition formats, [`loki`]
+//! and [`pyroscope`] for push requests, and [`pprof`] for profiles. [`zipkin`], [`jaeger`] and
+//! [`datadog`] translate to OTLP. This crate does no I/O and is independent of the engine.
 
 #![warn(missing_docs)]
 
@@ -81,7 +77,7 @@ pub use temporality::{
     Begin, Brought, Converted, Deltas, First, Parts, Remembered, Revocable, Starts, Totals, totals,
 };
 
-/// Encoding by hand: fields one after the other, and the numbers that they are made of.
+/// Helpers for encoding protobuf fields by hand.
 pub mod write {
     pub use crate::field::{
         write_bytes as bytes, write_fixed32 as fixed32, write_fixed64 as fixed64,
@@ -90,7 +86,7 @@ pub mod write {
     pub use crate::varint::{len as number_len, read as read_number, write as number};
 }
 
-/// The decoded messages, for those who must look at everything.
+/// Generated OTLP message types.
 pub mod otlp {
     pub use opentelemetry_proto::tonic::collector::logs::v1::{
         ExportLogsPartialSuccess, ExportLogsServiceRequest, ExportLogsServiceResponse,

@@ -1,4 +1,4 @@
-//! A log record, read in place.
+//! Zero-copy view of a log record.
 
 use crate::attribute::{AttributeValue, Attributes};
 use crate::field::{self, Fields};
@@ -18,12 +18,12 @@ impl<'a> LogRecord<'a> {
         self.0
     }
 
-    /// When it happened, in nanoseconds since 1970; 0 when unknown.
+    /// Event time in Unix nanoseconds, or 0 if unknown.
     pub fn time_unix_nano(self) -> u64 {
         field::fixed64(self.0, 1)
     }
 
-    /// When it was seen, in nanoseconds since 1970; 0 when unknown.
+    /// Observed time in Unix nanoseconds, or 0 if unknown.
     pub fn observed_time_unix_nano(self) -> u64 {
         field::fixed64(self.0, 11)
     }
@@ -33,22 +33,22 @@ impl<'a> LogRecord<'a> {
         field::varint(self.0, 2) as i32
     }
 
-    /// The level in the words of its source.
+    /// The severity as named by the source.
     pub fn severity_text(self) -> &'a str {
         field::text(self.0, 3)
     }
 
-    /// What it says.
+    /// The body.
     pub fn body(self) -> AttributeValue<'a> {
         field::bytes(self.0, 5).map_or(AttributeValue::Empty, AttributeValue::new)
     }
 
-    /// Its attributes.
+    /// The attributes.
     pub fn attributes(self) -> Attributes<'a> {
         Attributes::new(self.0, 6)
     }
 
-    /// Attributes that its source left out.
+    /// Number of attributes that the source dropped.
     pub fn dropped_attributes_count(self) -> u32 {
         field::varint(self.0, 7) as u32
     }
@@ -58,22 +58,22 @@ impl<'a> LogRecord<'a> {
         field::fixed32(self.0, 8)
     }
 
-    /// The trace it belongs to, empty when to none.
+    /// The trace ID, or empty.
     pub fn trace_id(self) -> &'a [u8] {
         field::bytes(self.0, 9).unwrap_or_default()
     }
 
-    /// The span it belongs to, empty when to none.
+    /// The span ID, or empty.
     pub fn span_id(self) -> &'a [u8] {
         field::bytes(self.0, 10).unwrap_or_default()
     }
 
-    /// The name of the event, if it is one.
+    /// The event name, or empty.
     pub fn event_name(self) -> &'a str {
         field::text(self.0, 12)
     }
 
-    /// The fields, for what has no accessor.
+    /// The raw fields.
     pub fn fields(self) -> Fields<'a> {
         Fields::new(self.0)
     }

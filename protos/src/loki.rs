@@ -1,7 +1,6 @@
-//! Loki's push request: read, written, merged and cut on encoded bytes.
-//!
-//! A request is a list of streams; a stream is the text of its labels and a list of entries. Entries
-//! are counted from the front of a request, from 0.
+//! Reads, writes, merges and splits encoded Loki push requests.
+//! A request is a list of streams, each with a label string and a list of entries. Entries are
+//! numbered from 0 across the whole request.
 
 use std::{collections::HashMap, fmt};
 
@@ -13,10 +12,10 @@ use crate::{
 /// Nanoseconds in a second.
 const SECOND: i64 = 1_000_000_000;
 
-/// Why bytes are no push request.
+/// A malformed push request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
-    /// What is wrong, to be read behind "the push request".
+    /// The problem, phrased to follow "the push request".
     pub reason: &'static str,
 }
 
@@ -28,14 +27,14 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// How much is in a request.
+/// The contents of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Streams.
     pub streams: u64,
     /// Entries of all streams.
     pub entries: u64,
-    /// Pairs of structured metadata of all entries.
+    /// Structured metadata pairs in all entries.
     pub pairs: u64,
 }
 
@@ -47,19 +46,18 @@ pub struct Stream<'a>(&'a [u8]);
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a>(&'a [u8]);
 
-/// Walks a request once: whether it is one, and how much is in it. What is found good here is read
-/// without errors by the other functions.
-///
+/// Validates a request and counts its contents. The other functions in this module assume a
+/// validated request.
 /// # Errors
-/// If a message is cut off, or what must be a message or text is something else.
+/// Fails if a message is truncated or a field has the wrong wire type.
 pub fn check(request: &[u8]) -> Result<Counts, Malformed> {
     let mut counts = Counts::default();
-    messages(request, 1, "has a stream that is cut off", &mut |stream| {
+    messages(request, 1, "has a truncated stream", &mut |stream| {
         counts.streams += 1;
-        messages(stream, 2, "has an entry that is cut off", &mut |entry| {
+        messages(stream, 2, "has a truncated entry", &mut |entry| {
             counts.entries += 1;
-            messages(entry, 1, "has a time that is cut off", &mut whole)?;
-            let cut_off = "has structured metadata that is cut off";
+            messages(entry, 1, "has a truncated timestamp", &mut whole)?;
+            let cut_off = "has truncated structured metadata";
             messages(entry, 3, cut_off, &mut |pair| {
                 counts.pairs += 1;
                 whole(pair)
@@ -70,7 +68,7 @@ pub fn check(request: &[u8]) -> Result<Counts, Malformed> {
 }
 
 fn whole(message: &[u8]) -> Result<(), Malformed> {
-    messages(message, 0, "has a message that is cut off", &mut |_| Ok(()))
+    messages(message, 0, "has a truncated message", &mut |_| Ok(()))
 }
 
 fn messages(
@@ -88,7 +86,7 @@ fn messages(
             Value::Bytes(inner) => each(inner)?,
             _ => {
                 return Err(Malformed {
-                    reason: "has a number where a message must be",
+                    reason: "has a field with the wrong wire type",
                 });
             }
         }
@@ -102,17 +100,17 @@ pub fn streams(request: &[u8]) -> impl Iterator<Item = Stream<'_>> {
 }
 
 impl<'a> Stream<'a> {
-    /// The text of its labels: `{job="a"}`.
+    /// The label string, such as `{job="a"}`.
     pub fn labels(self) -> &'a [u8] {
         field::bytes(self.0, 1).unwrap_or_default()
     }
 
-    /// Its entries.
+    /// The entries.
     pub fn entries(self) -> impl Iterator<Item = Entry<'a>> {
         field::all(self.0, 2).map(Entry)
     }
 
-    /// The runs of bytes that hold its entries, with their keys and lengths.
+    /// The encoded entry fields, including tags and lengths.
     fn runs(self) -> impl Iterator<Item = &'a [u8]> {
         Fields::new(self.0)
             .filter(|field| field.number == 2)
@@ -121,7 +119,7 @@ impl<'a> Stream<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// When it was written, in nanoseconds since 1970; as near as 64 bits come.
+    /// The timestamp in Unix nanoseconds, saturating at the limits of `i64`.
     pub fn timestamp_nanoseconds(self) -> i64 {
         let time = field::bytes(self.0, 1).unwrap_or_default();
         let signed = |number| i64::from_ne_bytes(field::varint(time, number).to_ne_bytes());
@@ -133,7 +131,7 @@ impl<'a> Entry<'a> {
         field::bytes(self.0, 2).unwrap_or_default()
     }
 
-    /// Names and values of its structured metadata.
+    /// The structured metadata as name-value pairs.
     pub fn metadata(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         field::all(self.0, 3).map(|pair| {
             let part = |number| field::bytes(pair, number).unwrap_or_default();
@@ -151,7 +149,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Adds an entry to the stream that is being written.
+    /// Adds an entry to the current stream.
     pub fn entry<'m>(
         &mut self,
         timestamp_nanoseconds: i64,
@@ -191,13 +189,13 @@ impl Writer {
         self.entries += 1;
     }
 
-    /// Ends the stream that is being written: its entries are of these labels.
+    /// Ends the current stream and gives it these labels.
     pub fn end_stream(&mut self, labels: &str) {
         stream(&mut self.out, labels.as_bytes(), &[&self.stream]);
         self.stream.clear();
     }
 
-    /// Bytes so far.
+    /// Bytes written so far.
     pub fn len(&self) -> usize {
         self.out.len() + self.stream.len()
     }
@@ -207,14 +205,14 @@ impl Writer {
         self.len() == 0
     }
 
-    /// The request and the number of its entries; the writer is empty again.
+    /// Returns the request and its entry count, and resets the writer.
     pub fn finish(&mut self) -> (Vec<u8>, u64) {
         let entries = std::mem::take(&mut self.entries);
         (std::mem::take(&mut self.out), entries)
     }
 }
 
-/// Bytes of a field of a one-byte key with a content of this length.
+/// Encoded size of a length-delimited field with a one-byte tag.
 fn sized(length: usize) -> usize {
     1 + varint::len(length as u64) + length
 }
@@ -229,7 +227,7 @@ fn bytes(out: &mut Vec<u8>, tag: u8, content: &[u8]) {
     out.extend_from_slice(content);
 }
 
-/// A stream of encoded entries.
+/// Appends a stream of encoded entries.
 fn stream(out: &mut Vec<u8>, labels: &[u8], entries: &[&[u8]]) {
     let length: usize = entries.iter().map(|run| run.len()).sum();
     if length == 0 {
@@ -242,8 +240,7 @@ fn stream(out: &mut Vec<u8>, labels: &[u8], entries: &[&[u8]]) {
     }
 }
 
-/// One request with the entries of all of these. Each stream is there once; its entries are in the
-/// order of the requests.
+/// Merges requests. Each stream appears once, with its entries in request order.
 pub fn merge<B: AsRef<[u8]>>(requests: &[B]) -> Vec<u8> {
     let mut order: Vec<(&[u8], Vec<&[u8]>)> = Vec::new();
     let mut places: HashMap<&[u8], usize> = HashMap::new();
@@ -265,7 +262,7 @@ pub fn merge<B: AsRef<[u8]>>(requests: &[B]) -> Vec<u8> {
     out
 }
 
-/// The request with those entries of another that are wanted.
+/// Returns a request with only the entries whose number is `wanted`.
 pub fn select(request: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
     let mut out = Vec::new();
     let mut number = 0;
@@ -282,12 +279,13 @@ pub fn select(request: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
     out
 }
 
-/// Where to cut a request into pieces of at most so many bytes, as far as that is possible.
+/// Returns the entry numbers at which to split a request into parts of at most `bytes_max`, where
+/// possible.
 pub fn joints(request: &[u8], bytes_max: usize) -> Vec<u64> {
     let mut joints = Vec::new();
     let (mut length, mut number) = (0, 0);
     for found in streams(request) {
-        // The lengths of a stream take at most five bytes each.
+        // Each of a stream's two length prefixes takes at most five bytes.
         let around = found.labels().len() + 12;
         length += around;
         for run in found.runs() {
@@ -307,7 +305,7 @@ pub fn joints(request: &[u8], bytes_max: usize) -> Vec<u64> {
 mod tests {
     use super::*;
 
-    /// Streams by their labels, with the lines of each.
+    /// Builds a request from labels and lines.
     fn request(streams: &[(&str, &[&str])]) -> Vec<u8> {
         let mut writer = Writer::default();
         for (labels, lines) in streams {
@@ -340,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_written_as_loki_writes_it() {
+    fn entry_encoding_matches_loki() {
         let mut writer = Writer::default();
         let pairs = [("a", "b")];
         writer.entry(1_000_000_002, "hi", pairs.iter().copied());
@@ -361,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn times_come_back_as_they_were() {
+    fn timestamps_round_trip() {
         for time in [
             0,
             1,
@@ -380,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_off_request_is_found_out() {
+    fn truncated_requests_are_rejected() {
         let mut writer = Writer::default();
         writer.entry(7, "line", [("name", "value")].into_iter());
         writer.end_stream(r#"{job="a"}"#);
@@ -394,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_requests_have_each_stream_once_and_its_order() {
+    fn merge_joins_streams_in_order() {
         let one = request(&[("{a}", &["1", "2"]), ("{b}", &["3"])]);
         let two = request(&[("{b}", &["4"]), ("{c}", &["5"]), ("{a}", &["6"])]);
         let merged = merge(&[one, two]);
@@ -408,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_has_its_entries_and_no_others() {
+    fn select_keeps_only_wanted_entries() {
         let whole = request(&[("{a}", &["0", "1"]), ("{b}", &["2"]), ("{c}", &["3"])]);
         for start in 0..4_u64 {
             for end in start + 1..=4 {
@@ -421,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_no_larger_than_asked_for() {
+    fn split_parts_respect_size_limit() {
         let long = "x".repeat(100);
         let lines = vec![long.as_str(); 50];
         let whole = request(&[("{a}", &lines), ("{b}", &lines)]);

@@ -1,12 +1,10 @@
-//! Many requests, one request.
-//!
-//! A request's only field is repeated, and protobuf reads two encodings that follow each other as one
-//! message with both in it. So merging is copying, of any number of requests of one signal that were
-//! each valid alone.
+//! Merges encoded requests.
+//! A request's only field is repeated, so concatenating valid requests of one signal yields a valid
+//! request.
 
 use bytes::{Bytes, BytesMut};
 
-/// One request with everything in `bodies`, in their order. A single body is not copied.
+/// Concatenates `bodies` into one request. A single body is not copied.
 pub fn merge<'a>(bodies: impl IntoIterator<Item = &'a Bytes>) -> Bytes {
     let bodies: Vec<&Bytes> = bodies.into_iter().filter(|body| !body.is_empty()).collect();
     match bodies.as_slice() {
@@ -27,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bodies_follow_each_other() {
+    fn bodies_are_concatenated() {
         let [one, two] = [
             Bytes::from_static(b"\x0a\x00"),
             Bytes::from_static(b"\x0a\x02\x1a\x00"),
@@ -40,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn one_body_is_not_copied() {
+    fn single_body_is_not_copied() {
         let body = Bytes::from(vec![0x0a, 0]);
         assert_eq!(merge([&Bytes::new(), &body]).as_ptr(), body.as_ptr());
     }

@@ -1,25 +1,25 @@
-//! A metric and its data points, read in place.
+//! Zero-copy views of metrics and data points.
 
 use crate::attribute::Attributes;
 use crate::field::{self, Fields, Value};
 
-/// The kinds of metric. Each is a message of its own, in a field of its own.
+/// The metric types. Each has its own message and field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// The last value.
+    /// A gauge.
     Gauge,
     /// A sum, monotonic or not.
     Sum,
-    /// Counts in buckets with stated bounds.
+    /// A histogram with explicit bucket bounds.
     Histogram,
-    /// Counts in buckets that grow exponentially.
+    /// A histogram with exponential buckets.
     ExponentialHistogram,
-    /// Quantiles, computed by the sender.
+    /// Quantiles computed by the client.
     Summary,
 }
 
 impl MetricKind {
-    /// The kind whose message is in field `number` of a metric.
+    /// The type stored in field `number` of a metric.
     pub fn from_field(number: u32) -> Option<Self> {
         match number {
             5 => Some(Self::Gauge),
@@ -31,7 +31,7 @@ impl MetricKind {
         }
     }
 
-    /// The field of a data point of this kind that holds its attributes.
+    /// Field number of the attributes in a data point of this type.
     pub const fn attributes(self) -> u32 {
         match self {
             Self::Gauge | Self::Sum | Self::Summary => 7,
@@ -40,7 +40,7 @@ impl MetricKind {
         }
     }
 
-    /// The field of a data point of this kind that holds its exemplars, if it can have any.
+    /// Field number of the exemplars in a data point of this type, if it has any.
     pub(crate) const fn exemplars(self) -> Option<u32> {
         match self {
             Self::Gauge | Self::Sum => Some(5),
@@ -51,7 +51,7 @@ impl MetricKind {
     }
 }
 
-/// The field of each kind's message that holds data points.
+/// Field number of the data points in every type's message.
 pub(crate) const POINTS: u32 = 1;
 
 /// A view of an encoded `Metric`.
@@ -69,27 +69,27 @@ impl<'a> Metric<'a> {
         self.0
     }
 
-    /// Its name.
+    /// The name.
     pub fn name(self) -> &'a str {
         field::text(self.0, 1)
     }
 
-    /// What it measures, in words.
+    /// The description.
     pub fn description(self) -> &'a str {
         field::text(self.0, 2)
     }
 
-    /// In what, as UCUM writes it.
+    /// The unit in UCUM notation.
     pub fn unit(self) -> &'a str {
         field::text(self.0, 3)
     }
 
-    /// Its metadata.
+    /// The metadata attributes.
     pub fn metadata(self) -> Attributes<'a> {
         Attributes::new(self.0, 12)
     }
 
-    /// Its kind, `None` when it has no data or a kind newer than this reader.
+    /// The type, or `None` if the metric has no data or an unknown type.
     pub fn kind(self) -> Option<MetricKind> {
         self.data().last().map(|(kind, _)| kind)
     }
@@ -102,7 +102,7 @@ impl<'a> Metric<'a> {
         }
     }
 
-    /// Whether it is a sum that never falls.
+    /// Whether it is a monotonic sum.
     pub fn is_monotonic(self) -> bool {
         match self.data().last() {
             Some((MetricKind::Sum, data)) => field::varint(data, 3) != 0,
@@ -110,24 +110,24 @@ impl<'a> Metric<'a> {
         }
     }
 
-    /// Its data points.
+    /// The data points.
     pub fn points(self) -> impl Iterator<Item = DataPoint<'a>> + Clone {
         self.data().flat_map(|(kind, data)| {
             field::all(data, POINTS).map(move |message| DataPoint { kind, message })
         })
     }
 
-    /// How many data points it has.
+    /// Counts the data points.
     pub fn count_points(self) -> u64 {
         self.points().count() as u64
     }
 
-    /// The fields, for what has no accessor.
+    /// The raw fields.
     pub fn fields(self) -> Fields<'a> {
         Fields::new(self.0)
     }
 
-    /// The messages of the kinds: one, if the sender keeps the rules.
+    /// The data messages. A valid metric has exactly one.
     fn data(self) -> impl Iterator<Item = (MetricKind, &'a [u8])> + Clone {
         Fields::new(self.0).filter_map(|field| {
             let kind = MetricKind::from_field(field.number)?;
@@ -136,7 +136,7 @@ impl<'a> Metric<'a> {
     }
 }
 
-/// A view of an encoded data point, of whatever kind its metric is.
+/// A view of an encoded data point of any type.
 #[derive(Clone, Copy, Debug)]
 pub struct DataPoint<'a> {
     kind: MetricKind,
@@ -144,7 +144,7 @@ pub struct DataPoint<'a> {
 }
 
 impl<'a> DataPoint<'a> {
-    /// The kind of its metric, which says how its bytes are to be read.
+    /// The type of its metric.
     pub fn kind(self) -> MetricKind {
         self.kind
     }
@@ -154,17 +154,17 @@ impl<'a> DataPoint<'a> {
         self.message
     }
 
-    /// Its attributes.
+    /// The attributes.
     pub fn attributes(self) -> Attributes<'a> {
         Attributes::new(self.message, self.kind.attributes())
     }
 
-    /// When the interval began, in nanoseconds since 1970; 0 when unknown.
+    /// Start of the interval in Unix nanoseconds, or 0 if unknown.
     pub fn start_time_unix_nano(self) -> u64 {
         field::fixed64(self.message, 2)
     }
 
-    /// When it was measured, in nanoseconds since 1970.
+    /// The timestamp in Unix nanoseconds.
     pub fn time_unix_nano(self) -> u64 {
         field::fixed64(self.message, 3)
     }
@@ -184,7 +184,7 @@ impl<'a> DataPoint<'a> {
         numbers.last()
     }
 
-    /// Its flags; bit 0 says that there was no value.
+    /// The flags. Bit 0 means no recorded value.
     pub fn flags(self) -> u32 {
         let number = match self.kind {
             MetricKind::Gauge | MetricKind::Sum | MetricKind::Summary => 8,
@@ -193,7 +193,7 @@ impl<'a> DataPoint<'a> {
         field::varint(self.message, number) as u32
     }
 
-    /// The fields, for what has no accessor.
+    /// The raw fields.
     pub fn fields(self) -> Fields<'a> {
         Fields::new(self.message)
     }

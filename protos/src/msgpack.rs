@@ -1,10 +1,10 @@
-//! MessagePack, read value by value.
+//! A streaming MessagePack reader.
 
 use std::borrow::Cow;
 
 use crate::spans::{Elements, FormatError};
 
-/// How a value begins.
+/// The header of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Head {
     Nil,
@@ -12,7 +12,7 @@ pub(crate) enum Head {
     Int(i64),
     Uint(u64),
     Double(f64),
-    /// A text or bytes: some senders make no difference.
+    /// A string or binary, which some clients use interchangeably.
     Bytes(usize),
     Extension(u8, usize),
     List(u64),
@@ -20,7 +20,7 @@ pub(crate) enum Head {
 }
 
 impl Head {
-    /// Bytes that belong to the value and follow its head.
+    /// Payload bytes that follow the header.
     pub(crate) fn length(self) -> usize {
         match self {
             Self::Bytes(length) | Self::Extension(_, length) => length,
@@ -28,7 +28,7 @@ impl Head {
         }
     }
 
-    /// Values in it.
+    /// Number of nested values.
     pub(crate) fn elements(self) -> u64 {
         match self {
             Self::List(length) => length,
@@ -38,7 +38,7 @@ impl Head {
     }
 }
 
-/// The head of a value and its length; nothing if it is not there as a whole.
+/// Returns the next header and its length, or `None` if it is incomplete.
 pub(crate) fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>, FormatError> {
     let Some((first, rest)) = bytes.split_first() else {
         return Ok(None);
@@ -54,7 +54,7 @@ pub(crate) fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>, FormatError> {
         0x90..0xa0 => Some((Head::List(u64::from(first & 0xf)), 1)),
         0xa0..0xc0 => Some((Head::Bytes(usize::from(first & 0x1f)), 1)),
         0xc0 => Some((Head::Nil, 1)),
-        0xc1 => return Err(FormatError::new("0xc1 is no value of MessagePack")),
+        0xc1 => return Err(FormatError::new("invalid MessagePack marker 0xc1")),
         0xc2 | 0xc3 => Some((Head::Bool(*first == 0xc3), 1)),
         0xc4..=0xc6 => {
             sized(1 << (first - 0xc4)).map(|(length, head)| (Head::Bytes(length as usize), head))
@@ -88,7 +88,7 @@ pub(crate) fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>, FormatError> {
     Ok(found)
 }
 
-/// Takes values one after the other.
+/// Reads values in sequence.
 pub(crate) struct Reader<'a> {
     pub(crate) rest: &'a [u8],
     pub(crate) elements: Elements,
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], FormatError> {
         match self.head()? {
             Head::Bytes(length) => self.take(length),
-            _ => Err(FormatError::new("expected a text")),
+            _ => Err(FormatError::new("expected a string")),
         }
     }
 
@@ -126,5 +126,5 @@ impl<'a> Reader<'a> {
 }
 
 fn cut() -> FormatError {
-    FormatError::new("it ends too early")
+    FormatError::new("unexpected end of MessagePack data")
 }

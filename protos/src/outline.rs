@@ -1,8 +1,7 @@
-//! A request taken apart: its leaves (what is not cut further) and the wrappers around them.
-//!
-//! Every way to split a request is the same act: each leaf is given to a part, and a part is its
-//! leaves in their order, with the wrappers they lay in around them, each with its own fields (unknown
-//! ones included) once. Only what is a leaf, and to whom it is given, differs.
+//! Decomposes a request into leaves (the units of splitting) and the wrapper messages around them.
+//! Every split assigns each leaf to a part. A part consists of its leaves in order, inside copies
+//! of their wrappers, including unknown fields. Splits differ only in what a leaf is and how leaves
+//! are assigned.
 
 use std::ops::Range;
 
@@ -14,7 +13,7 @@ use crate::metric::{MetricKind, POINTS};
 use crate::resource::{ENTRIES, RESOURCES, SCOPES};
 use crate::varint;
 
-/// How finely a request is cut.
+/// The granularity of a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grain {
     /// Whole resources: `ResourceLogs`, `ResourceMetrics`, `ResourceSpans`.
@@ -23,39 +22,39 @@ pub enum Grain {
     Scope,
     /// Log records, metrics with all their points, spans.
     Entry,
-    /// Log records, data points, spans: what is counted.
+    /// Log records, data points or spans.
     Item,
 }
 
-/// The levels between a request and its leaves at most: resource, scope, metric, kind, point.
+/// Maximum depth of a leaf: resource, scope, metric, data, point.
 const LEVELS: usize = 5;
 
-/// The number of a wrapper.
+/// Index of a wrapper.
 type Index = u32;
 
 /// The request itself, which wraps everything.
 const ROOT: Index = 0;
 
-/// A message around leaves. Its number is its index in the outline, parents first.
+/// A message that contains leaves. Parents precede their children in the outline.
 struct Wrapper {
     parent: Index,
-    /// The number of the field that it is in its parent.
+    /// Its field number in its parent.
     field: u32,
-    /// Its own fields, those that lead to no leaf: a range of `Outline::own`.
+    /// Its fields that contain no leaves, as a range of `Outline::own`.
     own: Range<usize>,
     own_len: usize,
 }
 
-/// What is not cut further.
+/// An indivisible unit of a split.
 pub(crate) struct Leaf {
-    /// Whom it is given to.
+    /// The part it is assigned to.
     pub(crate) bucket: u64,
     parent: Index,
-    /// Its field in the body, with key and length.
+    /// Its range in the body, including tag and length.
     raw: Range<usize>,
 }
 
-/// The leaves of a body and their wrappers, as ranges of it.
+/// The leaves and wrappers of a body, as byte ranges.
 pub(crate) struct Outline<'a> {
     body: &'a [u8],
     grain: Grain,
@@ -66,7 +65,7 @@ pub(crate) struct Outline<'a> {
 }
 
 impl<'a> Outline<'a> {
-    /// Takes `body` apart. `assign` gives each leaf, by the content of its message, to a bucket.
+    /// Decomposes `body`. `assign` maps each leaf's content to a bucket.
     pub(crate) fn new(
         signal: Signal,
         body: &'a [u8],
@@ -85,8 +84,8 @@ impl<'a> Outline<'a> {
         outline
     }
 
-    /// Takes the message `content` apart, which is at `level` below the request. The schema has five
-    /// levels, so calling itself is bounded.
+    /// Decomposes the message `content` at depth `level`. The schema bounds the recursion to five
+    /// levels.
     fn open(
         &mut self,
         level: usize,
@@ -127,7 +126,7 @@ impl<'a> Outline<'a> {
         }
     }
 
-    /// The level of the leaves; the request is at level 0.
+    /// Depth of the leaves; the request is at depth 0.
     fn leaf_level(&self) -> usize {
         match (self.grain, self.signal) {
             (Grain::Resource, _) => 1,
@@ -137,17 +136,17 @@ impl<'a> Outline<'a> {
         }
     }
 
-    /// Where `part` is in the body.
+    /// Range of `part` in the body.
     fn range(&self, part: &[u8]) -> Range<usize> {
         let start = part.as_ptr() as usize - self.body.as_ptr() as usize;
         start..start + part.len()
     }
 
-    /// A bound on the bytes that a part grows by when `leaf` comes after `previous`, or first.
+    /// Upper bound on the bytes that `leaf` adds to a part after `previous`.
     pub(crate) fn growth(&self, previous: Option<&Leaf>, leaf: &Leaf) -> usize {
         let header = 1 + varint::len(self.body.len() as u64);
         let mut bytes = leaf.raw.len();
-        // All leaves are equally deep, so two of them meet when both go up in step.
+        // All leaves have the same depth, so ascending in step reaches the common ancestor.
         let (mut old, mut new) = (previous.map(|leaf| leaf.parent), leaf.parent);
         while old != Some(new) {
             let wrapper = &self.wrappers[new as usize];
@@ -161,10 +160,8 @@ impl<'a> Outline<'a> {
         bytes
     }
 
-    /// The request that holds `leaves`, some of this outline's in their order.
-    ///
-    /// A wrapper's length is known only when everything in it is laid down, so the request is laid
-    /// down from its end to its beginning.
+    /// Builds a request from `leaves`, an ordered subset of this outline's leaves.
+    /// The layout is computed back to front, because a wrapper's length depends on its content.
     pub(crate) fn assemble(&self, leaves: &[Leaf]) -> Bytes {
         let mut layout = Layout::default();
         let mut open: Vec<Open> = Vec::with_capacity(LEVELS);
@@ -183,7 +180,7 @@ impl<'a> Outline<'a> {
         layout.write(self.body)
     }
 
-    /// Closes the wrappers in `open` that are not around `index`, and opens those that are.
+    /// Closes the open wrappers that do not contain `index`, and opens those that do.
     fn move_to(&self, index: Index, open: &mut Vec<Open>, layout: &mut Layout) {
         let mut chain = [ROOT; LEVELS];
         let chain = &mut chain[..self.leaf_level()];
@@ -208,7 +205,7 @@ impl<'a> Outline<'a> {
         }));
     }
 
-    /// Lays down a wrapper's own fields and its key and length.
+    /// Adds a wrapper's own fields, tag and length to the layout.
     fn close(&self, open: &Open, layout: &mut Layout) {
         let wrapper = &self.wrappers[open.index as usize];
         for own in self.own[wrapper.own.clone()].iter().rev() {
@@ -220,7 +217,7 @@ impl<'a> Outline<'a> {
     }
 }
 
-/// Whether field `number` of a message at `level` below the request leads to leaves.
+/// Whether field `number` of a message at depth `level` contains leaves.
 pub(crate) fn leads_on(level: usize, number: u32) -> bool {
     match level {
         0 => number == RESOURCES,
@@ -231,7 +228,7 @@ pub(crate) fn leads_on(level: usize, number: u32) -> bool {
     }
 }
 
-/// A wrapper that is being laid down, with the bytes that lie behind its end.
+/// A wrapper being laid out, with the number of bytes that follow it.
 struct Open {
     index: Index,
     behind: usize,
@@ -247,7 +244,7 @@ struct Layout {
 enum Piece {
     /// A range of the body.
     Copy(Range<usize>),
-    /// The key of a field, and the length of its content.
+    /// A field's tag and content length.
     Header { key: u8, len: usize },
 }
 
@@ -261,7 +258,7 @@ impl Layout {
     }
 
     fn header(&mut self, field: u32, len: usize) {
-        // The fields that hold wrappers are below 16: their keys take one byte.
+        // Wrapper field numbers are below 16, so their tags take one byte.
         let key = (field as u8) << 3 | 2;
         self.len += 1 + varint::len(len as u64);
         self.pieces.push(Piece::Header { key, len });

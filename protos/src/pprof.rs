@@ -1,7 +1,6 @@
-//! Profiles in pprof's form, read and written on encoded bytes.
-//!
-//! A profile has types of values, samples (a stack of locations, a value of each type, labels), and
-//! tables of locations, functions and texts to which the others point.
+//! Reads and writes encoded pprof profiles.
+//! A profile has sample types, samples (a stack of locations, one value per type, and labels), and
+//! tables of locations, functions and strings that the samples refer to.
 
 mod delta;
 mod flame;
@@ -15,7 +14,7 @@ pub use delta::Delta;
 pub use flame::{Flame, Measured, measured};
 pub use maker::{Maker, Mapping, Times};
 
-/// Numbers of a profile's fields.
+/// Field numbers of `Profile`.
 const SAMPLE_TYPE: u32 = 1;
 const SAMPLE: u32 = 2;
 const MAPPING: u32 = 3;
@@ -26,10 +25,10 @@ const TIME: u32 = 9;
 const DURATION: u32 = 10;
 const PERIOD_TYPE: u32 = 11;
 
-/// Why bytes are no profile.
+/// A malformed profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
-    /// What is wrong, to be read behind "the profile".
+    /// The problem, phrased to follow "the profile".
     pub reason: &'static str,
 }
 
@@ -45,38 +44,36 @@ const fn malformed<T>(reason: &'static str) -> Result<T, Malformed> {
     Err(Malformed { reason })
 }
 
-/// Walks a profile once, without compression: whether it is one, and when it was taken, in nanoseconds
-/// since 1970; 0 if it does not say.
-///
+/// Validates an uncompressed profile. Returns its time in Unix nanoseconds, or 0 if it has none.
 /// # Errors
-/// If a message is cut off, or what every profile has is not there.
+/// Fails if a message is truncated or a required field is missing.
 pub fn check(profile: &[u8]) -> Result<u64, Malformed> {
     let seen = walk(profile)?;
     match seen {
-        Seen { rest: 1.., .. } => malformed("is cut off, or is none of pprof's form"),
+        Seen { rest: 1.., .. } => malformed("is truncated or not in pprof format"),
         Seen {
             has_type: false, ..
-        } => malformed("says of no value what it is"),
+        } => malformed("has no sample type"),
         Seen {
             has_text: false, ..
-        } => malformed("has no texts"),
+        } => malformed("has no string table"),
         Seen { time, .. } => Ok(time),
     }
 }
 
-/// Whether the first bytes of a longer text are those of a profile: most of them are whole fields, and one says what a
-/// value is. A profile may also begin otherwise.
+/// Whether `head` looks like the start of a profile: it is mostly complete fields and includes a
+/// sample type. A valid profile can fail this test.
 pub fn begins_well(head: &[u8]) -> bool {
     walk(head).is_ok_and(|seen| seen.has_type && seen.rest < head.len() / 2)
 }
 
-/// What the fields of a profile say, up to one that cannot be read.
+/// What was found before the first unreadable field.
 #[derive(Default)]
 struct Seen {
     has_type: bool,
     has_text: bool,
     time: u64,
-    /// Bytes from that one on.
+    /// Number of unread bytes.
     rest: usize,
 }
 
@@ -88,17 +85,17 @@ fn walk(mut profile: &[u8]) -> Result<Seen, Malformed> {
             (SAMPLE_TYPE | SAMPLE | MAPPING | LOCATION | FUNCTION, Value::Bytes(message)) => {
                 seen.has_type |= number == SAMPLE_TYPE;
                 if !is_whole(message) {
-                    return malformed("has a message that is cut off");
+                    return malformed("has a truncated message");
                 }
             }
             (TEXT, Value::Bytes(text)) => {
                 if !seen.has_text && !text.is_empty() {
-                    return malformed("has a first text that is not empty");
+                    return malformed("has a string table whose first entry is not empty");
                 }
                 seen.has_text = true;
             }
             (TIME, Value::Varint(value)) => seen.time = value,
-            (SAMPLE_TYPE..=TEXT, _) => return malformed("has a number where a message must be"),
+            (SAMPLE_TYPE..=TEXT, _) => return malformed("has a field with the wrong wire type"),
             _ => {}
         }
     }
@@ -106,7 +103,7 @@ fn walk(mut profile: &[u8]) -> Result<Seen, Malformed> {
     Ok(seen)
 }
 
-/// The first field of a profile, and what follows it. Nearly all are short messages or texts.
+/// Splits off the first field, with a fast path for short messages and strings.
 fn next(profile: &[u8]) -> Option<(u32, Value<'_>, &[u8])> {
     if let [key @ ..0x80, length @ ..0x80, rest @ ..] = profile
         && key & 7 == 2
@@ -118,7 +115,8 @@ fn next(profile: &[u8]) -> Option<(u32, Value<'_>, &[u8])> {
     Some((field.number, field.value, &profile[field.raw.len()..]))
 }
 
-/// Whether a message ends with its last field. Most of a profile is small numbers, which are stepped over unread.
+/// Whether a message ends on a field boundary. Small varints, which dominate profiles, are skipped
+/// without decoding.
 fn is_whole(mut message: &[u8]) -> bool {
     loop {
         message = match message {
@@ -150,7 +148,7 @@ mod tests {
     use super::{delta::tests::profile, *};
 
     #[test]
-    fn a_message_is_whole_where_its_fields_say_so() {
+    fn is_whole_matches_field_iterator() {
         const BYTES: [u8; 8] = [0, 1, 2, 0x08, 0x0a, 0x0d, 0x80, 0x88];
         for number in 0..8_usize.pow(6) {
             let bytes: [u8; 6] = std::array::from_fn(|at| BYTES[number >> (3 * at) & 7]);
@@ -162,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_told_from_other_bytes() {
+    fn invalid_profiles_are_rejected() {
         let good = profile(1, &[(&["main"], [1, 2, 3, 4])]);
         assert_eq!(check(&good), Ok(1));
         let mut ends = Vec::new();
@@ -173,12 +171,12 @@ mod tests {
             assert!(check(&good[..end]).is_err(), "cut at {end}");
         }
         for (bytes, reason) in [
-            (&b""[..], "no value"),
-            (b"main;work 7\n", "cut off"),
-            (b"\x08\x01", "a number"),
-            (b"\x32\x01a", "first text"),
-            (b"\x0a\x00", "no texts"),
-            (b"\x0a\x01\x08", "message that is cut off"),
+            (&b""[..], "no sample type"),
+            (b"main;work 7\n", "truncated"),
+            (b"\x08\x01", "wire type"),
+            (b"\x32\x01a", "first entry"),
+            (b"\x0a\x00", "no string table"),
+            (b"\x0a\x01\x08", "truncated message"),
         ] {
             let error = check(bytes).unwrap_err().to_string();
             assert!(error.contains(reason), "{bytes:?}: {error}");

@@ -1,24 +1,20 @@
-//! Prometheus on the wire: expositions of targets, and remote write.
-//!
-//! A series is kept as its encoded labels: the `labels` fields of remote write 1.0's `TimeSeries`,
-//! sorted, as they will be sent. So a sample of a known series costs a copy of those bytes and a few
-//! more:
-//!
+//! Prometheus wire formats: exposition and remote write.
+//! A series is stored as its encoded labels: the sorted `labels` fields of a remote write 1.0
+//! `TimeSeries`. Writing a sample for a known series is therefore little more than a copy:
 //! ```text
 //!   scraped bytes ── Parser ──▶ Entry: raw series bytes, value, timestamp, exemplar
 //!                                 │ looked up by the raw bytes; only if new: LabelSet ─▶ encoded
 //!                                 ▼
-//!   SeriesWriter ◀── encoded labels + sample         a write request as Corten keeps it
+//!   SeriesWriter ◀── encoded labels + sample         a write request in the internal format
 //!        │
-//!        ├─ as it is ─▶ remote write 1.0
+//!        ├─ unchanged ─▶ remote write 1.0
 //!        └─ v2::Translator ─▶ remote write 2.0
 //!
-//!   received request ── accept ──▶ the same form, without the series that break the rules
+//!   received request ── accept ──▶ the internal format, without invalid series
 //! ```
-//!
-//! The form in which Corten keeps series is `WriteRequest` of 1.0 with the fields that 2.0 added where
-//! 1.0 has none (`start_timestamp`). Receivers of 1.0 skip those, requests merge by being put behind
-//! each other ([`merge`](crate::merge)), and nothing that came in is lost.
+//! The internal format is the 1.0 `WriteRequest` plus the fields that only 2.0 has
+//! (`start_timestamp`). 1.0 receivers ignore those fields, requests merge by concatenation
+//! ([`merge`](crate::merge)), and no information is lost.
 
 mod accept;
 mod cut;
@@ -55,12 +51,10 @@ pub use translate::{Translator, families_of};
 pub use view::{ExemplarView, HistogramView, SampleView, SeriesView, metadata, series};
 pub use write::{Metadata, Parts, SeriesWriter};
 
-/// The value that says that a series has ended. It is one of many bit patterns that are not a number,
-/// so it must be copied and compared as bits.
+/// The staleness marker. It is a NaN, so it must be copied and compared as bits.
 pub const STALE_NAN: u64 = 0x7ff0_0000_0000_0002;
 
-/// A native histogram that says that its series has ended, as it does by its sum: encoded as remote
-/// write has it, without its times.
+/// A native histogram staleness marker (a stale sum), encoded for remote write without timestamps.
 pub const STALE_HISTOGRAM: [u8; 13] = {
     let bits = STALE_NAN.to_le_bytes();
     [
@@ -69,13 +63,13 @@ pub const STALE_HISTOGRAM: [u8; 13] = {
     ]
 };
 
-/// The one bit pattern for values that are not a number and mean nothing more.
+/// The canonical NaN for ordinary sample values.
 pub const NORMAL_NAN: u64 = 0x7ff8_0000_0000_0001;
 
-/// The label that holds a series' name.
+/// The metric name label.
 pub const NAME: &str = "__name__";
 
-/// Whether a value is the marker for the end of a series.
+/// Whether a value is the staleness marker.
 pub fn is_stale(value: f64) -> bool {
     value.to_bits() == STALE_NAN
 }

@@ -1,32 +1,30 @@
-//! Pyroscope's push request, read and written on encoded bytes: series of profiles with their labels.
+//! Reads and writes encoded Pyroscope push requests.
 
 use crate::{
     field::{self, Fields, Value, write_bytes},
     varint,
 };
 
-/// Numbers of the fields of a series.
+/// Field numbers of a series.
 const LABEL: u32 = 1;
 const SAMPLE: u32 = 2;
 
-/// Profiles under one set of labels, in an encoded request.
+/// The profiles that share a label set in an encoded request.
 #[derive(Clone, Copy, Debug)]
 pub struct Series<'a>(&'a [u8]);
 
 /// A profile in an encoded request.
 #[derive(Clone, Copy, Debug)]
 pub struct Profile<'a> {
-    /// What its sender calls it; may be empty.
+    /// The client's ID for the profile; may be empty.
     pub id: &'a str,
-    /// The profile in pprof's form, compressed or not.
+    /// The pprof profile, optionally compressed.
     pub bytes: &'a [u8],
 }
 
-/// Walks a request once: whether it is one. What is found good here is read without errors by
-/// [`series`].
-///
+/// Validates a request. [`series`] assumes a validated request.
 /// # Errors
-/// A sentence, if a message is cut off or is something else.
+/// Fails if a message is truncated or a field has the wrong wire type.
 pub fn check(request: &[u8]) -> Result<(), &'static str> {
     messages(request, &[1], |series| {
         messages(series, &[LABEL, SAMPLE], |inner| {
@@ -47,10 +45,10 @@ fn messages(
     {
         match field.value {
             Value::Bytes(inner) => each(inner)?,
-            _ => return Err("the push request has a number where a message must be"),
+            _ => return Err("the push request has a field with the wrong wire type"),
         }
     }
-    let cut_off = "the push request has a message that is cut off";
+    let cut_off = "the push request has a truncated message";
     fields.finish().map_err(|_| cut_off)
 }
 
@@ -60,7 +58,7 @@ pub fn series(request: &[u8]) -> impl Iterator<Item = Series<'_>> {
 }
 
 impl<'a> Series<'a> {
-    /// Names and values of its labels. What is no UTF-8 is empty.
+    /// Label names and values. Invalid UTF-8 reads as an empty string.
     pub fn labels(self) -> impl Iterator<Item = (&'a str, &'a str)> + Clone {
         field::all(self.0, LABEL).map(|label| (field::text(label, 1), field::text(label, 2)))
     }
@@ -74,7 +72,7 @@ impl<'a> Series<'a> {
     }
 }
 
-/// The request with one profile.
+/// Encodes a request with one profile.
 pub fn write<'l>(
     labels: impl Iterator<Item = (&'l str, &'l str)>,
     profile: &Profile<'_>,
@@ -86,7 +84,7 @@ pub fn write<'l>(
         write_bytes(&mut label, 2, value.as_bytes());
         write_bytes(&mut series, LABEL, &label);
     }
-    // The profile is large: it is copied once, behind lengths that are known before.
+    // Lengths are computed first so that the large profile is copied only once.
     let sized = |length: usize| 1 + varint::len(length as u64) + length;
     let id = if profile.id.is_empty() {
         0
@@ -115,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_comes_back_as_it_was() {
+    fn profile_round_trips() {
         let labels = [("__name__", "process_cpu"), ("service_name", "a")];
         for (id, bytes) in [("7f", vec![7; 300]), ("", Vec::new())] {
             let profile = Profile { id, bytes: &bytes };
@@ -134,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_off_request_is_found_out() {
+    fn truncated_requests_are_rejected() {
         let profile = Profile {
             id: "x",
             bytes: b"profile",

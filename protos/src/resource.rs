@@ -1,8 +1,6 @@
-//! The skeleton that all signals share: a request holds resources, a resource holds scopes, a scope
-//! holds entries (log records, metrics, spans).
-//!
-//! `ResourceLogs`, `ResourceMetrics` and `ResourceSpans` have the same field numbers, and so have
-//! their scopes, so one view serves all three.
+//! Zero-copy views of the structure that all signals share: resources contain scopes, and scopes
+//! contain entries (log records, metrics or spans).
+//! The three signals use the same field numbers at these levels, so one view serves all.
 
 use crate::attribute::{AttributeValue, Attributes};
 use crate::field::{self, Fields};
@@ -21,8 +19,8 @@ pub fn resources(body: &[u8]) -> impl Iterator<Item = Resource<'_>> + Clone {
     field::all(body, RESOURCES).map(Resource::new)
 }
 
-/// Log records, data points or spans of a request: what [`Counts::items`](crate::Counts::items) says,
-/// without the rest of the walk.
+/// Counts the log records, data points or spans of a request. This equals
+/// [`Counts::items`](crate::Counts::items) but skips validation.
 pub fn count_items(signal: Signal, body: &[u8]) -> u64 {
     resources(body)
         .flat_map(|resource| resource.scopes())
@@ -55,7 +53,7 @@ impl<'a> Resource<'a> {
         self.0
     }
 
-    /// The encoded `Resource` within: what identifies the sender. Empty when absent.
+    /// The encoded `Resource`, or empty if absent.
     pub fn identity(self) -> &'a [u8] {
         field::bytes(self.0, 1).unwrap_or_default()
     }
@@ -77,12 +75,12 @@ impl<'a> Resource<'a> {
         field::all(self.0, SCOPES).map(Scope::new)
     }
 
-    /// The schema that the resource follows.
+    /// The schema URL.
     pub fn schema_url(self) -> &'a str {
         field::text(self.0, 3)
     }
 
-    /// The fields, for what has no accessor.
+    /// The raw fields.
     pub fn fields(self) -> Fields<'a> {
         Fields::new(self.0)
     }
@@ -113,7 +111,7 @@ impl<'a> Scope<'a> {
         field::text(self.identity(), 2)
     }
 
-    /// The encoded `InstrumentationScope` within. Empty when absent.
+    /// The encoded `InstrumentationScope`, or empty if absent.
     pub fn identity(self) -> &'a [u8] {
         field::bytes(self.0, 1).unwrap_or_default()
     }
@@ -123,7 +121,7 @@ impl<'a> Scope<'a> {
         field::all(self.0, 1).flat_map(|scope| Attributes::new(scope, 3))
     }
 
-    /// Attributes of the scope that its source left out.
+    /// Number of scope attributes that the source dropped.
     pub fn dropped_attributes_count(self) -> u32 {
         field::varint(self.identity(), 4) as u32
     }
@@ -133,12 +131,12 @@ impl<'a> Scope<'a> {
         field::all(self.0, ENTRIES)
     }
 
-    /// The schema that the entries follow.
+    /// The schema URL.
     pub fn schema_url(self) -> &'a str {
         field::text(self.0, 3)
     }
 
-    /// The fields, for what has no accessor.
+    /// The raw fields.
     pub fn fields(self) -> Fields<'a> {
         Fields::new(self.0)
     }

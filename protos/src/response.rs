@@ -1,33 +1,32 @@
-//! What an OTLP server answers: all taken, or how much was not.
-//!
-//! The three response messages differ in names only, and the names are not on the wire. The empty
-//! response of full success is zero bytes long.
+//! OTLP export responses: full or partial success.
+//! The three signals' response messages are identical on the wire. Full success is an empty
+//! message.
 
 use bytes::Bytes;
 
 use crate::field::{Fields, Value};
 use crate::{WireError, varint};
 
-/// The encoded response that says that everything was taken.
+/// The encoded full-success response.
 pub const SUCCESS: Bytes = Bytes::new();
 
-/// The answer to a request that was taken in part, or with a warning. Clients do not retry after it,
-/// so what is counted here is lost to them.
+/// The response to a request that was partly accepted, or accepted with a warning. Clients do not
+/// retry the rejected items.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartialSuccess {
-    /// Log records, data points or spans that were refused. With 0, `message` is a warning.
+    /// Number of rejected log records, data points or spans. If 0, `message` is a warning.
     pub rejected: i64,
-    /// Why, for the developer who reads it.
+    /// A human-readable explanation.
     pub message: String,
 }
 
 impl PartialSuccess {
-    /// Whether it says no more than [`SUCCESS`].
+    /// Whether it is equivalent to [`SUCCESS`].
     pub fn is_empty(&self) -> bool {
         self.rejected == 0 && self.message.is_empty()
     }
 
-    /// The encoded response with this in it; [`SUCCESS`] when there is nothing to say.
+    /// Encodes the response. An empty one becomes [`SUCCESS`].
     pub fn encode(&self) -> Bytes {
         if self.is_empty() {
             return SUCCESS;
@@ -50,12 +49,10 @@ impl PartialSuccess {
         response.into()
     }
 
-    /// Reads an encoded response. What backends answer is theirs, so unknown fields are passed over,
-    /// and text that is not UTF-8 is mended instead of refused: the data was taken either way.
-    ///
+    /// Decodes a response leniently, skipping unknown fields and replacing invalid UTF-8, because
+    /// the backend has accepted the data either way.
     /// # Errors
-    ///
-    /// When it is not a protobuf message at all.
+    /// Fails if it is not a protobuf message.
     pub fn decode(response: &[u8]) -> Result<Self, WireError> {
         let mut partial = Self::default();
         let mut outer = Fields::new(response);
@@ -86,7 +83,7 @@ mod tests {
         Message,
     };
 
-    /// What the three generated types make of the same answer.
+    /// Encodes the same response with each signal's generated type.
     fn by_prost(rejected: i64, message: &str) -> [Vec<u8>; 3] {
         let error_message = message.to_owned();
         [
@@ -115,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_those_of_every_signal() {
+    fn encoding_matches_all_signals() {
         for (rejected, message) in [(3, "too old"), (0, "warning"), (-1, ""), (i64::MAX, "é")] {
             let partial = PartialSuccess {
                 rejected,
@@ -129,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn full_success_takes_no_bytes() {
+    fn full_success_is_empty() {
         assert_eq!(PartialSuccess::default().encode(), SUCCESS);
         for response in [&[][..], &[0x0a, 0]] {
             assert!(PartialSuccess::decode(response).unwrap().is_empty());
@@ -137,14 +134,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_answer_is_no_success() {
+    fn malformed_response_is_an_error() {
         for response in [&b"<html>"[..], &[0x0a, 5, 8], &[0x0a, 2, 0x12, 9]] {
             assert!(PartialSuccess::decode(response).is_err(), "{response:?}");
         }
     }
 
     #[test]
-    fn a_message_in_another_encoding_is_mended() {
+    fn invalid_utf8_in_message_is_replaced() {
         let partial = PartialSuccess::decode(&[0x0a, 3, 0x12, 1, 0xe9]).unwrap();
         assert_eq!(partial.message, "\u{fffd}");
     }

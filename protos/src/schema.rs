@@ -1,8 +1,6 @@
-//! OTLP's and remote write's messages as tables: what number, name and type each field has.
-//!
-//! The walk, the JSON forms and the paths in errors are all driven by these tables, so that a field is
-//! stated once. They are checked against the generated types by the differential tests: a field that
-//! is missing here is an unknown one to the walk, and its mistakes would pass.
+//! Schema tables for OTLP and remote write: the number, name and type of each field.
+//! The validator, the JSON conversion and error paths all use these tables. Differential tests
+//! compare them with the generated types, because a missing field would go unvalidated.
 
 mod enums;
 mod tables;
@@ -68,7 +66,7 @@ pub(crate) enum Name {
 }
 
 impl Name {
-    /// Every message type, each at its own number.
+    /// All message types, indexed by discriminant.
     pub(crate) const ALL: [Self; 52] = [
         Self::LogsRequest,
         Self::ResourceLogs,
@@ -133,7 +131,7 @@ impl Name {
         }
     }
 
-    /// What a server answers to a request of `signal`.
+    /// The response message of `signal`.
     pub(crate) const fn response(signal: Signal) -> Self {
         match signal {
             Signal::Logs => Self::LogsResponse,
@@ -142,7 +140,7 @@ impl Name {
         }
     }
 
-    /// Its fields, in the order of their numbers.
+    /// Its fields, sorted by number.
     pub(crate) const fn fields(self) -> &'static [Field] {
         tables::fields(self)
     }
@@ -152,14 +150,14 @@ impl Name {
         self.fields().iter().find(|field| field.number == number)
     }
 
-    /// The field that JSON calls `key`: the name in lower camel case, or as it is in the schema.
+    /// Looks up a field by its lowerCamelCase or snake_case name.
     pub(crate) fn field_by_key(self, key: &str) -> Option<&'static Field> {
         self.fields()
             .iter()
             .find(|field| field.name == key || field.camel().eq(key.bytes()))
     }
 
-    /// The fields without which no backend takes one of these.
+    /// The fields that backends require.
     pub(crate) const fn identity(self) -> &'static [u32] {
         match self {
             // Trace id and span id.
@@ -170,7 +168,7 @@ impl Name {
         }
     }
 
-    /// Whether one of these is one item of its signal.
+    /// Whether this message counts as one item.
     pub(crate) const fn is_item(self) -> bool {
         matches!(
             self,
@@ -185,7 +183,7 @@ impl Name {
         )
     }
 
-    /// Whether it is what requests hold at the top.
+    /// Whether this message is a top-level element of a request.
     pub(crate) const fn is_resource(self) -> bool {
         matches!(
             self,
@@ -202,14 +200,14 @@ impl Name {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Field {
     pub(crate) number: u32,
-    /// The name in the `.proto` file, in snake case. The JSON name is the same in lower camel case.
+    /// The snake_case name from the `.proto` file.
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
     pub(crate) label: Label,
 }
 
 impl Field {
-    /// The bytes of its name in JSON.
+    /// The bytes of its lowerCamelCase JSON name.
     pub(crate) fn camel(&self) -> impl Iterator<Item = u8> + use<> {
         let mut upper = false;
         self.name.bytes().filter_map(move |byte| {
@@ -223,16 +221,16 @@ impl Field {
     }
 }
 
-/// How often a field may be there, and whether its default value is written.
+/// The cardinality and presence of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Label {
-    /// Once; a default value is the same as absence and is not written.
+    /// Singular with implicit presence: the default value is omitted.
     Single,
-    /// Once; a default value differs from absence.
+    /// Singular with explicit presence.
     Optional,
-    /// One of a group of which the last one counts. No message has two groups.
+    /// A oneof member. No message has more than one oneof.
     Oneof,
-    /// Any number of times.
+    /// Repeated.
     Repeated,
 }
 
@@ -246,7 +244,7 @@ pub(crate) enum Kind {
     Uint64,
     Sint32,
     Sint64,
-    /// The names of its values, each at its number.
+    /// An enum, with its value names indexed by number.
     Enum(&'static [&'static str]),
     Fixed32,
     Fixed64,
@@ -254,13 +252,13 @@ pub(crate) enum Kind {
     Double,
     Text,
     Bytes,
-    /// Bytes that JSON shows in hexadecimal: trace and span ids. So many, or none.
+    /// A trace or span ID of this length, hexadecimal in JSON.
     Id(u8),
     Message(Name),
 }
 
 impl Kind {
-    /// The wire type of one value: 0 varint, 1 eight bytes, 2 length and bytes, 5 four bytes.
+    /// The wire type of one value: 0 varint, 1 fixed64, 2 length-delimited, 5 fixed32.
     pub(crate) const fn wire_type(self) -> u8 {
         match self {
             Self::Bool
@@ -300,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_are_in_order() {
+    fn tables_are_sorted() {
         for (index, name) in Name::ALL.into_iter().enumerate() {
             assert_eq!(name as usize, index);
             assert!(

@@ -1,10 +1,9 @@
-//! The kinds of telemetry that a request can carry, one kind for each request.
+//! The OTLP signals.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A kind of telemetry. Each has its own request message, and all have the same skeleton: resources
-/// hold scopes, scopes hold entries.
+/// A telemetry signal. Each request carries exactly one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Signal {
     /// Log records.
@@ -16,7 +15,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// Every signal, in the order of their names.
+    /// All signals in alphabetical order.
     pub const ALL: [Self; 3] = [Self::Logs, Self::Metrics, Self::Traces];
 
     /// The name in configuration, metrics and paths: `logs`, `metrics`, `traces`.
@@ -28,7 +27,7 @@ impl Signal {
         }
     }
 
-    /// Where OTLP/HTTP servers take it, behind their base URL.
+    /// The OTLP/HTTP path, relative to the base URL.
     pub const fn http_path(self) -> &'static str {
         match self {
             Self::Logs => "/v1/logs",
@@ -37,7 +36,7 @@ impl Signal {
         }
     }
 
-    /// The method of OTLP/gRPC servers that takes it.
+    /// The OTLP/gRPC method path.
     pub const fn grpc_path(self) -> &'static str {
         match self {
             Self::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
@@ -46,7 +45,7 @@ impl Signal {
         }
     }
 
-    /// What one item of it is called, in the plural: `log records`, `data points`, `spans`.
+    /// The plural name of its items: `log records`, `data points`, `spans`.
     pub const fn items(self) -> &'static str {
         match self {
             Self::Logs => "log records",
@@ -62,7 +61,7 @@ impl fmt::Display for Signal {
     }
 }
 
-/// A name that is no signal's.
+/// An unknown signal name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownSignal(String);
 
@@ -94,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_back() {
+    fn names_round_trip() {
         for signal in Signal::ALL {
             assert_eq!(signal.to_string().parse(), Ok(signal));
         }

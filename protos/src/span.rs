@@ -1,4 +1,4 @@
-//! A span, read in place.
+//! Zero-copy view of a span.
 
 use crate::attribute::Attributes;
 use crate::field::{self, Fields, Value};
@@ -18,7 +18,7 @@ impl<'a> Span<'a> {
         self.0
     }
 
-    /// What most readers want of it, in one pass over its fields.
+    /// Reads the commonly used fields in one pass.
     pub fn head(self) -> SpanHead<'a> {
         let mut head = SpanHead::default();
         for field in self.fields() {
@@ -36,17 +36,17 @@ impl<'a> Span<'a> {
         head
     }
 
-    /// The trace it belongs to: 16 bytes if the sender keeps the rules, empty when absent.
+    /// The trace ID: 16 bytes if valid, empty if absent.
     pub fn trace_id(self) -> &'a [u8] {
         field::bytes(self.0, 1).unwrap_or_default()
     }
 
-    /// Its own id: 8 bytes if the sender keeps the rules.
+    /// The span ID: 8 bytes if valid.
     pub fn span_id(self) -> &'a [u8] {
         field::bytes(self.0, 2).unwrap_or_default()
     }
 
-    /// The id of its parent, empty for a root.
+    /// The parent span ID, empty for a root span.
     pub fn parent_span_id(self) -> &'a [u8] {
         field::bytes(self.0, 4).unwrap_or_default()
     }
@@ -66,12 +66,12 @@ impl<'a> Span<'a> {
         field::varint(self.0, 6) as i32
     }
 
-    /// When it began, in nanoseconds since 1970.
+    /// Start time in Unix nanoseconds.
     pub fn start_time_unix_nano(self) -> u64 {
         field::fixed64(self.0, 7)
     }
 
-    /// When it ended, in nanoseconds since 1970.
+    /// End time in Unix nanoseconds.
     pub fn end_time_unix_nano(self) -> u64 {
         field::fixed64(self.0, 8)
     }
@@ -96,7 +96,7 @@ impl<'a> Span<'a> {
         field::bytes(self.0, 15).map_or(0, |status| field::varint(status, 3) as i32)
     }
 
-    /// What the status says in words.
+    /// The status message.
     pub fn status_message(self) -> &'a str {
         field::bytes(self.0, 15).map_or("", |status| field::text(status, 2))
     }
@@ -106,16 +106,16 @@ impl<'a> Span<'a> {
         field::fixed32(self.0, 16)
     }
 
-    /// The fields, for what has no accessor.
+    /// The raw fields.
     pub fn fields(self) -> Fields<'a> {
         Fields::new(self.0)
     }
 }
 
-/// What a span is and how long it took.
+/// The commonly used fields of a span.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpanHead<'a> {
-    /// Its own id: 8 bytes if the sender keeps the rules.
+    /// The span ID: 8 bytes if valid.
     pub span_id: &'a [u8],
     /// The W3C trace state.
     pub trace_state: &'a str,
@@ -123,9 +123,9 @@ pub struct SpanHead<'a> {
     pub name: &'a str,
     /// `SpanKind` as its number.
     pub kind: i32,
-    /// When it began, in nanoseconds since 1970.
+    /// Start time in Unix nanoseconds.
     pub start_time_unix_nano: u64,
-    /// When it ended, in nanoseconds since 1970.
+    /// End time in Unix nanoseconds.
     pub end_time_unix_nano: u64,
     /// `StatusCode` as its number: 0 unset, 1 ok, 2 error.
     pub status_code: i32,
@@ -140,7 +140,7 @@ mod tests {
     };
 
     #[test]
-    fn the_head_is_what_the_accessors_say() {
+    fn head_matches_accessors() {
         let mut encoded = Decoded {
             span_id: vec![1; 8],
             trace_state: "a=b".to_owned(),
@@ -155,7 +155,7 @@ mod tests {
             ..Decoded::default()
         }
         .encode_to_vec();
-        // Of several values of a field the last one counts.
+        // The last value of a duplicate field wins.
         let last = Decoded {
             name: "last".to_owned(),
             ..Decoded::default()

@@ -1,4 +1,5 @@
-//! A request made of single spans, log records or metrics, for formats in which each says by itself where it comes from.
+//! Shared building blocks of the translators: errors, limits, and a builder that groups items by
+//! resource and scope.
 
 use indexmap::IndexMap;
 use opentelemetry_proto::tonic::{
@@ -352,7 +353,7 @@ pub(crate) fn attribute(key: String, value: Value) -> KeyValue {
     }
 }
 
-/// The code of a span's status, as HTTP's tells it.
+/// Maps an HTTP status code to a span status code.
 pub(crate) fn status_of_http(code: i64) -> i32 {
     match code {
         100..400 => UNSET,
@@ -360,7 +361,7 @@ pub(crate) fn status_of_http(code: i64) -> i32 {
     }
 }
 
-/// The codes of a span's status.
+/// Span status codes.
 pub(crate) const UNSET: i32 = 0;
 pub(crate) const OK: i32 = 1;
 pub(crate) const ERROR: i32 = 2;

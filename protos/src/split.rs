@@ -1,11 +1,9 @@
-//! One request, several: by owner, by count, by size.
-//!
-//! Nothing is decoded. A part copies the bytes of what it holds and writes new lengths around them;
-//! the fields of the wrappers (resource, scope, a metric's name and temporality, unknown fields) are in
-//! every part that needs them, once. A request that turns out to be one part is handed back as it is.
-//!
-//! Wrappers without anything in them go into no part. Bodies must have passed
-//! [`check`](crate::check): what follows a broken field would be in no part either.
+//! Splits an encoded request by key, item count or size.
+//! Nothing is decoded. Each part copies its items and the enclosing fields it needs (resource,
+//! scope, metric name and temporality, unknown fields). A request that fits in one part is returned
+//! unchanged.
+//! Empty resources and scopes are dropped. Bodies must have passed [`check`](crate::check); data
+//! after a malformed field would be lost.
 
 use std::num::NonZeroU64;
 
@@ -14,10 +12,10 @@ use bytes::Bytes;
 use crate::outline::{Grain, Leaf, Outline};
 use crate::{Signal, count_items};
 
-/// A request that was cut out of another.
+/// One part of a split request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Whom it was given to, or which one it is, from 0.
+    /// The part's key, or its index starting at 0.
     pub bucket: u64,
     /// Log records, data points or spans in it.
     pub items: u64,
@@ -25,12 +23,11 @@ pub struct Part {
     pub body: Bytes,
 }
 
-/// Splits a request by `key`, which is asked once for each piece of the size `grain` and sees the
-/// content of its message: a [`Resource`](crate::Resource), a [`LogRecord`](crate::LogRecord), a
-/// [`Metric`](crate::Metric), a [`Span`](crate::Span), or a data point. The parts are ordered by key,
-/// and a part keeps the order of the request.
-///
-/// Wrappers are written once for each part, so keys should be few: members of a ring, not traces.
+/// Splits a request by `key`, which is called with the content of each message at `grain`: a
+/// [`Resource`](crate::Resource), [`LogRecord`](crate::LogRecord), [`Metric`](crate::Metric),
+/// [`Span`](crate::Span) or data point. Parts are sorted by key and preserve item order.
+/// Resources and scopes are repeated in every part, so keys should have low cardinality, such as
+/// ring members.
 pub fn split<'a>(
     signal: Signal,
     body: &'a Bytes,
@@ -38,13 +35,13 @@ pub fn split<'a>(
     mut key: impl FnMut(&'a [u8]) -> u64,
 ) -> Vec<Part> {
     let mut outline = Outline::new(signal, body, grain, &mut key);
-    // Stable, so that each part keeps its order.
+    // A stable sort preserves item order within each part.
     outline.leaves.sort_by_key(|leaf| leaf.bucket);
     parts(signal, body, &outline)
 }
 
-/// Cuts a request into parts of at most `items_max` log records, data points or spans. A metric may be
-/// cut between its points.
+/// Splits a request into parts of at most `items_max` log records, data points or spans. A metric
+/// may be split between points.
 pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<Part> {
     let mut items = 0;
     let outline = Outline::new(signal, body, Grain::Item, &mut |_| {
@@ -54,8 +51,8 @@ pub fn split_items(signal: Signal, body: &Bytes, items_max: NonZeroU64) -> Vec<P
     parts(signal, body, &outline)
 }
 
-/// Cuts a request into parts of at most `bytes_max` bytes, as few as a single pass finds. A part with
-/// one item may be larger, because an item is not cut.
+/// Greedily splits a request into parts of at most `bytes_max` bytes. A part with a single item may
+/// be larger.
 pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<Part> {
     let mut outline = Outline::new(signal, body, Grain::Item, &mut |_| 0);
     if body.len() <= bytes_max {
@@ -78,11 +75,11 @@ pub fn split_bytes(signal: Signal, body: &Bytes, bytes_max: usize) -> Vec<Part> 
     for (leaf, bucket) in outline.leaves.iter_mut().zip(buckets) {
         leaf.bucket = bucket;
     }
-    // Even a single part is assembled: without its empty wrappers it is small enough.
+    // Even a single part is reassembled, because dropping empty wrappers is what makes it fit.
     assemble(signal, &outline)
 }
 
-/// One part for each run of leaves with the same bucket. A single part is the request as it is.
+/// Builds one part per run of leaves in the same bucket. A single part is the original request.
 fn parts(signal: Signal, body: &Bytes, outline: &Outline<'_>) -> Vec<Part> {
     match (outline.leaves.first(), outline.leaves.last()) {
         (Some(first), Some(last)) if first.bucket == last.bucket => vec![Part {

@@ -1,4 +1,4 @@
-//! Events of Splunk's HTTP Event Collector (HEC) as OTLP, as the Collector's receiver translates them.
+//! Translates Splunk HTTP Event Collector (HEC) events to OTLP, matching the Collector's receiver.
 
 use std::fmt;
 
@@ -18,29 +18,29 @@ use crate::{
     spans::{Elements, FormatError, Spans, attribute},
 };
 
-/// Fields whose names begin like this hold the values of metrics.
+/// Prefix of the fields that hold metric values.
 const METRIC: &str = "metric_name:";
 
-/// Levels of objects and lists that an event may have.
+/// Maximum nesting depth of an event.
 const LEVELS: u32 = 50;
 
-/// What is known of events beside themselves.
+/// Translation options.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Under which attributes host, source, sourcetype and index are kept.
+    /// Attribute names for host, source, sourcetype and index.
     pub names: [String; 4],
-    /// Attributes that all resources get.
+    /// Attributes added to every resource.
     pub added: Vec<(String, String)>,
-    /// The present time, in nanoseconds since 1970.
+    /// The current time in Unix nanoseconds.
     pub now: u64,
 }
 
-/// Events of one signal.
+/// The translated events of one signal.
 #[derive(Clone, Debug, Default)]
 pub struct Events {
-    /// The request.
+    /// The encoded OTLP request.
     pub body: Vec<u8>,
-    /// Whether there are events of the other signal.
+    /// Whether the body also has events of the other signal.
     pub has_others: bool,
     /// Number of metric values that were skipped because they are missing or not numeric.
     pub dropped: u64,
@@ -48,11 +48,11 @@ pub struct Events {
     pub reason: Option<FormatError>,
 }
 
-/// Why a request cannot be taken, as Splunk says it.
+/// A rejected request, with Splunk's status code and message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: Reason,
-    /// Which event is at fault, from 0 on.
+    /// Index of the invalid event, starting at 0.
     event: usize,
 }
 
@@ -71,7 +71,7 @@ impl Failure {
         matches!(&self.reason, Reason::Format(error) if error.is_memory_limit())
     }
 
-    /// The number that clients know it by.
+    /// The HEC status code.
     pub fn code(&self) -> u32 {
         match self.reason {
             Reason::NoData => 5,
@@ -82,7 +82,7 @@ impl Failure {
         }
     }
 
-    /// The sentence that belongs to the number.
+    /// The HEC status message.
     pub fn text(&self) -> &'static str {
         match self.reason {
             Reason::NoData => "No data",
@@ -93,7 +93,7 @@ impl Failure {
         }
     }
 
-    /// Which event is at fault, from 0 on.
+    /// Index of the invalid event, starting at 0.
     pub fn event(&self) -> usize {
         self.event
     }
@@ -134,16 +134,15 @@ impl From<JsonError> for Reason {
 struct Event {
     /// Host, source, sourcetype and index.
     origin: [String; 4],
-    /// In nanoseconds since 1970.
+    /// Unix nanoseconds.
     time: Option<u64>,
     event: Option<Value>,
     fields: Vec<(String, Value)>,
 }
 
-/// Translates events, which follow each other or stand in a list, into a request with those of one signal.
-///
+/// Translates the events of one signal. Events are either concatenated or in an array.
 /// # Errors
-/// If one of them is malformed, or all together are over `budget`.
+/// Fails if an event is malformed or `budget` is exceeded.
 pub fn events(
     signal: Signal,
     body: &[u8],
@@ -195,9 +194,8 @@ pub fn events(
     })
 }
 
-/// Translates a text into a request of log records: one, or one for each line that is not empty. `origin` says host,
-/// source, sourcetype and index, and `time` when it was, in nanoseconds since 1970.
-///
+/// Translates a raw body into one log record, or one per non-empty line. `origin` holds host,
+/// source, sourcetype and index, and `time` is in Unix nanoseconds.
 /// # Errors
 /// Fails if the body is empty or exceeds `budget`.
 pub fn raw(
@@ -371,7 +369,7 @@ impl Event {
     }
 }
 
-/// Whether a value has others in it that are no scalars.
+/// Whether a value is a map or contains maps or arrays.
 fn is_nested(value: &Value) -> bool {
     match value {
         Value::KvlistValue(_) => true,
@@ -413,7 +411,7 @@ fn number_of(value: &Value) -> Option<number_data_point::Value> {
     }
 }
 
-/// Seconds since 1970 as a number or a text, in nanoseconds.
+/// Reads a Unix timestamp from a number or string, as nanoseconds.
 fn time(parser: &mut Parser<'_>) -> Result<Option<u64>, Reason> {
     if parser.null()? {
         return Ok(None);
@@ -435,7 +433,7 @@ pub fn nanoseconds(text: &str) -> Option<u64> {
     let (seconds, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if seconds.is_empty() || !is_digits(seconds) || !is_digits(fraction) {
-        // As in 1.6e9.
+        // Exponent notation, such as 1.6e9.
         return lenient::float_timestamp(text.trim().parse().ok()?);
     }
     let fraction: String = fraction
@@ -448,7 +446,7 @@ pub fn nanoseconds(text: &str) -> Option<u64> {
     (seconds * unit).checked_add(fraction.parse::<u64>().ok()? * unit / SECOND)
 }
 
-/// Any value; nothing for `null`.
+/// Reads any value. Returns `None` for `null`.
 fn value(
     parser: &mut Parser<'_>,
     elements: &mut Elements,
@@ -462,7 +460,7 @@ fn value(
         return Ok(Some(Value::BoolValue(value)));
     }
     let deeper = || {
-        let why = || FormatError::new(format!("more than {LEVELS} levels"));
+        let why = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
         levels.checked_sub(1).ok_or_else(why)
     };
     Ok(Some(match parser.peek() {
@@ -492,7 +490,7 @@ fn value(
     }))
 }
 
-/// The members of an object but for those that are `null`.
+/// Reads the non-null members of an object.
 fn object(
     parser: &mut Parser<'_>,
     elements: &mut Elements,
@@ -557,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn events_become_records_of_their_source() {
+    fn events_are_grouped_by_source() {
         let body = br#"
             {"time": 1626886217.296001, "host": "h", "source": "s", "sourcetype": "t", "index": "i",
              "event": "one", "fields": {"a": 1, "b": [true, 2.5], "c": null}}
@@ -578,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn events_may_stand_in_a_list() {
+    fn events_in_an_array() {
         let read = |body: &[u8]| events(Signal::Logs, body, &options(), &Budget::default());
         let found = read(br#" [{"event": "a"}, {"event": "b"}] "#).unwrap();
         assert_eq!(records(&found.body), ["|0|a|", "|0|b|"]);
@@ -588,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn metrics_are_told_from_logs() {
+    fn metrics_are_separated_from_logs() {
         let body = br#"
             {"event": "metric", "time": 2, "fields": {"metric_name:cpu": 1.5, "metric_name:n": "3", "core": 0}}
             {"event": "metric", "fields": {"metric_name": "old", "_value": 7, "core": "1"}}
@@ -623,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_those_of_splunk() {
+    fn error_codes_match_splunk() {
         for (body, code, event) in [
             ("", 5, 0),
             (" \n", 5, 0),
@@ -656,7 +654,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_cut_at_lines_or_not() {
+    fn raw_body_is_optionally_split_into_lines() {
         let origin = || {
             (
                 ["h".to_owned(), String::new(), String::new(), String::new()],

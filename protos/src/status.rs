@@ -1,5 +1,5 @@
-//! `google.rpc.Status`: how an OTLP server says no, over gRPC in `grpc-status-details-bin` and over
-//! HTTP as the body.
+//! `google.rpc.Status`, the OTLP error response: in `grpc-status-details-bin` over gRPC, and the
+//! body over HTTP.
 
 use std::time::Duration;
 
@@ -8,35 +8,35 @@ use bytes::Bytes;
 use crate::field::{Fields, Value};
 use crate::{WireError, varint};
 
-/// The type of the detail that says when to come back. Without it, OpenTelemetry Collectors drop the
-/// data of a `RESOURCE_EXHAUSTED`.
+/// Type URL of the retry delay detail. Without it, OpenTelemetry Collectors treat
+/// `RESOURCE_EXHAUSTED` as permanent and drop the data.
 pub const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
 
 /// The longest delay that protobuf's `Duration` allows, in seconds: about 10,000 years.
 const DELAY_SECONDS: u64 = 315_576_000_000;
 
-/// Why a request was refused.
+/// An error response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// The gRPC status code.
     pub code: i32,
-    /// Why, for the developer who reads it.
+    /// A human-readable explanation.
     pub message: String,
-    /// More, for programs.
+    /// Machine-readable details.
     pub details: Vec<Detail>,
 }
 
-/// A message of a type that is named beside it (`google.protobuf.Any`).
+/// A status detail (`google.protobuf.Any`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Detail {
-    /// The name of the type, after a prefix that ends with a slash.
+    /// The type URL; the type name follows the last slash.
     pub type_url: String,
     /// The encoded message.
     pub value: Bytes,
 }
 
 impl Detail {
-    /// The detail that asks the client to wait for `delay`.
+    /// Creates a `RetryInfo` detail with this delay.
     pub fn retry_after(delay: Duration) -> Self {
         let mut duration = Vec::new();
         let seconds = delay.as_secs().min(DELAY_SECONDS);
@@ -56,7 +56,7 @@ impl Detail {
         }
     }
 
-    /// The delay, if this is the detail that has one. A negative delay is none.
+    /// Returns the delay of a `RetryInfo` detail. Negative delays become zero.
     pub fn delay(&self) -> Option<Duration> {
         if !self.is_retry_info() {
             return None;
@@ -70,7 +70,7 @@ impl Detail {
         ))
     }
 
-    /// Whether its type is that of a delay, whatever comes before the slash.
+    /// Whether this is a `RetryInfo`, regardless of the URL prefix.
     pub(crate) fn is_retry_info(&self) -> bool {
         self.type_url.rsplit('/').next() == RETRY_INFO.rsplit('/').next()
     }
@@ -105,24 +105,24 @@ impl Status {
         }
     }
 
-    /// The same, asking the client to wait for `delay`.
+    /// Adds a retry delay.
     #[must_use]
     pub fn retry_after(mut self, delay: Duration) -> Self {
         self.details.push(Detail::retry_after(delay));
         self
     }
 
-    /// How long the server asks to wait, if it does.
+    /// The retry delay, if any.
     pub fn delay(&self) -> Option<Duration> {
         self.details.iter().find_map(Detail::delay)
     }
 
-    /// The encoded message.
+    /// Encodes the status.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.message.len() + 32);
         if self.code != 0 {
             out.push(0x08);
-            // Protobuf writes a negative 32-bit number as the 64-bit one.
+            // Protobuf sign-extends an `int32` to 64 bits.
             varint::write(&mut out, i64::from(self.code) as u64);
         }
         put_bytes_unless_empty(&mut out, 0x12, self.message.as_bytes());
@@ -135,12 +135,9 @@ impl Status {
         out.into()
     }
 
-    /// Reads an encoded status. What backends answer is theirs, so text that is not UTF-8 is mended
-    /// instead of refused.
-    ///
+    /// Decodes a status, replacing invalid UTF-8.
     /// # Errors
-    ///
-    /// When it is not a protobuf message at all.
+    /// Fails if it is not a protobuf message.
     pub fn decode(message: &[u8]) -> Result<Self, WireError> {
         let mut status = Self::default();
         let mut fields = Fields::new(message);
@@ -159,7 +156,7 @@ impl Status {
     }
 }
 
-/// Appends a field of bytes.
+/// Appends a length-delimited field.
 fn put_bytes(out: &mut Vec<u8>, key: u8, bytes: &[u8]) {
     out.push(key);
     varint::write(out, bytes.len() as u64);
@@ -177,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_read_back() {
+    fn status_round_trips() {
         let status = Status::new(8, "queue is full").retry_after(Duration::from_millis(1500));
         let encoded = status.encode();
         // code 8; the message; a detail with the type and seconds 1, nanos 500,000,000.
@@ -191,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_stay_within_what_a_duration_holds() {
+    fn delays_are_clamped() {
         for (delay, read) in [
             (Duration::ZERO, Duration::ZERO),
             (Duration::new(0, 999_999_999), Duration::new(0, 999_999_999)),

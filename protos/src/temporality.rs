@@ -1,5 +1,4 @@
-//! Metrics that say how much there is in all, and others that say what has come since the last time: one made of
-//! the other.
+//! Converts metrics between cumulative and delta temporality.
 
 mod amount;
 mod deltas;
@@ -18,51 +17,51 @@ use crate::latest::{Identity, identity, metric_identity, sorted};
 use crate::metric::{DataPoint, Metric, MetricKind, POINTS};
 use crate::{Resource, Scope, Signal};
 
-/// The field that says whether the points of a metric are totals, and its values.
+/// Field number and values of `aggregation_temporality`.
 const TEMPORALITY: u32 = 2;
 const DELTA: i32 = 1;
 const CUMULATIVE: i32 = 2;
 
-/// The flag of a point that says that there was no value.
+/// The "no recorded value" flag.
 const NO_VALUE: u32 = 1;
 
-/// What is remembered of series.
+/// Per-series state that can expire.
 pub trait Remembered: Default {
-    /// Forgets series of which nothing has come since then, in nanoseconds since 1970.
+    /// Evicts series last seen before `before`, in Unix nanoseconds.
     fn forget(&mut self, before: u64);
 
     /// Whether there are no series.
     fn is_empty(&self) -> bool;
 }
 
-/// What a request has changed, and what can take that back.
+/// State whose changes can be undone when a request is not accepted.
 pub trait Revocable: Remembered {
-    /// What a request has changed.
+    /// The changes made by one request.
     type Parts: Default;
 
-    /// A request has not arrived.
+    /// Undoes the changes of a request that was not accepted.
     fn take_back(&mut self, parts: Self::Parts);
 }
 
-/// A request with points converted.
+/// A converted request.
 #[derive(Debug, Default)]
 pub struct Converted {
-    /// None if there was nothing to convert; empty if nothing is left.
+    /// `None` if nothing needed converting; empty if all points were dropped.
     pub body: Option<Vec<u8>>,
-    /// Points that are left out, by the reason.
+    /// Number of dropped points by reason.
     pub dropped: BTreeMap<&'static str, u64>,
 }
 
-/// What becomes of a point.
+/// The outcome for one point.
 enum Outcome {
-    /// It stays as it is.
+    /// It is unchanged.
     Kept,
     Changed(Vec<u8>),
     Dropped(&'static str),
 }
 
-/// Converts the metrics that are `chosen`, to another temporality if one is given. `point` decides about each of
-/// their points, and gets with it what tells its series from others.
+/// Converts the `chosen` metrics, setting their temporality to `to` if given. `point` is called
+/// with each data point and its series key.
 fn convert(
     body: &[u8],
     to: Option<i32>,
@@ -82,7 +81,7 @@ fn convert(
                 let place = join([&around, &inner, &metric_identity(metric)]);
                 let mut points = Vec::new();
                 let mut all: Vec<DataPoint<'_>> = metric.points().collect();
-                // Some senders begin with the latest.
+                // Some clients send the newest point first.
                 all.sort_by_key(|point| point.time_unix_nano());
                 for found in all {
                     match point(found, series(&place, found)) {
@@ -112,7 +111,7 @@ fn join(parts: [&Identity; 3]) -> Vec<u8> {
     joined
 }
 
-/// What tells the series of a point from others, but for its start.
+/// The series key of a point, excluding its start time.
 fn series(place: &[u8], point: DataPoint<'_>) -> Vec<u8> {
     let number = point.kind().attributes();
     let attributes = point.fields().filter(|field| field.number == number);
@@ -121,7 +120,8 @@ fn series(place: &[u8], point: DataPoint<'_>) -> Vec<u8> {
     series
 }
 
-/// The field with the data of a metric, and these without their points, with another temporality if one is given.
+/// Returns the number and content of a metric's data field without points, optionally with a new
+/// temporality.
 fn data(metric: Metric<'_>, temporality: Option<i32>) -> Option<(u32, Vec<u8>)> {
     let data = metric
         .fields()
@@ -137,7 +137,7 @@ fn data(metric: Metric<'_>, temporality: Option<i32>) -> Option<(u32, Vec<u8>)> 
     Some((data.number, out))
 }
 
-/// The totals of a request that never fall, of the metrics that are `chosen`; none if there is nothing else in it.
+/// Keeps only the `chosen` monotonic cumulative metrics. Returns `None` if nothing was removed.
 pub fn totals(body: &[u8], chosen: impl Fn(Metric<'_>) -> bool) -> Option<Vec<u8>> {
     edit(Signal::Metrics, body, |resource| {
         resource.each(&mut |scope| {
@@ -151,7 +151,7 @@ pub fn totals(body: &[u8], chosen: impl Fn(Metric<'_>) -> bool) -> Option<Vec<u8
     })
 }
 
-/// Whether the points of a metric are totals that never fall.
+/// Whether a metric is monotonic and cumulative.
 fn is_total(metric: Metric<'_>) -> bool {
     let is_monotonic = match metric.kind() {
         Some(MetricKind::Sum) => metric.is_monotonic(),

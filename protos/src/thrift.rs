@@ -1,20 +1,20 @@
-//! Thrift in its two encodings, read in place.
+//! A zero-copy reader for Thrift's binary and compact protocols.
 
 use crate::{spans::FormatError, varint};
 
-/// Levels of structs and lists in what is skipped.
+/// Maximum nesting depth of skipped values.
 const LEVELS: u32 = 64;
 
-/// How values are written.
+/// A Thrift protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// Numbers of a fixed length.
+    /// The binary protocol, with fixed-width integers.
     Binary,
-    /// Numbers as short as they can be.
+    /// The compact protocol, with varints.
     Compact,
 }
 
-/// What a value is.
+/// A Thrift value type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Bool,
@@ -29,12 +29,12 @@ pub(crate) enum Kind {
     Map,
 }
 
-/// A cursor. Each method takes the value that comes next.
+/// A cursor. Each method consumes the next value.
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     protocol: Protocol,
     rest: &'a [u8],
-    /// The value of a field that the compact encoding has in the field's type.
+    /// The boolean that the compact protocol stores in a field header.
     flag: Option<bool>,
 }
 
@@ -53,7 +53,7 @@ impl Kind {
             (Protocol::Binary, 13) | (Protocol::Compact, 11) => Self::Map,
             _ => {
                 return Err(FormatError::new(format!(
-                    "invalid thrift: no type has the number {code}"
+                    "invalid thrift: unknown type {code}"
                 )));
             }
         })
@@ -69,12 +69,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The name of the method that a message calls.
+    /// Reads a message header and returns the method name.
     pub(crate) fn call(&mut self) -> Result<&'a [u8], FormatError> {
         if self.protocol == Protocol::Compact {
             if self.byte()? != 0x82 {
                 return Err(FormatError::new(
-                    "invalid thrift: it is no message in the compact encoding",
+                    "invalid thrift: not a compact protocol message",
                 ));
             }
             self.byte()?;
@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
         }
         let first = self.i32()?;
         let name = match u32::try_from(first) {
-            // Old clients have no version in front.
+            // Old clients omit the version prefix.
             Ok(length) => {
                 let name = self.take(length as usize)?;
                 self.byte()?;
@@ -95,7 +95,8 @@ impl<'a> Reader<'a> {
         Ok(name)
     }
 
-    /// Goes through the fields of a struct. `take` says whether it has taken the value of one.
+    /// Reads a struct. `take` returns whether it consumed a field's value; other fields are
+    /// skipped.
     pub(crate) fn fields(
         &mut self,
         mut take: impl FnMut(&mut Self, i16, Kind) -> Result<bool, FormatError>,
@@ -138,7 +139,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The kind of a list's elements, and how many there are.
+    /// Reads a list header: element type and length.
     pub(crate) fn list(&mut self) -> Result<(Kind, usize), FormatError> {
         let head = self.byte()?;
         let (code, length) = match self.protocol {
@@ -154,7 +155,7 @@ impl<'a> Reader<'a> {
         Ok((Kind::new(self.protocol, code)?, length.ok_or_else(cut_off)?))
     }
 
-    /// Goes through a list of structs.
+    /// Reads a list of structs.
     pub(crate) fn structs(
         &mut self,
         mut take: impl FnMut(&mut Self) -> Result<(), FormatError>,
@@ -163,7 +164,7 @@ impl<'a> Reader<'a> {
             (_, 0) => Ok(()),
             (Kind::Struct, length) => (0..length).try_for_each(|_| take(self)),
             _ => Err(FormatError::new(
-                "invalid thrift: a list has values that are no structs",
+                "invalid thrift: expected a list of structs",
             )),
         }
     }
@@ -189,7 +190,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A whole number of any length.
+    /// Reads an integer of any width.
     pub(crate) fn integer(&mut self, kind: Kind) -> Result<i64, FormatError> {
         match (kind, self.protocol) {
             (Kind::Byte, _) => Ok(i8::from_le_bytes(self.array()?).into()),
@@ -197,9 +198,7 @@ impl<'a> Reader<'a> {
             (Kind::I32, _) => self.i32().map(i64::from),
             (Kind::I64, Protocol::Binary) => Ok(i64::from_be_bytes(self.array()?)),
             (Kind::I64, Protocol::Compact) => self.zigzag(),
-            _ => Err(FormatError::new(
-                "invalid thrift: a whole number was expected",
-            )),
+            _ => Err(FormatError::new("invalid thrift: expected an integer")),
         }
     }
 
@@ -293,7 +292,7 @@ impl<'a> Reader<'a> {
 
 #[cold]
 fn cut_off() -> FormatError {
-    FormatError::new("invalid thrift: it ends too early")
+    FormatError::new("invalid thrift: unexpected end of data")
 }
 
 #[cold]

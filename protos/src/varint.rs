@@ -1,12 +1,12 @@
-//! Protobuf's variable-length integers, and what they measure.
-//!
-//! Accepted is what the decoders accept: at most ten bytes, of which the tenth holds one bit, and
-//! encodings longer than necessary.
+//! Protobuf varints.
+//! Like protobuf decoders, the reader accepts non-minimal encodings of up to ten bytes, where the
+//! tenth holds one bit.
 
-/// The most bytes that a varint takes.
+/// Maximum length of a varint.
 const LEN_MAX: usize = 10;
 
-/// Reads the varint at `at`. `None` when it does not end within `window` or does not fit 64 bits.
+/// Reads the varint at `at` and returns it with its end offset. Returns `None` if it is truncated
+/// or exceeds 64 bits.
 #[inline(always)]
 pub fn read(window: &[u8], at: usize) -> Option<(u64, usize)> {
     let first = *window.get(at)?;
@@ -35,7 +35,7 @@ fn read_long(window: &[u8], at: usize) -> Option<(u64, usize)> {
     None
 }
 
-/// Bytes that `value` takes.
+/// Encoded length of `value`.
 #[inline]
 pub const fn len(value: u64) -> usize {
     // Each byte carries seven of the significant bits; zero has one.
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn edges_are_read_back() {
+    fn edge_values_round_trip() {
         let edges = (0..64).flat_map(|bit| [(1u64 << bit) - 1, 1 << bit, u64::MAX >> bit]);
         for value in edges {
             let mut bytes = Vec::new();
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tenth_byte_holds_one_bit() {
+    fn tenth_byte_holds_one_bit() {
         let mut bytes = [0xff; 10];
         bytes[9] = 1;
         assert_eq!(read(&bytes, 0), Some((u64::MAX, 10)));

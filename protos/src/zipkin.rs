@@ -1,8 +1,7 @@
-//! Zipkin's spans as OTLP, as the Collector's receiver translates them.
-//!
-//! The second version of its format comes as JSON and as protobuf, the first as JSON and as Thrift. Where the
-//! Collector refuses a request for an annotation that looks like one of its own, or takes the resource of a
-//! service from its first span only, nothing is lost here.
+//! Translates Zipkin spans to OTLP, matching the Collector's receiver.
+//! It reads v2 as JSON or protobuf, and v1 as JSON or Thrift. Unlike the Collector, it accepts
+//! annotations that merely resemble encoded OTLP events, and derives a resource from every span
+//! rather than only a service's first.
 
 mod json;
 mod proto;
@@ -25,19 +24,19 @@ use crate::{
     spans::{AttributeMap, ERROR, Elements, FormatError, OK, Spans, UNSET},
 };
 
-/// An attribute that says that a span had no time.
+/// Attribute that marks a span without a start time.
 const NO_START: &str = "otel.zipkin.absentField.startTime";
 
-/// The tag with the name of the attribute that a service's name came from.
+/// Tag that names the attribute the service name came from.
 const SERVICE_SOURCE: &str = "otlp.service.name.source";
 
-/// A service that is none: what had no name on its way through a Collector.
+/// Placeholder that the Collector uses for a resource without a service name.
 const NO_SERVICE: &str = "OTLPResourceNoServiceName";
 
-/// Links that are read from tags.
+/// Maximum number of links read from tags.
 const LINKS_MAX: usize = 128;
 
-/// What a body holds.
+/// The format of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Version 1 in JSON.
@@ -50,12 +49,12 @@ pub enum Format {
     V2Proto,
 }
 
-/// How spans are translated.
+/// Translation options.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Whether tags that look like numbers or truth values become such.
+    /// Whether to convert tags that look like numbers or booleans.
     pub parse_string_tags: bool,
-    /// The present time, for spans of the first version that have none.
+    /// The current time, used for v1 spans without a timestamp.
     pub now: u64,
 }
 
@@ -111,7 +110,7 @@ pub fn translate(
     }
 }
 
-/// One end of a call.
+/// A network endpoint.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Endpoint {
     service: String,
@@ -120,7 +119,7 @@ struct Endpoint {
     port: u16,
 }
 
-/// A span of the second version. Times are microseconds since 1970.
+/// A v2 span. Times are in Unix microseconds.
 #[derive(Debug, Default)]
 struct ZipkinSpan {
     trace_id: Vec<u8>,
@@ -137,7 +136,7 @@ struct ZipkinSpan {
 }
 
 impl Endpoint {
-    /// Adds what is known of it under these names.
+    /// Adds the address and port under the given attribute names.
     fn describe(&self, attributes: &mut AttributeMap, [ip, port]: [&str; 2]) {
         for address in self.ipv4.iter().chain(&self.ipv6) {
             attributes.put_text(ip, address.to_string());
@@ -233,7 +232,7 @@ fn resource_of(service: &str, tags: &mut AttributeMap) -> Resource {
 
 fn status(tags: &mut AttributeMap) -> Option<Status> {
     let mut status = tags.remove_text("otel.status_code").map(|code| Status {
-        // The Collector writes it in another way than the specification has it.
+        // The Collector's spelling differs from the specification's.
         code: match code.as_str() {
             "STATUS_CODE_OK" | "OK" | "Ok" => OK,
             "STATUS_CODE_ERROR" | "ERROR" | "Error" => ERROR,
@@ -243,7 +242,7 @@ fn status(tags: &mut AttributeMap) -> Option<Status> {
             .remove_text("otel.status_description")
             .unwrap_or_default(),
     });
-    // Whatever it says: mostly the message of the error.
+    // Any value marks an error; it is usually the error message.
     if let Some(error) = tags.text("error") {
         if error == "true" {
             tags.remove("error");
@@ -253,7 +252,8 @@ fn status(tags: &mut AttributeMap) -> Option<Status> {
     status
 }
 
-/// Links are tags such as `otlp.link.0`, with `trace id|span id|trace state|{attributes}|dropped attributes`.
+/// Extracts links from tags such as `otlp.link.0`, formatted as
+/// `trace id|span id|trace state|{attributes}|dropped attributes`.
 fn links(tags: &mut AttributeMap) -> Vec<Link> {
     let mut links = Vec::new();
     for number in 0..LINKS_MAX {
@@ -281,13 +281,14 @@ fn link(text: &str) -> Option<Link> {
     })
 }
 
-/// `{attributes}|dropped attributes`, in which a text may have bars.
+/// Parses `{attributes}|dropped attributes`. Strings in the attributes may contain `|`.
 fn described(text: &str) -> Option<(AttributeMap, u32)> {
     let (attributes, dropped) = text.rsplit_once('|')?;
     Some((json::attributes(attributes)?, dropped.parse().ok()?))
 }
 
-/// An annotation is a name, or what became of an event in a Collector: `name|{attributes}|dropped attributes`.
+/// Converts an annotation, which is either a name or a Collector-encoded event:
+/// `name|{attributes}|dropped attributes`.
 fn event((time, text): (u64, String)) -> Event {
     let parts = text.split_once('|');
     let found = parts.and_then(|(name, rest)| Some((name.to_owned(), described(rest)?)));
@@ -300,7 +301,7 @@ fn event((time, text): (u64, String)) -> Event {
     }
 }
 
-/// What a text looks like.
+/// Converts a string that looks like a number or boolean.
 fn typed(value: Value) -> Value {
     let Value::StringValue(text) = value else {
         return value;

@@ -1,4 +1,4 @@
-//! The walk and the generated decoder agree about every body.
+//! `check` and the generated decoder must agree on every input.
 
 #![no_main]
 
@@ -17,7 +17,7 @@ fuzz_target!(|body: &[u8]| {
         };
         match check(signal, body, &Budget::UNLIMITED) {
             Ok(counts) => {
-                assert!(decodes, "{signal}: accepted what cannot be decoded");
+                assert!(decodes, "{signal}: accepted a body that cannot be decoded");
                 assert_eq!(counts.items, count_items(signal, body));
             }
             Err(error) => {

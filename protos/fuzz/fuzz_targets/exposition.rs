@@ -1,4 +1,4 @@
-//! Any bytes in any pieces: no panic, and the same entries as in one piece.
+//! The parser must not panic, and must yield the same entries for any chunking of the input.
 
 #![no_main]
 
@@ -6,7 +6,7 @@ use libfuzzer_sys::fuzz_target;
 use protos::prometheus::LabelSet;
 use protos::prometheus::exposition::{Entry, Format, Options, Parser};
 
-/// What is read: each entry's raw bytes and labels, and the error.
+/// Returns each entry's raw bytes and labels, and the error if there is one.
 fn read(format: Format, body: &[u8], chunk: usize) -> (Vec<String>, Option<String>) {
     let options = Options {
         line_bytes: 4096,

@@ -1,5 +1,5 @@
-//! JSON that is accepted becomes valid, canonical bytes; bytes become the JSON of what a decoder makes
-//! of them.
+//! Accepted JSON must become valid, canonical protobuf, and protobuf must become the JSON of its
+//! decoded form.
 
 #![no_main]
 
@@ -11,9 +11,9 @@ use protos::response::PartialSuccess;
 use protos::status::Status;
 use protos::{Budget, Signal, check, json};
 
-/// The same request as the generated types encode it.
+/// Re-encodes a request with the generated types.
 fn encoded_again(signal: Signal, body: &[u8]) -> Vec<u8> {
-    const VALID: &str = "the walk has accepted it";
+    const VALID: &str = "check accepted the body";
     match signal {
         Signal::Logs => ExportLogsServiceRequest::decode(body)
             .expect(VALID)
@@ -30,23 +30,23 @@ fn encoded_again(signal: Signal, body: &[u8]) -> Vec<u8> {
 fuzz_target!(|input: &[u8]| {
     for signal in Signal::ALL {
         if let Ok(body) = json::to_protobuf(signal, input, &Budget::default()) {
-            check(signal, &body, &Budget::default()).expect("what was read is valid");
+            check(signal, &body, &Budget::default()).expect("the output is valid");
             let text = json::from_protobuf(signal, &body).expect("it is valid");
             let again = json::to_protobuf(signal, text.as_bytes(), &Budget::default());
-            let again = again.expect("what was written can be read");
-            // A message that is given twice is two that a decoder merges, and one when it is written.
+            let again = again.expect("the output parses back");
+            // A duplicated message is merged when it is written as JSON.
             assert_eq!(json::from_protobuf(signal, &again).as_ref(), Ok(&text));
         }
         if let Ok(text) = json::from_protobuf(signal, input) {
             let again = encoded_again(signal, input);
             let decoded = json::from_protobuf(signal, &again).expect("it is valid");
-            // The decoder takes a negative zero for absence.
+            // The decoder treats negative zero as absent.
             assert!(
                 text == decoded || text.contains("-0.0"),
                 "{text}\n{decoded}"
             );
             let read = json::to_protobuf(signal, text.as_bytes(), &Budget::UNLIMITED);
-            let read = read.expect("what was written can be read");
+            let read = read.expect("the output parses back");
             assert_eq!(json::from_protobuf(signal, &read).as_ref(), Ok(&text));
         }
         if let Ok(partial) = PartialSuccess::decode_json(signal, input) {
@@ -59,7 +59,7 @@ fuzz_target!(|input: &[u8]| {
     }
     if let Ok(status) = Status::decode_json(input) {
         let text = status.encode_json();
-        let again = Status::decode_json(text.as_bytes()).expect("what was written can be read");
+        let again = Status::decode_json(text.as_bytes()).expect("the output parses back");
         assert_eq!(again.encode_json(), text);
     }
 });

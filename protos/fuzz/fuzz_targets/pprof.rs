@@ -1,4 +1,5 @@
-//! Any bytes as profiles and push requests: no panic, and what is made of a profile is one again.
+//! Profiles and push requests must not cause a panic, and the delta of a valid profile must be
+//! valid.
 
 #![no_main]
 

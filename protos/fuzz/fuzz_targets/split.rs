@@ -1,4 +1,5 @@
-//! However a valid body is split, the parts are valid, hold every item once, and keep their limits.
+//! Splitting a valid body must yield valid parts that contain every item once and respect their
+//! limits.
 
 #![no_main]
 

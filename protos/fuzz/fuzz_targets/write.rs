@@ -1,5 +1,5 @@
-//! The check and the generated decoders agree about every write request, and what is kept of one is a
-//! request that keeps every rule.
+//! The check and the generated decoders must agree on every write request, and the accepted part of
+//! a request must be valid.
 
 #![no_main]
 
@@ -21,10 +21,12 @@ fuzz_target!(|body: &[u8]| {
             continue;
         };
         let kept = accepted.body.unwrap_or_else(|| body.to_vec());
-        let again = accept(Version::V1, &kept, &Budget::UNLIMITED).expect("what is kept is good");
+        let again =
+            accept(Version::V1, &kept, &Budget::UNLIMITED).expect("the accepted part is valid");
         assert_eq!((again.written, again.rejected), (accepted.written, 0));
         let translated = Translator::new().translate(&kept);
-        let back = accept(Version::V2, &translated, &Budget::UNLIMITED).expect("2.0 is good");
+        let back =
+            accept(Version::V2, &translated, &Budget::UNLIMITED).expect("the 2.0 request is valid");
         assert_eq!(back.written.samples, accepted.written.samples);
     }
 });

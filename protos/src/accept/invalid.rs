@@ -1,4 +1,4 @@
-//! What no backend takes: found, named, and left out.
+//! Finds and removes items that backends would reject.
 
 use std::fmt;
 
@@ -7,22 +7,22 @@ use crate::field::{self, Fields};
 use crate::metric::MetricKind;
 use crate::{Metric, Signal};
 
-/// Bytes of a trace id.
+/// Length of a trace ID in bytes.
 const TRACE_ID: usize = 16;
 
-/// Bytes of a span id.
+/// Length of a span ID in bytes.
 const SPAN_ID: usize = 8;
 
-/// Why an item is refused.
+/// Why an item is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Invalid {
-    /// A trace id has so many bytes.
+    /// A trace ID has this wrong length.
     TraceId(usize),
-    /// A span id has so many bytes.
+    /// A span ID has this wrong length.
     SpanId(usize),
-    /// A span has no trace id, or one that is all zeros.
+    /// A span's trace ID is missing or all zeros.
     NoTraceId,
-    /// A span has no id, or one that is all zeros.
+    /// A span's ID is missing or all zeros.
     NoSpanId,
     /// A metric has no name.
     NoName,
@@ -44,16 +44,16 @@ impl fmt::Display for Invalid {
     }
 }
 
-/// A request from which something was left out.
+/// A request with its invalid items removed.
 pub(super) struct Removed {
     pub(super) body: Vec<u8>,
-    /// How many items.
+    /// Number of removed items.
     pub(super) items: u64,
-    /// Why the first one.
+    /// Why the first item was removed.
     pub(super) reason: Option<Invalid>,
 }
 
-/// A checked request without its invalid items; none if it has no such.
+/// Removes invalid items from a validated request. Returns `None` if there are none.
 pub(super) fn remove(signal: Signal, body: &[u8]) -> Option<Removed> {
     let (mut items, mut reason) = (0, None);
     let mut refuse = |count: u64, why: Invalid| {
@@ -108,7 +108,7 @@ fn span(span: &[u8]) -> Option<Invalid> {
         .or_else(|| (!is_set(2)).then_some(Invalid::NoSpanId))
 }
 
-/// What is wrong with the lengths of the ids in these fields of a message.
+/// Checks the lengths of the IDs in the given fields.
 fn ids(message: &[u8], trace: u32, span: u32) -> Option<Invalid> {
     Fields::new(message).find_map(|field| {
         let length = field.value.bytes()?.len();

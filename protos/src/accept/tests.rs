@@ -1,4 +1,4 @@
-//! What is taken of a request, against the decoded form.
+//! Compares `accept` with the same filtering on decoded requests.
 
 use proptest::prelude::*;
 
@@ -26,7 +26,7 @@ fn is_good_span(span: &Span) -> bool {
             .all(|link| is_id(&link.trace_id, 16) && is_id(&link.span_id, 8))
 }
 
-/// Leaves the data points of a metric that are good.
+/// Keeps only the valid data points of a metric.
 fn sift(metric: &mut Metric) {
     let is_good = |exemplars: &[Exemplar]| {
         exemplars
@@ -44,7 +44,7 @@ fn sift(metric: &mut Metric) {
     }
 }
 
-/// What is accepted of a request, in the form of the decoder, with the number of what is not.
+/// Returns the decoded accepted request and the number of rejected items.
 fn taken<R: Message + Default>(signal: Signal, request: &R) -> (R, u64) {
     let body = request.encode_to_vec();
     let accepted = accept(signal, &body, &Budget::default()).unwrap();
@@ -57,7 +57,7 @@ fn taken<R: Message + Default>(signal: Signal, request: &R) -> (R, u64) {
 
 proptest! {
     #[test]
-    fn spans(request in arbitrary::traces()) {
+    fn invalid_spans_are_dropped(request in arbitrary::traces()) {
         let (taken, rejected) = taken(Signal::Traces, &request);
         let all = |request: &ExportTraceServiceRequest| -> Vec<Span> {
             let scopes = request.resource_spans.iter().flat_map(|resource| &resource.scope_spans);
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn log_records(request in arbitrary::logs()) {
+    fn invalid_log_records_are_dropped(request in arbitrary::logs()) {
         let (taken, rejected) = taken(Signal::Logs, &request);
         let all = |request: &ExportLogsServiceRequest| {
             let scopes = request.resource_logs.iter().flat_map(|resource| &resource.scope_logs);
@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn data_points(request in arbitrary::metrics()) {
+    fn invalid_data_points_are_dropped(request in arbitrary::metrics()) {
         let (taken, rejected) = taken(Signal::Metrics, &request);
         let mut good = request.clone();
         for scope in good.resource_metrics.iter_mut().flat_map(|one| &mut one.scope_metrics) {
@@ -103,13 +103,12 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_in_texts(request in arbitrary::logs(), at in 0.0..1.0, byte in 0x80u8..) {
+    fn accepted_request_always_decodes(request in arbitrary::logs(), at in 0.0..1.0, byte in 0x80u8..) {
         let mut body = request.encode_to_vec();
         let at = (body.len() as f64 * at) as usize;
         if let Some(old) = body.get_mut(at) {
             *old = byte;
         }
-        // Whatever was changed: what is taken can be decoded.
         if let Ok(accepted) = accept(Signal::Logs, &body, &Budget::default()) {
             let taken = accepted.body.as_deref().unwrap_or(&body);
             prop_assert!(ExportLogsServiceRequest::decode(taken).is_ok());
@@ -127,7 +126,7 @@ fn has_points(data: &Data) -> bool {
     }
 }
 
-/// A request with one span of these fields.
+/// Builds a request with one span that has these fields.
 fn request(span: &[u8]) -> Vec<u8> {
     let wrap =
         |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8], content].concat();
@@ -135,7 +134,7 @@ fn request(span: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn refusals_are_told_in_words() {
+fn rejection_reasons_are_reported() {
     let (trace, span) = (
         [&[0x0a, 16][..], &[1; 16]].concat(),
         [&[0x12, 8][..], &[1; 8]].concat(),
@@ -147,7 +146,7 @@ fn refusals_are_told_in_words() {
         (&[&trace], Some("a span has no span id")),
         (&[&trace, &trace], Some("a span has no span id")),
         (&[&trace, &zeros], Some("a span has no span id")),
-        // The last one counts.
+        // The last value wins.
         (&[&trace, &span, &zeros], Some("a span has no span id")),
         (&[&trace, &zeros, &span], None),
         (&[&span], Some("a span has no trace id")),
@@ -175,8 +174,8 @@ fn refusals_are_told_in_words() {
 }
 
 #[test]
-fn broken_texts_are_marked_and_arrive() {
-    // Severity text, and an attribute two levels below.
+fn invalid_utf8_is_replaced() {
+    // Severity text and a nested attribute.
     let record = b"\x1a\x03a\xffb\x32\x0e\x0a\x02\xc3(\x12\x08\x2a\x06\x0a\x04\x0a\x02\xe2\x82";
     let accepted = accept(Signal::Logs, &request(record), &Budget::default()).unwrap();
     let valid = b"\x1a\x03a?b\x32\x0e\x0a\x02?(\x12\x08\x2a\x06\x0a\x04\x0a\x02??";

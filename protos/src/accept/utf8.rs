@@ -1,4 +1,4 @@
-//! Texts that are not UTF-8 made into such that are.
+//! Repairs invalid UTF-8 in encoded messages.
 
 use std::ops::Range;
 use std::str;
@@ -7,11 +7,11 @@ use crate::budget::NESTING;
 use crate::field::Fields;
 use crate::schema::{Kind, Name};
 
-/// Stands for a byte that is in no character. It takes one byte, so that no length changes.
+/// Replaces an invalid byte. It is one byte long, so no length prefix changes.
 const MARK: u8 = b'?';
 
-/// Puts a mark in the place of each byte of a text that is not UTF-8, in a message of type `root`. Nothing
-/// is promised of what lies behind a broken field.
+/// Replaces invalid UTF-8 bytes in the strings of a message of type `root`. Data after a malformed
+/// field may stay unrepaired.
 pub(crate) fn replace_invalid_utf8(root: Name, message: &mut [u8]) {
     replace_within(root, message, NESTING);
 }

@@ -1,4 +1,4 @@
-//! Values of attributes as texts, in the form in which the OpenTelemetry Collector writes them.
+//! Formats attribute values as strings the way the OpenTelemetry Collector does.
 
 use std::fmt::{self, Write};
 
@@ -6,7 +6,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 
 use crate::AttributeValue;
 
-/// Numbers from which on, or below which, JSON has an exponent.
+/// Go's JSON encoder uses exponent notation outside this range.
 const EXPONENT_FROM: f64 = 1e21;
 const EXPONENT_BELOW: f64 = 1e-6;
 
@@ -18,7 +18,8 @@ impl fmt::Display for AttributeValue<'_> {
     }
 }
 
-/// Appends a value. What has parts is written as JSON, or not at all if JSON has no form for one of them.
+/// Appends a value. Arrays and maps are written as JSON, or omitted if JSON cannot represent one of
+/// their elements.
 pub(crate) fn write_value(out: &mut String, value: &AttributeValue<'_>) {
     match value {
         AttributeValue::Empty => {}
@@ -36,7 +37,7 @@ pub(crate) fn write_value(out: &mut String, value: &AttributeValue<'_>) {
     }
 }
 
-/// False if a number has no form in JSON.
+/// Returns false for a number that JSON cannot represent.
 fn write_json(out: &mut String, value: &AttributeValue<'_>) -> bool {
     match value {
         AttributeValue::Empty => out.push_str("null"),
@@ -93,7 +94,7 @@ fn write_number(out: &mut String, number: f64) {
     }
 }
 
-/// A text in quotes, with what Go's JSON escapes.
+/// Writes a quoted string with the same escapes as Go's JSON encoder.
 fn write_text(out: &mut String, text: &str) {
     out.push('"');
     for letter in text.chars() {
@@ -121,7 +122,7 @@ mod tests {
     use otlp::any_value::Value;
 
     #[test]
-    fn values_are_written_as_the_collector_does() {
+    fn formatting_matches_collector() {
         let value = |value| otlp::AnyValue { value: Some(value) };
         let list = otlp::ArrayValue {
             values: vec![

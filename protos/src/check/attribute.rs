@@ -1,16 +1,15 @@
-//! The attribute as every SDK writes it: key, then value, each once, in ASCII, with lengths of one byte.
-//!
-//! Most fields on the wire belong to one, and they come in runs. The whole of one is recognised at a glance,
-//! in a stretch of fixed size, so that nothing has to be asked about bounds or the length of a text. What does
-//! not look like this is walked field by field, and is judged there.
+//! Fast path for attributes as SDKs encode them: key then value, ASCII only, with one-byte lengths.
+//! Most fields on the wire belong to such attributes, and they come in runs. Each is matched in a
+//! fixed-size window, which avoids bounds checks and branches on string length. Anything else falls
+//! back to the general path.
 
 use super::text;
 
-/// Bytes that are looked at for one attribute: the longest with a length of one byte, and a word behind it.
+/// Window size for one attribute: the longest field with a one-byte length, plus one word.
 const SIGHT: usize = 144;
 
-/// The length of the field that `bytes` begin with, if it has this key and is a `KeyValue` of a text and a
-/// plain, valid scalar. What follows it is looked at too, and does not count.
+/// Returns the length of the field at the start of `bytes` if it has this tag and is a `KeyValue`
+/// with a valid simple scalar. Bytes after the field are read but ignored.
 #[inline(always)]
 pub(super) fn plain(bytes: &[u8], key: u8) -> Option<usize> {
     let field = bytes.first_chunk::<SIGHT>()?;

@@ -1,11 +1,11 @@
-//! Fields that the schema does not know: skipped, but only if a decoder could skip them too.
+//! Skips unknown fields under the same rules as a decoder.
 
 use super::{delimited, fixed, number};
 use crate::error::{Fault, Reason};
 use crate::varint;
 
-/// Where the unknown field ends whose key is at `at`. `left` of the `levels` of nesting are unused;
-/// decoders count a skipped field as one and each group in it as another.
+/// Returns the end of the unknown field whose tag is at `at`. `left` of `levels` nesting levels
+/// remain; decoders count one level for a skipped field and one for each group in it.
 #[cold]
 pub(super) fn unknown(
     window: &[u8],
@@ -17,7 +17,7 @@ pub(super) fn unknown(
     skip(window, at, value, wire_type, levels, left)
 }
 
-/// The fault of a key that no table row allows.
+/// Builds the error for a tag that the table does not allow.
 #[cold]
 pub(super) fn mismatch(window: &[u8], at: usize) -> Fault {
     match key(window, at) {
@@ -27,7 +27,7 @@ pub(super) fn mismatch(window: &[u8], at: usize) -> Fault {
     }
 }
 
-/// The number and wire type of the key at `at`, and where its value begins.
+/// Returns the field number, wire type and value offset of the tag at `at`.
 fn key(window: &[u8], at: usize) -> Result<(u32, u8, usize), Fault> {
     let (key, value) = varint::read(window, at).ok_or(Fault::new(at, Reason::Number))?;
     let key = u32::try_from(key).map_err(|_| Fault::new(at, Reason::Key))?;
@@ -59,7 +59,7 @@ fn skip(
     }
 }
 
-/// Where the group ends whose key is at `start` and whose first field is at `at`.
+/// Returns the end of the group whose tag is at `start` and whose first field is at `at`.
 fn group(
     window: &[u8],
     start: usize,

@@ -1,7 +1,6 @@
-//! What to do about each key of each message type, computed from the schema at compile time.
-//!
-//! The table is indexed by the whole key (number and wire type), so that one load tells the type of
-//! the value, whether the field is known, and whether its wire type is right.
+//! The action for each tag of each message type, computed from the schema at compile time.
+//! The table is indexed by the whole tag (field number and wire type), so one load gives the
+//! value's type, whether the field is known, and whether the wire type is correct.
 
 use std::mem::size_of;
 
@@ -12,10 +11,10 @@ use crate::prometheus::messages::{self as prometheus, v1, v2};
 use crate::schema::{Field, Kind, Label, Name};
 use crate::varint;
 
-/// Keys that have a row: up to field 17, the highest in the schema, in every wire type.
+/// Number of tags in the table: every wire type of fields up to 17, the highest in the schema.
 const KEYS: usize = 18 << 3;
 
-/// What the walk does at a key.
+/// What the validator does for a tag.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
     Varint,
@@ -23,21 +22,21 @@ pub(super) enum Action {
     Fixed64,
     Bytes,
     Text,
-    /// Bytes of which there are so many, or none.
+    /// An ID that is empty or has this length.
     Id(u8),
-    /// The same where it identifies its message.
+    /// A required ID of this length.
     OwnId(u8),
-    /// A text that identifies its message.
+    /// A required name.
     OwnName,
     Message(Name),
     Repeated(Scalar),
-    /// No such field: skip it as its wire type says.
+    /// An unknown field, skipped according to its wire type.
     Unknown,
-    /// A known field in a wrong wire type, or a key that cannot be.
+    /// A known field with the wrong wire type, or an invalid tag.
     Mismatch,
 }
 
-/// A value of a repeated field which is no message.
+/// A non-message value of a repeated field.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Scalar {
     Text,
@@ -47,21 +46,21 @@ pub(super) enum Scalar {
     PackedFixed64s,
 }
 
-/// All that the walk needs of a message type.
+/// What the validator needs to know about a message type.
 #[derive(Clone, Copy)]
 pub(super) struct Shape {
     pub(super) actions: [Action; KEYS],
-    /// Bytes of memory for one of them.
+    /// Estimated decoded size in bytes.
     pub(super) heap: u32,
     pub(super) is_item: bool,
-    /// What it adds to two counts, of resources and of messages that something must identify.
+    /// Increment for two packed counters: resources, and messages with required fields.
     pub(super) marks: u64,
 }
 
-/// A resource in [`Shape::marks`].
+/// One resource in [`Shape::marks`].
 const RESOURCE: u64 = 1;
 
-/// A message that something must identify there.
+/// One message with required fields in [`Shape::marks`].
 pub(super) const IDENTIFIABLE: u64 = 1 << 32;
 
 static SHAPES: [Shape; Name::ALL.len()] = {
@@ -108,7 +107,7 @@ impl Shape {
         }
     }
 
-    /// The action for the key at `at`, which takes more than a byte, and where its value begins.
+    /// Returns the action and value offset for the multi-byte tag at `at`.
     #[inline(never)]
     pub(super) fn long_key(&self, window: &[u8], at: usize) -> Result<(Action, usize), Fault> {
         let Some((key, value)) = varint::read(window, at) else {
@@ -121,7 +120,7 @@ impl Shape {
     }
 }
 
-/// Sets the rows of one field of a message with this identity.
+/// Fills in the rows of one field. `identity` lists the message's required fields.
 const fn fill(actions: &mut [Action; KEYS], field: &Field, identity: &[u32]) {
     let base = (field.number as usize) << 3;
     let wire_type = field.kind.wire_type() as usize;
@@ -168,7 +167,7 @@ const fn contains(numbers: &[u32], number: u32) -> bool {
 /// The size of the decoded struct.
 const fn size(name: Name) -> usize {
     match name {
-        // Requests are on the stack, and responses are never walked.
+        // Requests live on the stack, and responses are never validated.
         Name::LogsRequest
         | Name::MetricsRequest
         | Name::TracesRequest

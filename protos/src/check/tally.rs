@@ -1,4 +1,4 @@
-//! What the walk has counted so far, and when that is too much.
+//! Running counts of the validator, checked against the budget.
 
 use std::mem::size_of;
 
@@ -6,21 +6,22 @@ use super::table::{IDENTIFIABLE, Shape};
 use crate::error::{Fault, Reason};
 use crate::{Budget, Counts};
 
-/// Vectors grow by doubling, so a struct in one may have paid for two.
+/// Vectors grow by doubling, so each element may cost twice its size.
 pub(super) const GROWTH: u64 = 2;
 
-/// All that identifies a message, in [`Tally::seen`].
+/// Value of [`Tally::seen`] once all required fields were seen.
 const ALL: u8 = 3;
 
 pub(super) struct Tally {
     counts: Counts,
     elements: u64,
     heap: u64,
-    /// Resources, and above them messages that something must identify.
+    /// Two packed counters: resources in the low half, messages with required fields in the high
+    /// half.
     marks: u64,
-    /// How many of the latter were found to have it.
+    /// Number of messages that had all their required fields.
     identified: u64,
-    /// What was seen of the last of them, and when it began: the marks of then.
+    /// Required fields seen in the current message, and the value of `marks` when it began.
     seen: u8,
     since: u64,
 }
@@ -38,10 +39,11 @@ impl Tally {
         }
     }
 
-    /// Counts a message whose key is at `at`.
+    /// Counts a message whose tag is at `at`.
     #[inline(always)]
     pub(super) fn add(&mut self, shape: &Shape, at: usize) -> Result<(), Fault> {
-        // Wrapping cannot happen: each message took a byte of the body, and none weighs a megabyte.
+        // Cannot wrap: each message takes at least one byte of the body and weighs less than a
+        // megabyte.
         self.counts.items = self.counts.items.wrapping_add(u64::from(shape.is_item));
         self.marks = self.marks.wrapping_add(shape.marks);
         self.counts.heap_estimate = self
@@ -51,25 +53,26 @@ impl Tally {
         self.element(at)
     }
 
-    /// Counts one text of a repeated field.
+    /// Counts one string of a repeated field.
     pub(super) fn add_string(&mut self, at: usize) -> Result<(), Fault> {
         self.counts.heap_estimate += GROWTH * size_of::<String>() as u64;
         self.element(at)
     }
 
-    /// Counts numbers of a repeated field. They are no elements, but one byte may become eight.
+    /// Counts the numbers of a repeated field. They are not elements, but one byte can decode to
+    /// eight.
     pub(super) fn add_numbers(&mut self, values: u64) {
         self.counts.heap_estimate += GROWTH * size_of::<u64>() as u64 * values;
     }
 
-    /// Notes an id that should have `length` bytes, or none.
+    /// Checks an optional ID of `length` bytes.
     #[inline(always)]
     pub(super) fn id(&mut self, id: &[u8], length: u8) {
         let is_good = id.is_empty() || id.len() == usize::from(length);
         self.counts.invalid = self.counts.invalid.wrapping_add(u64::from(!is_good));
     }
 
-    /// Notes an id of `length` bytes that identifies its message together with one of another length.
+    /// Checks a required trace or span ID of `length` bytes.
     #[inline(always)]
     pub(super) fn own_id(&mut self, id: &[u8], length: u8) {
         let bits = match (id.first_chunk(), id.last_chunk()) {
@@ -80,7 +83,7 @@ impl Tally {
         self.identify(is_good, if length == 8 { 1 } else { 2 });
     }
 
-    /// Notes a name that identifies its message.
+    /// Records a required name.
     pub(super) fn own_name(&mut self, is_good: bool) {
         self.identify(is_good, ALL);
     }
@@ -95,7 +98,7 @@ impl Tally {
             self.since = self.marks;
             self.seen = 0;
         }
-        // A field that is there twice does not stand for one that is missing.
+        // A duplicate field must not make up for a missing one.
         let is_complete = self.seen != ALL && self.seen | part == ALL;
         self.seen |= part;
         self.identified = self.identified.wrapping_add(u64::from(is_complete));
@@ -110,7 +113,7 @@ impl Tally {
         Ok(())
     }
 
-    /// The counts of a body of `len` bytes, all of which may be text that is copied.
+    /// Returns the final counts for a body of `len` bytes, assuming all of it is copied as strings.
     pub(super) fn finish(mut self, len: usize) -> Result<Counts, Fault> {
         self.counts.heap_estimate += len as u64;
         self.counts.resources = self.marks as u32;
@@ -135,7 +138,7 @@ mod tests {
     use crate::otlp::{ExportLogsServiceRequest, Message};
     use crate::{Budget, Signal, arbitrary, check};
 
-    /// The bytes that a vector holds of the heap, and its elements by `inner`.
+    /// Heap size of a vector, with `inner` measuring each element.
     fn list<T>(list: &Vec<T>, inner: impl Fn(&T) -> usize) -> usize {
         list.capacity() * size_of::<T>() + list.iter().map(inner).sum::<usize>()
     }
@@ -154,7 +157,7 @@ mod tests {
         attribute.key.capacity() + attribute.value.as_ref().map_or(0, value)
     }
 
-    /// The bytes that a decoded request holds of the heap.
+    /// Heap size of a decoded request.
     fn held(request: &ExportLogsServiceRequest) -> usize {
         list(&request.resource_logs, |logs| {
             let resource = logs.resource.as_ref().map_or(0, |resource| {
@@ -175,10 +178,9 @@ mod tests {
         })
     }
 
-    /// How much more than a decoder takes the estimate may be, beside the body itself. A list that has
-    /// just been filled holds half of what its growth is allowed for, and what stands inside of its
-    /// parent is counted as if it did not: an attribute of 56 bytes has a value of 32 in it, and that a
-    /// list of 24, so twice their sum is four times what is there.
+    /// Maximum ratio of the estimate to the real size, excluding the body itself. A full vector
+    /// uses half of its growth allowance, and inline structs are counted twice: a 56-byte attribute
+    /// contains a 32-byte value, which contains a 24-byte list.
     const ABOVE_MAX: u64 = 4;
 
     fn assert_near(request: &ExportLogsServiceRequest) {
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_estimate_allows_for_what_stands_inside_of_its_parent() {
+    fn estimate_covers_inline_structs() {
         let resource = |resource| ResourceLogs {
             resource,
             ..ResourceLogs::default()
@@ -204,7 +206,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_estimate_is_near_what_a_decoder_takes(request in arbitrary::logs()) {
+        fn estimate_is_close_to_decoded_size(request in arbitrary::logs()) {
             assert_near(&request);
         }
     }

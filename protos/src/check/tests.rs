@@ -1,4 +1,4 @@
-//! The walk and the generated decoder must agree about every body.
+//! Checks that the validator and the generated decoder agree on every body.
 
 use std::mem::size_of_val;
 
@@ -10,7 +10,7 @@ use crate::otlp::{
     ExportLogsServiceRequest, ExportMetricsServiceRequest, ExportTraceServiceRequest, Message,
 };
 
-/// Whether the generated decoder takes it.
+/// Whether the generated decoder accepts the body.
 fn decodes(signal: Signal, body: &[u8]) -> bool {
     match signal {
         Signal::Logs => ExportLogsServiceRequest::decode(body).is_ok(),
@@ -19,7 +19,7 @@ fn decodes(signal: Signal, body: &[u8]) -> bool {
     }
 }
 
-/// The body with an unknown field behind it: attributes near the end are not recognised at once.
+/// Appends an unknown field, because attributes near the end of a body skip the fast path.
 fn padded(body: &[u8]) -> Vec<u8> {
     [body, &wrap(15, &[0; 150])].concat()
 }
@@ -47,7 +47,7 @@ fn agree_on(body: &[u8]) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// A change that a body may suffer: at a place in it, which is given as a fraction.
+/// A mutation of a body, at a position given as a fraction of its length.
 #[derive(Clone, Debug)]
 enum Damage {
     Cut(f64),
@@ -98,7 +98,7 @@ fn suffer(mut body: Vec<u8>, damage: &[Damage]) -> Vec<u8> {
     body
 }
 
-/// Bytes that are likely to be fields of some message: what random bytes seldom are.
+/// Generates plausible fields, which random bytes rarely are.
 fn fields() -> impl Strategy<Value = Vec<u8>> {
     let leaf = (
         1u8..18,
@@ -131,7 +131,7 @@ fn fields() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn what_encoders_write_is_accepted_and_counted(request in arbitrary::traces()) {
+    fn encoded_requests_are_accepted_and_counted(request in arbitrary::traces()) {
         let counts = check(Signal::Traces, &request.encode_to_vec(), &Budget::UNLIMITED).unwrap();
         let spans = request.resource_spans.iter().flat_map(|resource| &resource.scope_spans)
             .map(|scope| scope.spans.len() as u64);
@@ -144,7 +144,7 @@ proptest! {
     }
 
     #[test]
-    fn points_of_every_kind_are_counted(request in arbitrary::metrics()) {
+    fn all_data_point_types_are_counted(request in arbitrary::metrics()) {
         let body = request.encode_to_vec();
         let counts = check(Signal::Metrics, &body, &Budget::UNLIMITED).unwrap();
         prop_assert_eq!(counts.items, arbitrary::count_points(&request));
@@ -152,32 +152,32 @@ proptest! {
     }
 
     #[test]
-    fn damaged_logs(request in arbitrary::logs(), damage in prop::collection::vec(damage(), 0..4)) {
+    fn corrupt_logs_match_decoder(request in arbitrary::logs(), damage in prop::collection::vec(damage(), 0..4)) {
         agree(&suffer(request.encode_to_vec(), &damage))?;
     }
 
     #[test]
-    fn damaged_metrics(request in arbitrary::metrics(), damage in prop::collection::vec(damage(), 0..4)) {
+    fn corrupt_metrics_match_decoder(request in arbitrary::metrics(), damage in prop::collection::vec(damage(), 0..4)) {
         agree(&suffer(request.encode_to_vec(), &damage))?;
     }
 
     #[test]
-    fn damaged_traces(request in arbitrary::traces(), damage in prop::collection::vec(damage(), 0..4)) {
+    fn corrupt_traces_match_decoder(request in arbitrary::traces(), damage in prop::collection::vec(damage(), 0..4)) {
         agree(&suffer(request.encode_to_vec(), &damage))?;
     }
 
     #[test]
-    fn random_bytes(body in prop::collection::vec(any::<u8>(), 0..64)) {
+    fn random_bytes_match_decoder(body in prop::collection::vec(any::<u8>(), 0..64)) {
         agree(&body)?;
     }
 
     #[test]
-    fn random_fields(fields in prop::collection::vec(fields(), 0..4)) {
+    fn random_fields_match_decoder(fields in prop::collection::vec(fields(), 0..4)) {
         agree(&fields.concat())?;
     }
 }
 
-/// `content` as field `number` of an outer message.
+/// Encodes `content` as field `number`.
 fn wrap(number: u8, content: &[u8]) -> Vec<u8> {
     let mut field = vec![number << 3 | 2];
     varint::write(&mut field, content.len() as u64);
@@ -185,19 +185,19 @@ fn wrap(number: u8, content: &[u8]) -> Vec<u8> {
     field
 }
 
-/// A request with one log record of these bytes.
+/// Builds a request with one log record of these bytes.
 fn record(content: &[u8]) -> Vec<u8> {
     wrap(1, &wrap(2, &wrap(2, content)))
 }
 
-/// A log record whose body is `levels` values in each other, around `core`.
+/// Builds a log record whose body nests `core` inside `levels` values.
 fn nested(levels: usize, core: &[u8]) -> Vec<u8> {
     let value = (0..levels).fold(core.to_vec(), |value, _| wrap(5, &wrap(1, &value)));
     record(&wrap(5, &value))
 }
 
 #[test]
-fn nesting_ends_where_the_decoder_ends() {
+fn nesting_limit_matches_decoder() {
     // The innermost value is at level 4 + 2 * levels.
     for core in [
         &b""[..],
@@ -222,7 +222,7 @@ fn nesting_ends_where_the_decoder_ends() {
 }
 
 #[test]
-fn a_smaller_depth_is_kept_on_every_path() {
+fn depth_limit_applies_to_fast_path() {
     let attribute = wrap(6, b"\x0a\x01k\x12\x03\x0a\x01v");
     let body = record(&attribute);
     for (depth, accepted) in [(5, true), (4, false), (3, false), (0, false)] {
@@ -239,7 +239,7 @@ fn a_smaller_depth_is_kept_on_every_path() {
 }
 
 #[test]
-fn elements_over_the_budget_are_refused_early() {
+fn element_limit_stops_validation_early() {
     let spans = [0x12, 0].repeat(1000);
     let body = wrap(1, &wrap(2, &spans));
     let counts = check(Signal::Traces, &body, &Budget::default()).unwrap();
@@ -270,7 +270,7 @@ fn elements_over_the_budget_are_refused_early() {
 }
 
 #[test]
-fn each_changed_byte_of_a_plain_attribute_is_judged_as_the_decoder_does() {
+fn mutated_attributes_match_decoder() {
     let (short, long) = (wrap(1, &[b'v'; 55]), wrap(1, &[b'v'; 56]));
     let double = b"\x21\0\0\0\0\0\0\xf0\x3f";
     for value in [
@@ -282,7 +282,7 @@ fn each_changed_byte_of_a_plain_attribute_is_judged_as_the_decoder_does() {
         &long,
     ] {
         let attribute = wrap(6, &[wrap(1, b"k"), wrap(2, value)].concat());
-        // The second is outside the record, and so no attribute.
+        // The second copy is outside the record, so it is not an attribute.
         let body = wrap(1, &wrap(2, &[wrap(2, &attribute), attribute].concat()));
         for at in 0..body.len() {
             for byte in [0, 1, 2, 0x0a, 0x12, 0x18, 0x21, 0x7f, 0x80, 0xb2, 0xff] {
@@ -296,9 +296,8 @@ fn each_changed_byte_of_a_plain_attribute_is_judged_as_the_decoder_does() {
     }
 }
 
-/// The attribute that is recognised at once, and the same one in forms that are not.
 #[test]
-fn attributes_weigh_the_same_on_every_path() {
+fn fast_and_slow_paths_count_attributes_equally() {
     let plain = padded(&record(&wrap(6, b"\x0a\x01k\x12\x03\x0a\x01v")));
     let plain = check(Signal::Logs, &plain, &Budget::default()).unwrap();
     assert_eq!((plain.items, plain.elements), (1, 5));
@@ -325,7 +324,7 @@ fn attributes_weigh_the_same_on_every_path() {
 }
 
 #[test]
-fn repeated_texts_and_numbers_weigh() {
+fn repeated_strings_and_numbers_are_counted() {
     let keys = [0x1a, 0].repeat(1000);
     let resource = wrap(1, &wrap(1, &wrap(3, &keys)));
     let counts = check(Signal::Logs, &resource, &Budget::default()).unwrap();
@@ -340,7 +339,7 @@ fn repeated_texts_and_numbers_weigh() {
 }
 
 #[test]
-fn errors_say_what_and_where() {
+fn errors_name_field_and_offset() {
     let name = record(&wrap(12, b"ab\xff"));
     for (body, message) in [
         (
@@ -371,7 +370,7 @@ fn errors_say_what_and_where() {
 }
 
 #[test]
-fn the_empty_request_is_a_request() {
+fn empty_request_is_valid() {
     for signal in Signal::ALL {
         assert_eq!(
             check(signal, b"", &Budget::default()),

@@ -1,17 +1,17 @@
-//! Is it UTF-8? Most texts are short and ASCII, for which a call of the library costs more than the
-//! answer.
+//! UTF-8 validation tuned for short ASCII strings, where calling the standard library costs more
+//! than the check.
 
 use std::str;
 
-/// Bytes looked at in one step of a long text.
+/// Bytes checked per iteration in a long string.
 const STEP: usize = 32;
 
 const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
 
-/// Bytes that are looked at whatever the length of a text is.
+/// Bytes read regardless of the string's length.
 const GLANCE: usize = 64;
 
-/// High bits, and as many zeros: a stretch of it has the bits of so many bytes.
+/// High bits followed by as many zeros. A window into it masks a prefix of any length.
 static MASK: [u8; 2 * GLANCE] = {
     let mut mask = [0; 2 * GLANCE];
     let mut at = 0;
@@ -27,7 +27,7 @@ pub(super) fn is_valid(text: &[u8]) -> bool {
     is_ascii(text) || str::from_utf8(text).is_ok()
 }
 
-/// Whether the first `length` bytes are ASCII. Up to [`GLANCE`] of them take no branch.
+/// Whether the first `length` bytes are ASCII. Branch-free for up to [`GLANCE`] bytes.
 #[inline(always)]
 pub(super) fn begins_with_ascii(bytes: &[u8], length: usize) -> bool {
     let mask = GLANCE.checked_sub(length).map(|hidden| &MASK[hidden..]);
@@ -40,14 +40,13 @@ pub(super) fn begins_with_ascii(bytes: &[u8], length: usize) -> bool {
     words.fold(0, |bits, (bytes, mask)| bits | word(bytes) & word(mask)) == 0
 }
 
-/// How many bytes of a text that is not UTF-8 are valid.
+/// Length of the valid prefix of an invalid string.
 #[cold]
 pub(super) fn valid_len(text: &[u8]) -> usize {
     str::from_utf8(text).map_or_else(|error| error.valid_up_to(), str::len)
 }
 
-/// Whole words are read, and the last one overlaps the one before, so that there is no loop for what
-/// is left over.
+/// Reads whole words. The last one overlaps its predecessor, which avoids a loop for the remainder.
 #[inline(always)]
 fn is_ascii(text: &[u8]) -> bool {
     if text.len() > STEP {
@@ -93,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_wrong_byte_anywhere_is_found() {
+    fn invalid_byte_is_found_at_any_offset() {
         for len in 0..100 {
             let mut text = vec![b'a'; len];
             assert!(is_valid(&text), "{len}");
@@ -107,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_behind_a_beginning_does_not_count() {
+    fn bytes_after_prefix_are_ignored() {
         for at in 0..140 {
             let mut bytes = [b'a'; 140];
             bytes[at] = 0x80;
@@ -122,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn other_scripts_are_text() {
+    fn multibyte_characters_are_valid() {
         for text in [
             "é",
             "naïve café",

@@ -1,7 +1,7 @@
-//! Series whose names, tags and numbers stand in columns, as agents send them since version 7.81.
-//!
-//! What occurs often stands in a dictionary, and is meant by its place there, the first one being 1: 0 is nothing.
-//! Places and times are differences to the one before. The columns of points hold those of all series after each other.
+//! The columnar series format that agents send since version 7.81.
+//! Repeated values are stored in dictionaries and referenced by 1-based index; 0 means none.
+//! Indexes and timestamps are delta-encoded. The point columns concatenate the points of all
+//! series.
 
 use std::borrow::Cow;
 
@@ -14,11 +14,11 @@ use crate::{
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// The parts of `Payload`.
+/// Fields of `Payload`.
 const METADATA: u32 = 2;
 const DATA: u32 = 3;
 
-/// The dictionaries of `MetricData`.
+/// Dictionaries of `MetricData`.
 const NAMES: u32 = 1;
 const TAGS: u32 = 2;
 const TAG_SETS: u32 = 3;
@@ -28,7 +28,7 @@ const RESOURCE_TYPES: u32 = 6;
 const RESOURCE_NAMES: u32 = 7;
 const SOURCES: u32 = 8;
 
-/// Its columns with a number for each series.
+/// Columns with one value per series.
 const TYPES: u32 = 10;
 const NAME_PLACES: u32 = 11;
 const TAG_SET_PLACES: u32 = 12;
@@ -37,20 +37,19 @@ const INTERVALS: u32 = 14;
 const POINT_COUNTS: u32 = 15;
 const SOURCE_PLACES: u32 = 23;
 
-/// Its columns with a number for each point.
+/// Columns with one value per point.
 const TIMES: u32 = 16;
 const INTEGERS: u32 = 17;
 const FLOATS: u32 = 18;
 const DOUBLES: u32 = 19;
 
-/// The bits of a type that say which column the values are in.
+/// Bits of the series type that select the value column.
 const VALUES: u64 = 0xf0;
 
-/// The series as `/api/v2/series` has them.
-///
+/// Converts the columns to the structure of `/api/v2/series`.
 /// # Errors
-/// If a column is too short, something is not in its dictionary, or everything is too long together: what stands in a
-/// dictionary once can be used by each series.
+/// Fails if a column is too short, an index is out of range, or the expanded series exceed the
+/// budget.
 pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<Tree<'a>> {
     let mut fields = Fields::new(payload);
     fields.by_ref().for_each(drop);
@@ -96,7 +95,7 @@ pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<T
                 0x10 => next(&mut integers)?,
                 0x20 => next(&mut floats)?,
                 0x30 => next(&mut doubles)?,
-                _ => return Err(FormatError::new("a value has no known type")),
+                _ => return Err(FormatError::new("unknown value type")),
             };
             points.push(map([
                 ("timestamp", Tree::Int(time.into())),
@@ -116,7 +115,7 @@ pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<T
     Ok(map([("series", Tree::List(all))]))
 }
 
-/// The next number of a column.
+/// Returns the next value of a column.
 fn next<T>(column: &mut impl Iterator<Item = Result<T>>) -> Result<T> {
     let next = column.next();
     next.unwrap_or_else(|| Err(FormatError::new("a column is too short")))
@@ -135,14 +134,14 @@ fn signed(zigzag: u64) -> i64 {
     (zigzag >> 1).cast_signed() ^ -((zigzag & 1).cast_signed())
 }
 
-/// What is at a place of a dictionary.
+/// Looks up a dictionary entry.
 fn found<'t, 'a>(dictionary: &'t [Tree<'a>], place: i64) -> Result<&'t Tree<'a>> {
     let found = usize::try_from(place).ok();
     let found = found.and_then(|place| dictionary.get(place));
-    found.ok_or_else(|| FormatError::new("something is not in its dictionary"))
+    found.ok_or_else(|| FormatError::new("dictionary index is out of range"))
 }
 
-/// How many elements a copy counts as.
+/// Number of elements that a copy counts as.
 fn weight(tree: &Tree<'_>) -> u64 {
     match tree {
         Tree::List(list) => 1 + list.iter().map(weight).sum::<u64>(),
@@ -151,7 +150,7 @@ fn weight(tree: &Tree<'_>) -> u64 {
     }
 }
 
-/// The numbers of a column of `float` or `double`.
+/// Reads a `float` or `double` column.
 fn fixed(data: &[u8], column: u32) -> impl Iterator<Item = Result<f64>> {
     let fields = Fields::new(data).filter(move |field| field.number == column);
     fields.flat_map(move |field| {
@@ -173,7 +172,7 @@ fn fixed(data: &[u8], column: u32) -> impl Iterator<Item = Result<f64>> {
     })
 }
 
-/// What series have by its place. The first one of each is nothing.
+/// The dictionaries that series refer to. Entry 0 of each is empty.
 struct Dictionaries<'a> {
     names: Vec<Tree<'a>>,
     tag_sets: Vec<Tree<'a>>,
@@ -182,7 +181,7 @@ struct Dictionaries<'a> {
 }
 
 impl<'a> Dictionaries<'a> {
-    /// Those of `data`, in which every set has what is `common` to all series.
+    /// Reads the dictionaries of `data` and adds the `common` tags and resources to every set.
     fn new(data: &'a [u8], common: &'a [u8], elements: &mut Elements) -> Result<Self> {
         let mut read = |dictionary| texts(bytes(data, dictionary).unwrap_or_default(), elements);
         let (names, tags) = (read(NAMES)?, read(TAGS)?);
@@ -199,7 +198,7 @@ impl<'a> Dictionaries<'a> {
     }
 }
 
-/// The texts of a dictionary, each of which stands behind its length.
+/// Reads a dictionary of length-prefixed strings.
 fn texts<'a>(mut rest: &'a [u8], elements: &mut Elements) -> Result<Vec<Tree<'a>>> {
     let mut texts = vec![Tree::Text(Cow::Borrowed(""))];
     while !rest.is_empty() {
@@ -209,14 +208,13 @@ fn texts<'a>(mut rest: &'a [u8], elements: &mut Elements) -> Result<Vec<Tree<'a>
             rest = behind;
             Some(text)
         });
-        let text = text.ok_or_else(|| FormatError::new("a text is cut off"))?;
+        let text = text.ok_or_else(|| FormatError::new("truncated string in dictionary"))?;
         texts.push(Tree::Text(String::from_utf8_lossy(text)));
     }
     Ok(texts)
 }
 
-/// Sets of tags, each of which stands behind its length. A place below zero is that of a set before, all of whose tags
-/// belong to this one.
+/// Reads length-prefixed tag sets. A negative index includes all tags of an earlier set.
 fn tag_sets<'a>(
     data: &[u8],
     tags: &[Tree<'a>],
@@ -250,7 +248,7 @@ fn tag_sets<'a>(
     Ok(sets)
 }
 
-/// Sets of what series are measured on: a host, a device.
+/// Reads resource sets, such as a host and a device.
 fn resource_sets<'a>(
     data: &[u8],
     texts: &[Tree<'a>],

@@ -1,11 +1,11 @@
-//! Spans of an agent whose texts stand in a list before them, as agents send them since version 7.73.
+//! The indexed span format with a string table, which agents send since version 7.73.
 
 use super::tree::Tree;
 use crate::spans::{Elements, FormatError};
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// What a tracer says of itself. The names of the places of its texts are those that `TracerPayload` has for the texts.
+/// Tracer metadata fields, named as in `TracerPayload`.
 const OF_TRACER: [&str; 7] = [
     "container_id",
     "language_name",
@@ -18,19 +18,18 @@ const OF_TRACER: [&str; 7] = [
 
 const OF_SPAN: [&str; 4] = ["service", "name", "resource", "type"];
 
-/// Tags for which a span has fields of its own here.
+/// Tags that are dedicated span fields in this format.
 const TAGS: [&str; 3] = ["env", "version", "component"];
 
-/// The kinds of spans by their numbers. Inner ones are left out: an agent says it of all whose kind it does not know.
+/// Span kinds by number. Internal is omitted because the agent also uses it for unknown kinds.
 const KINDS: [&str; 6] = ["", "", "server", "client", "producer", "consumer"];
 
-/// The upper half of a trace's id.
+/// Tag with the upper half of the trace ID.
 const TRACE_ID_HIGH: &str = "_dd.p.tid";
 
-/// A payload with the fields of `TracerPayload`.
-///
+/// Resolves string indexes, producing the structure of `TracerPayload`.
 /// # Errors
-/// If a text is not there, or all are too long together: a text is sent once and can be used by each span.
+/// Fails if an index is out of range or the expanded strings exceed the budget.
 pub(super) fn spelled_out<'a>(payload: &Tree<'a>, elements: &mut Elements) -> Result<Tree<'a>> {
     let mut texts = Texts {
         all: payload.get("texts").elements(),
@@ -50,14 +49,14 @@ fn named<'a>(name: &'static str, value: Tree<'a>) -> (Tree<'a>, Tree<'a>) {
     (Tree::Text(name.into()), value)
 }
 
-/// The texts of a payload.
+/// The string table of a payload.
 struct Texts<'t, 'a> {
     all: &'t [Tree<'a>],
     elements: &'t mut Elements,
 }
 
 impl<'a> Texts<'_, 'a> {
-    /// The text at a place. The first one is empty, and stands for a field that is not there.
+    /// Returns the string at an index. Index 0 is the empty string and marks an absent field.
     fn at(&mut self, place: &Tree<'a>) -> Result<Tree<'a>> {
         let place = place.uint();
         if place == 0 {
@@ -65,12 +64,12 @@ impl<'a> Texts<'_, 'a> {
         }
         let (all, place) = (self.all, usize::try_from(place).ok());
         let found = place.and_then(|place| all.get(place));
-        let found = found.ok_or_else(|| FormatError::new("there is no such text"))?;
+        let found = found.ok_or_else(|| FormatError::new("string table index is out of range"))?;
         self.elements.count_copy(found.text().len())?;
         Ok(found.clone())
     }
 
-    /// Texts by the names of their places.
+    /// Resolves the named string fields of a message.
     fn of(
         &mut self,
         message: &Tree<'a>,
@@ -81,7 +80,7 @@ impl<'a> Texts<'_, 'a> {
         texts.collect()
     }
 
-    /// Attributes without those whose value is bytes, which only Datadog can read.
+    /// Resolves attributes, skipping byte values, which only Datadog can interpret.
     fn attributes(&mut self, entries: &Tree<'a>) -> Result<Vec<(Tree<'a>, Tree<'a>)>> {
         let mut attributes = Vec::new();
         for entry in entries.elements() {
@@ -94,7 +93,7 @@ impl<'a> Texts<'_, 'a> {
         Ok(attributes)
     }
 
-    /// A value, of whose fields only that of its type is there.
+    /// Resolves a value, which has exactly one field set.
     fn value(&mut self, value: &Tree<'a>) -> Result<Tree<'a>> {
         let Some((kind, value)) = value.members().first() else {
             return Ok(Tree::Null);
@@ -108,7 +107,7 @@ impl<'a> Texts<'_, 'a> {
                 Tree::List(values.collect::<Result<_>>()?)
             }
             "map" => Tree::Map(self.attributes(value.get("values"))?),
-            // Protobuf does not tell here that it has a sign.
+            // The wire type does not show that the integer is signed.
             "int" => Tree::Int(value.int().into()),
             _ => value.clone(),
         })
@@ -201,7 +200,7 @@ impl<'a> Texts<'_, 'a> {
     }
 }
 
-/// A span whose tags are not complete yet.
+/// A span whose tags are still being collected.
 struct Span<'a> {
     fields: Vec<(Tree<'a>, Tree<'a>)>,
     meta: Vec<(Tree<'a>, Tree<'a>)>,
@@ -222,7 +221,7 @@ impl<'a> Span<'a> {
     }
 }
 
-/// The upper and the lower half of a trace's id.
+/// Splits a trace ID into its upper and lower halves.
 fn halves<'a>(id: &Tree<'a>) -> [Tree<'a>; 2] {
     let id = match id {
         Tree::Int(id) => id.cast_unsigned(),

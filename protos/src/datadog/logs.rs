@@ -1,4 +1,4 @@
-//! Log records, and what an application has written into them as JSON.
+//! Translates log records, including JSON embedded in their messages.
 
 use opentelemetry_proto::tonic::{
     common::v1::{AnyValue, InstrumentationScope, any_value::Value},
@@ -16,10 +16,10 @@ use crate::{
     spans::{Elements, FormatError, Spans},
 };
 
-/// Under which names a record says when it was written, the best one first.
+/// Timestamp field names in order of preference.
 const TIMES: [&str; 4] = ["timestamp", "@timestamp", "date", "_timestamp"];
 
-/// What a record says of itself, by the names in a message that is JSON: the first one counts.
+/// Reserved attributes and their aliases in a JSON message. The first match wins.
 const RESERVED: [(&str, &[&str]); 6] = [
     ("message", &["message"]),
     ("status", &["status", "level", "severity"]),
@@ -29,7 +29,7 @@ const RESERVED: [(&str, &[&str]); 6] = [
     ("ddtags", &["ddtags"]),
 ];
 
-/// What is known of the trace that wrote a record, and of its service.
+/// Fields that identify the record's trace and service.
 const OF_TRACE: [&str; 3] = ["dd.trace_id", "dd.span_id", "_dd.p.tid"];
 const OF_SERVICE: [(&str, &str); 3] = [
     ("dd.service", "service.name"),
@@ -37,18 +37,18 @@ const OF_SERVICE: [(&str, &str); 3] = [
     ("dd.version", "service.version"),
 ];
 
-/// How records are read.
+/// Options for translating log records.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
-    /// Whether the fields of a message that is JSON become those of the record.
+    /// Whether to merge the fields of a JSON message into the record.
     pub decode_json_message: bool,
-    /// The present time, in nanoseconds since 1970.
+    /// The current time in Unix nanoseconds.
     pub now: u64,
-    /// Reads a date and time of RFC 3339 as nanoseconds since 1970.
+    /// Parses an RFC 3339 timestamp into Unix nanoseconds.
     pub date: fn(&str) -> Option<u64>,
 }
 
-/// Adds a record. One that says nothing is how the agent finds out whether a server is there.
+/// Adds a record. Empty records are the agent's connectivity checks and are skipped.
 pub(super) fn add(
     record: &Tree<'_>,
     options: LogOptions,
@@ -121,14 +121,14 @@ pub(super) fn add(
     )
 }
 
-/// The fields of a record, and those of its message, which say better what the application meant.
+/// The fields of a record and of its JSON message. The message takes precedence.
 struct Fields<'t> {
     inner: &'t Tree<'t>,
     outer: &'t Tree<'t>,
 }
 
 impl<'t> Fields<'t> {
-    /// A field. Some tracers write those that begin with `dd.` into an object of that name.
+    /// Looks up a field. Some tracers nest `dd.*` fields in a `dd` object.
     fn get(&self, name: &str) -> &'t Tree<'t> {
         let nested = |fields: &'t Tree<'t>| match name.split_once('.') {
             Some((object, name)) => fields.get(object).get(name),
@@ -141,7 +141,7 @@ impl<'t> Fields<'t> {
             .unwrap_or(&Tree::Null)
     }
 
-    /// What a record says of itself.
+    /// Looks up a reserved attribute.
     fn reserved(&self, name: &str) -> String {
         let names = RESERVED.iter().find(|(reserved, _)| *reserved == name);
         let mut names = names.into_iter().flat_map(|(_, names)| names.iter());
@@ -167,7 +167,8 @@ impl<'t> Fields<'t> {
         })
     }
 
-    /// What stays an attribute, by its names: that of the message goes before that of the record.
+    /// Returns the remaining fields, which become attributes. Message fields override record
+    /// fields.
     fn others(&self) -> impl Iterator<Item = (&'t str, Value)> {
         let is_other = |name: &str, is_inner: bool| {
             let is_reserved = RESERVED.iter().any(|(reserved, names)| match is_inner {
@@ -192,7 +193,7 @@ impl<'t> Fields<'t> {
     }
 }
 
-/// An id as Datadog writes it: in decimal digits, or in hexadecimal ones if it came by OpenTelemetry.
+/// Parses an ID, which is decimal, or hexadecimal if it originated in OpenTelemetry.
 fn id(text: &str) -> u128 {
     let is_hexadecimal = text.len() == 32 || text.bytes().any(|byte| byte.is_ascii_alphabetic());
     let radix = if is_hexadecimal { 16 } else { 10 };

@@ -1,4 +1,4 @@
-//! Series, service checks and distributions.
+//! Translates series, service checks and distributions.
 
 use opentelemetry_proto::tonic::{
     common::v1::{InstrumentationScope, KeyValue, any_value::Value},
@@ -16,14 +16,14 @@ use crate::{
     spans::{AttributeMap, Elements, FormatError, Spans},
 };
 
-// Field numbers of the types in a `Metric`.
+// Field numbers of the metric types in `Metric`.
 const GAUGE: u32 = 5;
 const SUM: u32 = 7;
 const EXPONENTIAL_HISTOGRAM: u32 = 10;
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// Where a series comes from, and its tags.
+/// The resource and attributes of a series.
 struct Place {
     resource: Resource,
     attributes: Vec<KeyValue>,
@@ -84,16 +84,16 @@ pub(super) fn resource_of(attributes: AttributeMap) -> Resource {
     }
 }
 
-/// How values of a series belong together.
+/// Datadog metric types.
 #[derive(Clone, Copy, PartialEq)]
 enum Type {
     Gauge,
     Count,
-    /// What came in a second, on the average of the interval.
+    /// A per-second average over the interval.
     Rate,
 }
 
-/// Adds a series of the first version of the API.
+/// Adds a v1 series.
 pub(super) fn add_series(
     series: &Tree<'_>,
     elements: &mut Elements,
@@ -102,7 +102,7 @@ pub(super) fn add_series(
     let kind = match series.get("type").text() {
         "count" => Type::Count,
         "rate" => Type::Rate,
-        // A series without a type is one.
+        // A series without a type is a gauge.
         _ => Type::Gauge,
     };
     let place = Place::new(series.get("host").text(), series.get("tags"), None);
@@ -114,7 +114,7 @@ pub(super) fn add_series(
     add(series, (kind, &place), points, elements, items)
 }
 
-/// Adds a series of the second version.
+/// Adds a v2 series.
 pub(super) fn add_series_2(
     series: &Tree<'_>,
     elements: &mut Elements,
@@ -139,7 +139,7 @@ pub(super) fn add_series_2(
     }
     let place = Place::new(host, series.get("tags"), more);
     let points = series.get("points").elements().iter();
-    // Protobuf leaves out what is zero.
+    // Protobuf omits zero values.
     let points = points.map(|point| {
         let value = point.get("value").double().unwrap_or_default();
         (point.get("timestamp").uint(), value)
@@ -186,7 +186,7 @@ fn add(
     place.add(name, (SUM, sum), points, items)
 }
 
-/// Adds what a check has found: 0 for a service that is well, 1 for a warning, 2 for a failure, 3 if it is not known.
+/// Adds a service check as a gauge: 0 is OK, 1 warning, 2 critical, 3 unknown.
 pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut Spans) -> Result<()> {
     let mut place = Place::new(check.get("host_name").text(), check.get("tags"), None);
     let name = check.get("check").text();
@@ -213,7 +213,7 @@ pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut Spans) -> Result
     )
 }
 
-/// Adds the distributions of a series, each as a histogram.
+/// Adds the sketches of a series as exponential histograms.
 pub(super) fn add_sketches(
     series: &Tree<'_>,
     elements: &mut Elements,

@@ -1,4 +1,4 @@
-//! What OpenTelemetry calls what Datadog names otherwise.
+//! Maps Datadog names to OpenTelemetry semantic conventions.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use crate::spans::AttributeMap;
 
 const IMAGE_TAGS: &str = "container.image.tags";
 
-/// Tags and attributes of Datadog with the names that they have in OpenTelemetry's conventions.
+/// Datadog tags and attributes with their semantic convention names.
 const KNOWN: [(&str, &str); 50] = [
     ("env", "deployment.environment.name"),
     ("service", "service.name"),
@@ -68,7 +68,7 @@ fn known(name: &str) -> Option<&'static str> {
     Some(found.1)
 }
 
-/// The name of an attribute.
+/// Translates an attribute name.
 pub(super) fn translated(name: &str) -> Cow<'_, str> {
     if let Some(known) = known(name) {
         return known.into();
@@ -84,7 +84,7 @@ pub(super) fn translated(name: &str) -> Cow<'_, str> {
     name.into()
 }
 
-/// What tags say of a resource, and what they say of that which it tells.
+/// Splits tags into resource attributes and item attributes.
 pub(super) fn of_tags<'t>(
     host: &str,
     tags: impl Iterator<Item = &'t str>,
@@ -99,7 +99,7 @@ pub(super) fn of_tags<'t>(
             None => (format!("unnamed_{tag}").into(), tag),
         };
         let translated = translated(&name);
-        // The conventions say that these have several values.
+        // The semantic conventions define these as arrays.
         let lists = [IMAGE_TAGS, "http.request.header.", "http.response.header."];
         let is_list = lists.iter().any(|head| translated.starts_with(head));
         let value = Value::StringValue(value.to_owned());

@@ -1,4 +1,4 @@
-//! The messages of Datadog's agent in protobuf, and spans whose texts stand in a list before them.
+//! Protobuf schemas of the Datadog agent, and the v0.5 string table format.
 
 use super::tree::{
     Kind::{self, List, Map, One},
@@ -7,7 +7,7 @@ use super::tree::{
 };
 use crate::spans::{Elements, FormatError};
 
-/// `AgentPayload`. The names are those that `TracerPayload` has for the same.
+/// `AgentPayload`. Field names match those of `TracerPayload`.
 pub(super) const AGENT: &Schema = &[
     (1, "hostname", One(Text)),
     (2, "env", One(Text)),
@@ -74,7 +74,7 @@ const VALUE: &Schema = &[
     ),
 ];
 
-/// As `VALUE`, without lists.
+/// Like `VALUE`, without arrays.
 const ELEMENT: &Schema = &[
     (1, "type", One(Int)),
     (2, "string_value", One(Text)),
@@ -83,7 +83,7 @@ const ELEMENT: &Schema = &[
     (5, "double_value", One(Double)),
 ];
 
-/// `idx.TracerPayload`: what is a text in `TracerPayload` is its place in `texts` here.
+/// `idx.TracerPayload`, where strings are indexes into `texts`.
 const INDEXED: &Schema = &[
     (1, "texts", List(Text)),
     (2, "container_id", One(Int)),
@@ -173,7 +173,7 @@ const INDEXED_ATTRIBUTES: Kind = List(Message(&[
     ),
 ]));
 
-/// A value in a list or a map.
+/// A value inside an array or map.
 const INDEXED_ELEMENT: &Schema = &[
     (1, "text", One(Int)),
     (2, "bool", One(Int)),
@@ -231,7 +231,7 @@ pub(super) const SKETCHES: &Schema = &[(
     ])),
 )];
 
-/// The fields of a span in the order in which `/v0.5/traces` has them, without names.
+/// Order of the positional span fields in `/v0.5/traces`.
 const ORDER: [&str; 12] = [
     "service",
     "name",
@@ -247,21 +247,22 @@ const ORDER: [&str; 12] = [
     "type",
 ];
 
-/// Lists of spans with names and texts, of a list of texts and lists of spans that have their places in it.
-///
+/// Resolves a v0.5 payload into lists of spans with named fields.
 /// # Errors
-/// If a text is not there, or all are too long together: a text is sent once and can be used by each span.
+/// Fails if an index is out of range or the expanded strings exceed the budget.
 pub(super) fn spelled_out<'a>(
     body: &Tree<'a>,
     elements: &mut Elements,
 ) -> Result<Vec<Tree<'a>>, FormatError> {
     let [texts, lists] = body.elements() else {
-        return Err(FormatError::new("expected a list of texts and traces"));
+        return Err(FormatError::new(
+            "expected an array of a string table and traces",
+        ));
     };
     let mut text = |place: &Tree<'a>| {
         let found = usize::try_from(place.uint()).ok();
         let found = found.and_then(|place| texts.elements().get(place));
-        let found = found.ok_or_else(|| FormatError::new("there is no such text"))?;
+        let found = found.ok_or_else(|| FormatError::new("string table index is out of range"))?;
         elements.count_copy(found.text().len())?;
         Ok::<_, FormatError>(found.clone())
     };

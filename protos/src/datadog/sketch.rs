@@ -1,7 +1,6 @@
-//! Distributions of Datadog's agent as exponential histograms.
-//!
-//! The agent counts values in buckets whose bounds grow by 1/64, OpenTelemetry in ones that double in a power of two.
-//! So a bucket's count is shared out among those that it overlaps with.
+//! Converts Datadog sketches to exponential histograms.
+//! Datadog's bucket bounds grow by 1/64, while OpenTelemetry's double every 2^scale buckets. Each
+//! bucket's count is distributed among the buckets it overlaps.
 
 use std::{collections::BTreeMap, f64::consts::LN_2};
 
@@ -12,19 +11,19 @@ use opentelemetry_proto::tonic::metrics::v1::{
 use super::tree::Tree;
 use crate::spans::{Elements, FormatError};
 
-/// How much larger the upper bound of the agent's buckets is than the lower one.
+/// Ratio of a Datadog bucket's upper bound to its lower bound.
 const GROWTH: f64 = 1.0 + 1.0 / 64.0;
 
-/// The number of the agent's bucket that begins at 1.
+/// Index of the Datadog bucket that starts at 1.
 const ONE: i32 = 1338;
 
-/// Bounds double in two to the power of this many buckets: a little wider ones than the agent's.
+/// Output scale, whose buckets are slightly wider than Datadog's.
 const SCALE: i32 = 5;
 
-/// A bucket with a higher number would hold what no number can.
+/// Buckets beyond this index are outside the range of a float.
 const BUCKET_MAX: u64 = i16::MAX as u64;
 
-/// The histogram of a distribution; nothing if it is none.
+/// Converts a sketch. Returns `None` if it is invalid.
 pub(super) fn point(
     sketch: &Tree<'_>,
     elements: &mut Elements,
@@ -41,7 +40,7 @@ pub(super) fn point(
         }
     }
     for counts in [&below, &above] {
-        // Two buckets can be far from each other, and those between them take room as well.
+        // The output is dense, so gaps between buckets use memory too.
         elements.take(width(counts))?;
     }
     let number = |name: &str| sketch.get(name).double().unwrap_or_default();
@@ -59,12 +58,12 @@ pub(super) fn point(
     }))
 }
 
-/// Where a bucket of the agent begins.
+/// Lower bound of a Datadog bucket.
 fn bound(bucket: i32) -> f64 {
     (f64::from(bucket - ONE) * GROWTH.ln()).exp()
 }
 
-/// Where a bucket of the histogram begins, and the one that a value is in.
+/// Lower bound of an output bucket.
 fn lower(bucket: i32) -> f64 {
     (f64::from(bucket) * LN_2 / f64::from(1 << SCALE)).exp()
 }
@@ -73,7 +72,8 @@ fn place(value: f64) -> i32 {
     (value.ln() / LN_2 * f64::from(1 << SCALE)).floor() as i32
 }
 
-/// Adds the count of a bucket to those that it overlaps with, and what is left by rounding to the largest part.
+/// Distributes a bucket's count among the buckets it overlaps. The rounding remainder goes to the
+/// largest overlap.
 fn share(bucket: i32, count: u64, buckets: &mut BTreeMap<i32, u64>) {
     let (from, to) = (bound(bucket), bound(bucket + 1));
     let (mut left, mut largest) = (count, (0.0, place(from)));
@@ -93,7 +93,7 @@ fn share(bucket: i32, count: u64, buckets: &mut BTreeMap<i32, u64>) {
     *buckets.entry(largest.1).or_default() += left;
 }
 
-/// How many buckets there are from the first to the last.
+/// Number of buckets from the first to the last.
 fn width(counts: &BTreeMap<i32, u64>) -> u64 {
     let ends = counts.first_key_value().zip(counts.last_key_value());
     ends.map_or(0, |((first, _), (last, _))| {

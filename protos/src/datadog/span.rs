@@ -1,4 +1,4 @@
-//! Spans, with the names and kinds that OpenTelemetry's conventions give them.
+//! Translates spans, deriving names and kinds from the semantic conventions.
 
 use std::borrow::Cow;
 
@@ -16,14 +16,14 @@ use crate::{
     spans::{AttributeMap, ERROR, Elements, OK},
 };
 
-/// Tags that hold a list in JSON, from tracers that have no field for it.
+/// Tags that hold JSON arrays, used by tracers without dedicated fields.
 const LINKS: &str = "_dd.span_links";
 const EVENTS: &str = "events";
 
-/// The service that a span belongs to where its own says what it calls.
+/// The span's real service, when its service field names the remote peer.
 const BASE_SERVICE: &str = "_dd.base_service";
 
-/// A span as it came.
+/// A span as received.
 pub(super) struct DatadogSpan<'t>(pub(super) &'t Tree<'t>);
 
 impl DatadogSpan<'_> {
@@ -44,13 +44,13 @@ impl DatadogSpan<'_> {
         }
     }
 
-    /// The service that it is shown under.
+    /// The service that the span is grouped under.
     pub(super) fn service(&self) -> &str {
         let own = self.0.get("service").text();
         self.tag(BASE_SERVICE).unwrap_or(own)
     }
 
-    /// The upper half of its trace's id, which the first span of a chunk has.
+    /// The upper half of the trace ID, which only the first span of a chunk carries.
     pub(super) fn trace_id_high(&self) -> Option<u64> {
         u64::from_str_radix(self.tag("_dd.p.tid")?, 16).ok()
     }
@@ -110,7 +110,7 @@ impl DatadogSpan<'_> {
         }
         for (name, value) in span.get("metrics").members() {
             if !name.text().is_empty() {
-                // Protobuf leaves out what is zero.
+                // Protobuf omits zero values.
                 let value = value.double().unwrap_or_default();
                 let name = translated(name.text()).into_owned();
                 attributes.push((name, Value::DoubleValue(value)));
@@ -147,7 +147,8 @@ impl DatadogSpan<'_> {
         }
     }
 
-    /// The name of a span says in Datadog which library made it. Where that is known it gets the one of the conventions.
+    /// Datadog span names identify the instrumentation library. For known libraries, derives the
+    /// conventional span name.
     fn by_name(&self, span: &mut Span, attributes: &mut AttributeMap) {
         let tag = |name: &str| self.tag(name);
         let name = match self.0.get("name").text() {
@@ -195,7 +196,7 @@ impl DatadogSpan<'_> {
         }
     }
 
-    /// The service and the method that gRPC was used for. Each tracer has its own place for them.
+    /// Returns the gRPC service and method. Each tracer stores them differently.
     fn call(&self) -> (&str, Option<&str>) {
         if let Some(method) = self.tag("rpc.method") {
             let service = self.tag("rpc.service").unwrap_or_default();
@@ -213,7 +214,8 @@ impl DatadogSpan<'_> {
     }
 }
 
-/// Whether a tag is none that anybody wants to see, or holds links or events that the span now has.
+/// Returns true if a tag should not become an attribute, because it is internal or was converted to
+/// links or events.
 fn is_taken(name: &str, text: &str, span: &mut Span) -> bool {
     match name {
         "" | "_dd.span_events.has_exception" => true,
@@ -246,7 +248,7 @@ pub(super) fn wide(high: u64, low: u64) -> Vec<u8> {
     [high.to_be_bytes(), low.to_be_bytes()].concat()
 }
 
-/// Reads a list that stands in a text.
+/// Parses a JSON array embedded in a tag.
 fn in_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<T>> {
     // The caller's budget was checked against `embedded_json_memory`.
     let mut elements = Elements::new(&Budget::default());
@@ -257,7 +259,7 @@ fn in_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<
 fn links(list: &Tree<'_>) -> Vec<Link> {
     let links = list.elements().iter().map(|link| Link {
         trace_id: match link.get("trace_id") {
-            // What came by OpenTelemetry is written in hexadecimal digits.
+            // IDs that originated in OpenTelemetry are hexadecimal.
             Tree::Text(id) => {
                 let id = u128::from_str_radix(id, 16).unwrap_or_default();
                 id.to_be_bytes().to_vec()
@@ -298,7 +300,7 @@ fn plain(value: &Tree<'_>) -> Option<Value> {
     value.value()
 }
 
-/// A value that says its type, and has a field for each.
+/// Converts a tagged union value.
 fn typed(value: &Tree<'_>) -> Option<Value> {
     let get = |name: &str| value.get(name).value();
     match value.get("type").uint() {

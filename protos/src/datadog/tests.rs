@@ -29,7 +29,7 @@ fn series(format: Metrics, body: &[u8]) -> Json {
     shown(Signal::Metrics, &request)
 }
 
-/// The attributes of an object of OTLP by their names, without the types of their values.
+/// Returns the attributes of an OTLP JSON object as a plain map.
 fn attributes(of: &Json) -> Json {
     let list = of["attributes"].as_array().into_iter().flatten();
     let pairs = list.map(|pair| {
@@ -56,7 +56,7 @@ fn msgpack(value: &Json) -> Vec<u8> {
         }
         Json::Object(members) => {
             let members = members.iter().map(|(key, value)| {
-                // The keys of a dictionary are numbers, which JSON cannot write.
+                // String table keys are integers, which JSON cannot express.
                 let key = key.parse::<u64>().map_or(json!(key), |key| json!(key));
                 [msgpack(&key), msgpack(value)].concat()
             });
@@ -91,7 +91,7 @@ fn request() -> Json {
 }
 
 #[test]
-fn a_span_gets_the_names_of_the_conventions() {
+fn span_follows_semantic_conventions() {
     let request = spans(Traces::Lists, request().to_string().as_bytes());
     let resources = request["resourceSpans"].as_array().unwrap();
     assert_eq!(resources.len(), 1, "the query belongs to the shop");
@@ -132,7 +132,7 @@ fn a_span_gets_the_names_of_the_conventions() {
     let link = &web["links"][0];
     assert_eq!(link["traceId"], format!("{:032x}", 10));
     assert_eq!(attributes(link), json!({"n": "1"}));
-    // Only the first span of a trace has the upper half of its id.
+    // Only the first span carries the upper half of the trace ID.
     assert_eq!(query["traceId"], web["traceId"]);
     assert_eq!(
         (&query["name"], &query["kind"]),
@@ -146,7 +146,7 @@ fn a_span_gets_the_names_of_the_conventions() {
 }
 
 #[test]
-fn all_ways_to_write_spans_say_the_same() {
+fn all_span_formats_translate_equally() {
     let lists = request();
     let expected = spans(Traces::Lists, lists.to_string().as_bytes());
     assert_eq!(spans(Traces::Lists, &msgpack(&lists)), expected);
@@ -191,7 +191,7 @@ fn all_ways_to_write_spans_say_the_same() {
 }
 
 #[test]
-fn a_payload_tells_of_its_tracer() {
+fn payload_metadata_becomes_resource() {
     let span = json!({
         "service": "s", "name": "n", "trace_id": 1, "span_id": 2,
         "span_events": [{"time_unix_nano": 7, "name": "e", "attributes": {
@@ -226,7 +226,7 @@ fn a_payload_tells_of_its_tracer() {
     );
 }
 
-/// A message of protobuf.
+/// Encodes a protobuf message.
 fn message(fields: &[(u32, Part<'_>)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (number, part) in fields {
@@ -246,7 +246,7 @@ enum Part<'a> {
 }
 
 #[test]
-fn an_agent_speaks_for_its_tracers() {
+fn agent_payload_is_translated() {
     use Part::{Bytes, Double, Int};
     let meta = message(&[(1, Bytes(b"_dd.p.tid")), (2, Bytes(b"5"))]);
     let number = message(&[(1, Bytes(b"n")), (2, Double(1.5))]);
@@ -278,7 +278,7 @@ fn an_agent_speaks_for_its_tracers() {
     assert_eq!(attributes(span)["sampling.priority"], Json::Null);
 }
 
-/// The places of texts in a list whose first one is empty.
+/// A string table whose first entry is empty.
 struct Texts(Vec<String>);
 
 impl Texts {
@@ -291,7 +291,7 @@ impl Texts {
         place as u64
     }
 
-    /// An attribute whose value is a text, or a number.
+    /// Encodes a string or number attribute.
     fn attribute(&mut self, name: &str, value: &Json) -> Vec<u8> {
         use Part::{Bytes, Double, Int};
         let value = match value {
@@ -303,7 +303,7 @@ impl Texts {
 }
 
 #[test]
-fn an_agent_can_write_each_text_once() {
+fn indexed_payload_is_translated() {
     use Part::{Bytes, Int};
     let mut texts = Texts(vec![String::new()]);
     let id = (5_u128 << 64 | 1).to_be_bytes();
@@ -387,7 +387,7 @@ fn write_fixed(number: u32, value: u64) -> Vec<u8> {
 }
 
 #[test]
-fn the_upper_half_of_an_id_is_remembered_for_later_requests() {
+fn upper_trace_id_is_cached_across_requests() {
     let ids = TraceIds::new(2);
     assert_eq!(ids.high(1, None), 0);
     assert_eq!(ids.high(1, Some(7)), 7);
@@ -395,7 +395,7 @@ fn the_upper_half_of_an_id_is_remembered_for_later_requests() {
     for other in 10..12 {
         ids.high(other, Some(1));
     }
-    assert_eq!(ids.high(1, None), 7, "it was asked for not long ago");
+    assert_eq!(ids.high(1, None), 7, "recently used entry was evicted");
     for other in 20..30 {
         ids.high(other, Some(1));
     }
@@ -406,7 +406,7 @@ fn the_upper_half_of_an_id_is_remembered_for_later_requests() {
 }
 
 #[test]
-fn series_become_metrics_of_their_host() {
+fn series_are_grouped_by_host() {
     let body = json!({"series": [
         {"metric": "hits", "type": "count", "host": "h", "interval": 10, "points": [[100, 3], [110, 4.5]],
             "tags": ["env:prod", "shard:1", "canary"]},
@@ -445,7 +445,7 @@ fn series_become_metrics_of_their_host() {
 }
 
 #[test]
-fn the_second_version_comes_in_json_and_in_protobuf() {
+fn v2_series_in_json_and_protobuf() {
     use Part::{Bytes, Double, Int};
     let body = json!({"series": [{
         "metric": "m", "type": 2, "interval": 10, "points": [{"timestamp": 100, "value": 1.5}], "tags": ["a:b"],
@@ -474,7 +474,7 @@ fn the_second_version_comes_in_json_and_in_protobuf() {
 }
 
 #[test]
-fn the_third_version_has_its_series_in_columns() {
+fn v3_columnar_series() {
     use Part::Bytes;
     let dictionary = |texts: &[&str]| {
         let texts = texts.iter().map(|text| {
@@ -490,7 +490,7 @@ fn the_third_version_has_its_series_in_columns() {
     let columns = [
         (1, dictionary(&["hits", "load"])),
         (2, dictionary(&["env:prod", "shard:1", "shard:2"])),
-        // The second set has the first one in it.
+        // The second set includes the first.
         (3, signed(&[2, 1, 1, 2, -1, 4])),
         (4, dictionary(&["host", "h", "device", "eth0"])),
         (5, plain(&[2])),
@@ -540,7 +540,7 @@ fn the_third_version_has_its_series_in_columns() {
 }
 
 #[test]
-fn checks_are_gauges() {
+fn service_checks_become_gauges() {
     let check = json!({"check": "app.ok", "host_name": "h", "status": 2, "tags": ["a:b"]});
     let one = series(Metrics::Checks, check.to_string().as_bytes());
     let list = series(Metrics::Checks, json!([check]).to_string().as_bytes());
@@ -585,7 +585,7 @@ fn sketch(buckets: &[(i64, u64)]) -> Vec<u8> {
 }
 
 #[test]
-fn the_counts_of_a_distribution_go_where_its_values_are() {
+fn sketch_counts_are_distributed_over_buckets() {
     for (buckets, positive, negative) in [
         (&[(1338, 100)][..], json!([0, ["100"]]), Json::Null),
         (&[(1339, 100)], json!([0, ["39", "61"]]), Json::Null),
@@ -623,7 +623,7 @@ fn the_counts_of_a_distribution_go_where_its_values_are() {
 }
 
 #[test]
-fn records_say_what_their_json_says() {
+fn json_message_fields_are_merged() {
     let options = LogOptions {
         decode_json_message: true,
         now: 5,
@@ -668,11 +668,7 @@ fn records_say_what_their_json_says() {
         (&json!("{no json"), &json!("0000000000000004"))
     );
     assert_eq!(attributes(second).as_object().unwrap().len(), 1);
-    assert_eq!(
-        logs.len(),
-        2,
-        "a record without anything asks whether the server is there"
-    );
+    assert_eq!(logs.len(), 2, "empty records must be skipped");
     let raw = read(LogOptions {
         decode_json_message: false,
         ..options
@@ -683,12 +679,12 @@ fn records_say_what_their_json_says() {
 }
 
 #[test]
-fn what_is_small_on_the_wire_cannot_fill_the_memory() {
+fn amplification_is_limited() {
     let refused = |result: Result<Vec<u8>, FormatError>| {
         let error = result.unwrap_err();
         assert!(error.is_memory_limit() || error.to_string().contains("elements"));
     };
-    // A long text that each span uses.
+    // A long string referenced by every span.
     let span = json!([0, 0, 0, 1, 2, 0, 0, 0, 0, {}, {}, 0]);
     let body = msgpack(&json!([["x".repeat(1 << 20)], [vec![span; 1000]]]));
     refused(traces(
@@ -698,7 +694,7 @@ fn what_is_small_on_the_wire_cannot_fill_the_memory() {
         &TraceIds::new(0),
         &Budget::default(),
     ));
-    // Long tags that each point gets.
+    // Long tags repeated on every point.
     let body = json!({"series": [{"metric": "m", "tags": ["x".repeat(1 << 20)], "points": vec![[1, 1]; 1000]}]});
     refused(super::metrics(
         Metrics::Series1,
@@ -706,7 +702,7 @@ fn what_is_small_on_the_wire_cannot_fill_the_memory() {
         0,
         &Budget::default(),
     ));
-    // Buckets that are far from each other.
+    // Buckets far apart.
     let far = sketch(&[(1, 1), (32_000, 1)]);
     refused(super::metrics(
         Metrics::Sketches,
@@ -718,7 +714,7 @@ fn what_is_small_on_the_wire_cannot_fill_the_memory() {
 
 proptest! {
     #[test]
-    fn any_body_is_spans_or_an_error(body: Vec<u8>) {
+    fn arbitrary_body_does_not_panic(body: Vec<u8>) {
         let (tracer, ids, budget) = (tracer(), TraceIds::new(1), Budget::default());
         for format in [Traces::Lists, Traces::Dictionary, Traces::Payload, Traces::Agent] {
             let _ = traces(format, &body, &tracer, &ids, &budget);

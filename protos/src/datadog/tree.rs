@@ -1,5 +1,5 @@
-//! What a body holds, whether it is JSON, MessagePack or protobuf: Datadog's senders write the same messages in all of
-//! them.
+//! A format-independent value tree. Datadog clients send the same messages as JSON, MessagePack or
+//! protobuf.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,7 @@ use crate::{
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// Levels of lists and maps within each other.
+/// Maximum nesting depth.
 const LEVELS: u32 = 50;
 
 /// A value.
@@ -26,7 +26,7 @@ pub(super) enum Tree<'a> {
     #[default]
     Null,
     Bool(bool),
-    /// A whole number: ids need all 64 bits, and times a sign.
+    /// An integer, wide enough for both unsigned 64-bit IDs and signed timestamps.
     Int(i128),
     Double(f64),
     Text(Cow<'a, str>),
@@ -35,7 +35,7 @@ pub(super) enum Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    /// The value of a key; null without one.
+    /// Returns the value of a key, or null.
     pub(super) fn get(&self, wanted: &str) -> &Self {
         let mut found = self
             .members()
@@ -58,7 +58,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// A text; that of another type is empty.
+    /// Returns the string, or an empty one for other types.
     pub(super) fn text(&self) -> &str {
         match self {
             Self::Text(text) => text,
@@ -66,7 +66,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// A text, or a number as it would be written.
+    /// Formats a scalar as a string.
     pub(super) fn shown(&self) -> Cow<'_, str> {
         match self {
             Self::Text(text) => Cow::Borrowed(text),
@@ -77,7 +77,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// A number without a sign. Some senders write ids with one.
+    /// Returns an unsigned integer. Some clients send IDs as signed.
     pub(super) fn uint(&self) -> u64 {
         match self {
             Self::Int(number) => *number as u64,
@@ -100,7 +100,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// The value of an attribute; nothing for null.
+    /// Converts to an attribute value. Returns `None` for null.
     pub(super) fn value(&self) -> Option<Value> {
         Some(match self {
             Self::Null => return None,
@@ -134,7 +134,7 @@ impl<'a> Tree<'a> {
         })
     }
 
-    /// Reads JSON.
+    /// Parses JSON.
     pub(super) fn json(text: &'a str, elements: &mut Elements) -> Result<Self> {
         let mut parser = Parser::new(text.as_bytes())?;
         let read = of_json(&mut parser, elements, LEVELS)?;
@@ -142,7 +142,7 @@ impl<'a> Tree<'a> {
         Ok(read)
     }
 
-    /// Reads MessagePack.
+    /// Parses MessagePack.
     pub(super) fn msgpack(body: &'a [u8], elements: Elements) -> Result<Self> {
         let mut reader = Reader {
             rest: body,
@@ -151,7 +151,7 @@ impl<'a> Tree<'a> {
         of_msgpack(&mut reader, LEVELS)
     }
 
-    /// Reads a message of protobuf.
+    /// Parses a protobuf message.
     pub(super) fn protobuf(
         message: &'a [u8],
         schema: &Schema,
@@ -208,7 +208,7 @@ fn named<'a>(name: &'static str) -> Tree<'a> {
     Tree::Text(Cow::Borrowed(name))
 }
 
-/// The list or map that collects the values of a field.
+/// Returns the list or map that collects a repeated field.
 fn member<'m, 'a>(
     members: &'m mut Vec<(Tree<'a>, Tree<'a>)>,
     name: &'static str,
@@ -222,25 +222,25 @@ fn member<'m, 'a>(
     &mut members[place].1
 }
 
-/// The fields of a message: their numbers, the names that they have in JSON, and what is in them.
+/// The fields of a message: number, JSON name and type.
 pub(super) type Schema = [(u32, &'static str, Kind)];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     One(Scalar),
     List(Scalar),
-    /// By texts.
+    /// A map with string keys.
     Map(Scalar),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Scalar {
     Text,
-    /// A number or a truth value.
+    /// An integer or boolean.
     Int,
     Zigzag,
     Fixed,
-    /// A trace's id, as a number of 128 bits.
+    /// A 128-bit trace ID.
     Id,
     Double,
     Message(&'static Schema),
@@ -270,7 +270,7 @@ impl Scalar {
 }
 
 fn deeper(levels: u32) -> Result<u32> {
-    let why = || FormatError::new(format!("more than {LEVELS} levels"));
+    let why = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
     levels.checked_sub(1).ok_or_else(why)
 }
 

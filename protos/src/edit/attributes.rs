@@ -1,4 +1,4 @@
-//! The attributes of one message while they are changed.
+//! The attribute list of a message being edited.
 
 use std::borrow::Cow;
 
@@ -7,22 +7,22 @@ use crate::AttributeValue;
 use crate::field::{self, Fields, Value, write_bytes};
 use crate::varint;
 
-/// The value of an attribute as it is on the wire.
+/// An encoded attribute value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoded<'a>(Cow<'a, [u8]>);
 
 impl<'a> Encoded<'a> {
-    /// The value as it can be read.
+    /// Returns a view of the value.
     pub fn view(&self) -> AttributeValue<'_> {
         AttributeValue::new(&self.0)
     }
 
-    /// The same value, without a copy.
+    /// Borrows the value.
     pub fn lend(&self) -> Encoded<'_> {
         Encoded(Cow::Borrowed(&self.0))
     }
 
-    /// A list of texts.
+    /// Encodes an array of strings.
     pub fn texts<'t>(texts: impl IntoIterator<Item = &'t str>) -> Self {
         let mut list = Vec::new();
         for text in texts {
@@ -66,7 +66,7 @@ impl From<f64> for Encoded<'_> {
     }
 }
 
-/// Attributes that can be looked at and changed. Where a sender gave a key twice, the first is meant.
+/// An editable attribute list. With duplicate keys, the first one wins.
 #[derive(Debug, Default)]
 pub struct AttributeList<'a> {
     entries: Vec<Entry<'a>>,
@@ -76,7 +76,7 @@ pub struct AttributeList<'a> {
 struct Entry<'a> {
     key: &'a str,
     value: Encoded<'a>,
-    /// The field that it came in; none if it is new.
+    /// The original field, or `None` for a new attribute.
     raw: Option<&'a [u8]>,
     state: State,
 }
@@ -89,21 +89,21 @@ enum State {
 }
 
 impl<'a> AttributeList<'a> {
-    /// The value of a key.
+    /// Returns the value of a key.
     pub fn get(&self, key: &str) -> Option<&Encoded<'a>> {
         self.iter()
             .find(|(found, _)| *found == key)
             .map(|(_, value)| value)
     }
 
-    /// All keys and values.
+    /// Iterates over keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&'a str, &Encoded<'a>)> {
         let left = |entry: &&Entry<'_>| entry.state != State::Removed;
         let left = self.entries.iter().filter(left);
         left.map(|entry| (entry.key, &entry.value))
     }
 
-    /// Gives a key this value, whether it was there or not.
+    /// Inserts or replaces a value.
     pub fn set(&mut self, key: &'a str, value: Encoded<'a>) {
         let mut left = self.entries.iter_mut();
         match left.find(|entry| entry.state != State::Removed && entry.key == key) {
@@ -117,7 +117,7 @@ impl<'a> AttributeList<'a> {
         }
     }
 
-    /// Replaces the values for which `change` has another one.
+    /// Replaces each value for which `change` returns a new one.
     pub fn update(
         &mut self,
         mut change: impl FnMut(&str, AttributeValue<'_>) -> Option<Encoded<'a>>,
@@ -174,7 +174,7 @@ impl<'a> AttributeList<'a> {
         }
     }
 
-    /// Writes what was changed. New attributes come behind the old ones.
+    /// Writes the changes. New attributes follow the existing ones.
     pub(super) fn write(&self, splice: &mut Splice<'a>, message: &'a [u8], number: u32) {
         let old = self
             .entries
@@ -195,7 +195,7 @@ impl<'a> AttributeList<'a> {
         }
     }
 
-    /// The attributes as the only fields of a message.
+    /// Encodes the attributes as a message of their own.
     pub(super) fn encode(&self, number: u32) -> Vec<u8> {
         let mut out = Vec::new();
         for entry in &self.entries {

@@ -1,4 +1,4 @@
-//! Bytes that are copied but for what is put in their place.
+//! Copies a buffer while replacing ranges of it.
 
 use std::iter;
 use std::ops::Range;
@@ -6,11 +6,11 @@ use std::ops::Range;
 use crate::field::{Field, Fields, write_bytes};
 use crate::varint;
 
-/// A body on its way into another one.
+/// An input body and the output built from it so far.
 pub(super) struct Splice<'a> {
     body: &'a [u8],
     out: Vec<u8>,
-    /// Up to where the body is in `out`, or was left out of it.
+    /// Input offset up to which bytes were copied or skipped.
     taken: usize,
 }
 
@@ -23,7 +23,7 @@ impl<'a> Splice<'a> {
         }
     }
 
-    /// The new body, or none if it is the old one.
+    /// Returns the new body, or `None` if nothing changed.
     pub(super) fn finish(mut self) -> Option<Vec<u8>> {
         if self.taken == 0 {
             return None;
@@ -33,21 +33,21 @@ impl<'a> Splice<'a> {
         Some(self.out)
     }
 
-    /// Where `part` is in the body.
+    /// Range of `part` in the input.
     pub(super) fn range(&self, part: &[u8]) -> Range<usize> {
         let start = part.as_ptr() as usize - self.body.as_ptr() as usize;
         start..start + part.len()
     }
 
-    /// Where `part`, which is not taken yet, will be in the new body as long as nothing changes before it.
+    /// Output offset that the uncopied `part` will have if nothing before it changes.
     pub(super) fn position(&self, part: &[u8]) -> usize {
         self.out.len() + self.range(part).start - self.taken
     }
 
-    /// Leaves a range out. What is then appended to the result takes its place.
+    /// Skips a range and returns the output, so that the caller can append a replacement.
     pub(super) fn replace(&mut self, range: Range<usize>) -> &mut Vec<u8> {
         if self.out.capacity() == 0 {
-            // An attribute or two for each item fit into a quarter more.
+            // A quarter more fits one or two added attributes per item.
             self.out.reserve(self.body.len() + self.body.len() / 4);
         }
         let before = &self.body[self.taken..range.start];
@@ -56,7 +56,7 @@ impl<'a> Splice<'a> {
         &mut self.out
     }
 
-    /// Leaves out a field that began at `at` in the new body, and whatever was changed in it.
+    /// Removes a field that starts at output offset `at`, discarding any edits in it.
     pub(super) fn remove(&mut self, at: usize, raw: &[u8]) {
         let range = self.range(raw);
         if self.taken > range.start {
@@ -67,7 +67,7 @@ impl<'a> Splice<'a> {
         }
     }
 
-    /// Corrects the length of a message whose field began at `at` in the new body.
+    /// Patches the length of a message whose field starts at output offset `at`.
     pub(super) fn close(&mut self, at: usize, raw: &[u8], content: &[u8]) {
         let range = self.range(raw);
         if self.taken <= range.start {
@@ -80,7 +80,7 @@ impl<'a> Splice<'a> {
         self.set_length(at + key, header - key, len as u64);
     }
 
-    /// Puts a length where one of `width` bytes stands.
+    /// Overwrites a length prefix of `width` bytes.
     fn set_length(&mut self, at: usize, width: usize, mut len: u64) {
         let needed = varint::len(len);
         if needed > width {
@@ -96,14 +96,14 @@ impl<'a> Splice<'a> {
         bytes[needed - 1] &= 0x7f;
     }
 
-    /// Puts a field with these bytes at the beginning of a message.
+    /// Inserts a field at the start of a message.
     pub(super) fn insert(&mut self, message: &[u8], number: u32, bytes: &[u8]) {
         let start = self.range(message).start;
         write_bytes(self.replace(start..start), number, bytes);
     }
 
-    /// Puts a text or a message in the place of the field that had it, or at the end of the message around
-    /// it, whose content begins at `start` in the new body.
+    /// Replaces a string or message field, or appends it. The enclosing message's content starts at
+    /// output offset `start`.
     pub(super) fn set(
         &mut self,
         message: &[u8],
@@ -117,8 +117,8 @@ impl<'a> Splice<'a> {
         if place.start >= self.taken {
             return write_bytes(self.replace(place), number, bytes);
         }
-        // It is copied already. To leave it would show what was to be hidden, and decoders add up what two
-        // messages in one field have.
+        // The old value was already copied and must be removed: it may be sensitive, and decoders
+        // merge duplicate message fields.
         self.replace(end..end);
         let content = self.out.split_off(start);
         let others = Fields::new(&content).filter(|field| field.number != number);

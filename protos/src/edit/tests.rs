@@ -1,4 +1,4 @@
-//! What is edited in bytes is what the same edit makes of the decoded request.
+//! Checks that editing encoded bytes matches editing the decoded request.
 
 use proptest::prelude::*;
 
@@ -14,13 +14,13 @@ use crate::{AttributeValue, Budget, LogRecord, Span, arbitrary, check};
 /// An edit that can be applied to both forms.
 #[derive(Clone, Debug)]
 struct Plan {
-    /// Keys of such lengths go.
+    /// Keys of this length are removed.
     removed: usize,
-    /// Texts longer than this become their length.
+    /// Strings longer than this are replaced by their length.
     longest: usize,
     /// Keys that are set.
     set: Vec<(String, i64)>,
-    /// Items with times that this divides go; 0 for none.
+    /// Items whose timestamp is a multiple of this are removed; 0 removes none.
     dropped: u64,
 }
 
@@ -82,7 +82,7 @@ impl Plan {
     }
 }
 
-/// Removes what `drops` names, and says whether all went.
+/// Removes the elements that `drops` selects and returns whether that emptied the list.
 fn retain<T>(list: &mut Vec<T>, mut drops: impl FnMut(&mut T) -> bool) -> bool {
     let before = list.len();
     list.retain_mut(|part| !drops(part));
@@ -97,7 +97,7 @@ fn edited<'a>(signal: Signal, body: &'a [u8], visit: impl FnMut(&mut Message<'_,
 
 proptest! {
     #[test]
-    fn log_records_are_edited_as_if_decoded(mut request in arbitrary::logs(), plan in plan()) {
+    fn log_record_edits_match_decoded(mut request in arbitrary::logs(), plan in plan()) {
         let body = request.encode_to_vec();
         let after = edited(Signal::Logs, &body, |resource| resource.each(&mut |scope| {
             scope.each(&mut |record| match plan.drops(LogRecord::new(record.bytes()).time_unix_nano()) {
@@ -115,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn spans_are_edited_as_if_decoded(mut request in arbitrary::traces(), plan in plan(), state: String) {
+    fn span_edits_match_decoded(mut request in arbitrary::traces(), plan in plan(), state: String) {
         let body = request.encode_to_vec();
         let after = edited(Signal::Traces, &body, |resource| resource.each(&mut |scope| {
             scope.each(&mut |span| {
@@ -137,7 +137,7 @@ proptest! {
     }
 
     #[test]
-    fn data_points_are_edited_as_if_decoded(mut request in arbitrary::metrics(), plan in plan()) {
+    fn data_point_edits_match_decoded(mut request in arbitrary::metrics(), plan in plan()) {
         let body = request.encode_to_vec();
         let after = edited(Signal::Metrics, &body, |resource| resource.each(&mut |scope| {
             scope.each(&mut |metric| metric.each(&mut |point| {
@@ -167,7 +167,7 @@ proptest! {
     }
 
     #[test]
-    fn senders_are_edited_as_if_decoded(mut request in arbitrary::traces(), plan in plan(), url in "[a-z]{1,9}") {
+    fn resource_edits_match_decoded(mut request in arbitrary::traces(), plan in plan(), url in "[a-z]{1,9}") {
         let body = request.encode_to_vec();
         let after = edited(Signal::Traces, &body, |resource| {
             resource.set_text(3, &url);
@@ -186,7 +186,7 @@ proptest! {
 }
 
 #[test]
-fn what_nobody_changes_is_not_copied() {
+fn unchanged_request_is_not_copied() {
     let body = crate::otlp::logs::v1::ScopeLogs {
         log_records: vec![Default::default(); 3],
         ..Default::default()
@@ -214,7 +214,7 @@ fn what_nobody_changes_is_not_copied() {
 }
 
 #[test]
-fn values_are_read_as_they_were_written() {
+fn encoded_values_round_trip() {
     for (encoded, expected) in [
         (Encoded::from("é"), "é"),
         (Encoded::from(""), ""),
@@ -229,9 +229,8 @@ fn values_are_read_as_they_were_written() {
     }
 }
 
-/// A message in which the fields stand in an order of the sender's own.
 #[test]
-fn fields_may_stand_in_any_order() {
+fn fields_in_any_order() {
     let mut resource = Vec::new();
     write(&mut resource, 3, b"old");
     write(&mut resource, 1, b"");
@@ -252,7 +251,7 @@ fn write(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
 }
 
 #[test]
-fn events_and_links_have_attributes_too() {
+fn event_and_link_attributes_are_editable() {
     use crate::otlp::trace::v1::span::{Event, Link};
     use crate::otlp::trace::v1::{ResourceSpans, ScopeSpans, Span};
     let secret = vec![KeyValue {
@@ -297,7 +296,7 @@ fn events_and_links_have_attributes_too() {
 }
 
 #[test]
-fn what_is_replaced_is_gone_whatever_was_changed_before() {
+fn replaced_field_is_removed_after_earlier_edits() {
     use crate::otlp::common::v1::ArrayValue;
     use crate::otlp::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 

@@ -1,4 +1,4 @@
-//! `jaeger.api_v2.PostSpansRequest`, which comes over gRPC.
+//! Reads `jaeger.api_v2.PostSpansRequest`, the gRPC request.
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Attribute;
 
@@ -8,11 +8,9 @@ use crate::{
     spans::{AttributeMap, Elements, FormatError, Spans},
 };
 
-/// Translates a request into one of OTLP.
-///
+/// Translates a request to OTLP.
 /// # Errors
-///
-/// When it is malformed, or over `budget`.
+/// Fails if it is malformed or exceeds `budget`.
 pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let mut reader = Reader(Elements::new(budget));
     let mut spans = Spans::new(budget);
@@ -40,7 +38,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Seconds and nanoseconds, as a time and a duration have them.
+/// Converts a protobuf `Timestamp` or `Duration` to nanoseconds.
 fn nanoseconds(message: &[u8]) -> Result<u64, FormatError> {
     let mut sum = 0_i128;
     each(message, |number, value| {
@@ -55,7 +53,7 @@ fn nanoseconds(message: &[u8]) -> Result<u64, FormatError> {
 
 impl Reader {
     fn batch(&mut self, batch: &[u8], spans: &mut Spans) -> Result<(), FormatError> {
-        // The process stands behind the spans.
+        // The process is encoded after the spans, so it takes a separate pass.
         let mut process = Process::default();
         each(batch, |number, value| match (number, value) {
             (2, Value::Bytes(message)) => {
@@ -66,7 +64,7 @@ impl Reader {
         })?;
         let shared = spans.resource(&process.resource())?;
         each(batch, |number, value| match (number, value) {
-            // An empty message is no span.
+            // Empty messages are skipped.
             (1, Value::Bytes(message)) if !message.is_empty() => {
                 let (span, own) = self.span(message)?;
                 self.0.release();
@@ -161,7 +159,7 @@ impl Reader {
     fn tag(&mut self, message: &[u8]) -> Result<(String, Attribute), FormatError> {
         self.0.count()?;
         let (mut key, mut kind) = (String::new(), 0);
-        // What was not written is the type's default.
+        // Absent values default to zero.
         let mut values = [
             Attribute::StringValue(String::new()),
             Attribute::BoolValue(false),

@@ -38,13 +38,13 @@ fn text_tag(key: &str, value: &str) -> Vec<u8> {
     message(&[(1, key.into()), (3, value.into())])
 }
 
-/// A tag with a value of another type than text.
+/// Encodes a non-string tag.
 fn tag(key: &str, kind: u64, value: Vec<u8>) -> Vec<u8> {
     [message(&[(1, key.into())]), number(2, kind), value].concat()
 }
 
 #[test]
-fn a_batch_over_grpc_becomes_spans_of_their_processes() {
+fn grpc_batch_is_grouped_by_process() {
     let reference = |id: u8, kind| {
         [
             message(&[(1, vec![1; 16]), (2, vec![id; 8])]),
@@ -128,7 +128,7 @@ fn a_batch_over_grpc_becomes_spans_of_their_processes() {
 }
 
 #[test]
-fn a_status_is_what_the_tags_say() {
+fn status_is_derived_from_tags() {
     let int = |code: i64| Value::IntValue(code);
     let text = |text: &str| Value::StringValue(text.to_owned());
     for (tags, kind, expected) in [
@@ -185,11 +185,11 @@ fn a_status_is_what_the_tags_say() {
     }
 }
 
-/// Writes Thrift as the clients do.
+/// A Thrift encoder.
 struct Writer(Protocol);
 
 impl Writer {
-    /// A field of a struct behind the one with the number before.
+    /// Encodes struct field `number`, which follows field `before`.
     fn field(&self, before: u8, number: u8, kind: (u8, u8), value: Vec<u8>) -> Vec<u8> {
         match self.0 {
             Protocol::Binary => [vec![kind.0, 0, number], value].concat(),
@@ -281,7 +281,7 @@ impl Writer {
 }
 
 #[test]
-fn thrift_is_read_in_both_encodings() {
+fn both_thrift_protocols_are_read() {
     let budget = Budget::default();
     let expected = json!([{
         "traceId": format!("{:016x}{:016x}", u64::MAX, 1),
@@ -319,7 +319,7 @@ fn thrift_is_read_in_both_encodings() {
     let error = from_agent(Protocol::Compact, &zipkin, &budget).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "an agent has no method \"emitZipkinBatch\""
+        "unknown agent method \"emitZipkinBatch\""
     );
 }
 
@@ -327,7 +327,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(500) })]
 
     #[test]
-    fn any_bytes_are_spans_or_an_error(cut in 0_usize..150, bytes in prop::collection::vec(any::<u8>(), 0..40)) {
+    fn arbitrary_bytes_yield_valid_request_or_error(cut in 0_usize..150, bytes in prop::collection::vec(any::<u8>(), 0..40)) {
         let budget = Budget::default();
         for protocol in [Protocol::Binary, Protocol::Compact] {
             let mut call = Writer(protocol).call("emitBatch");

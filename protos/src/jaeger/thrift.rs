@@ -1,4 +1,4 @@
-//! `jaeger.thrift`'s batches: the body of a request, or a call of an agent's method in a datagram.
+//! Reads `jaeger.thrift` batches from HTTP bodies and agent UDP packets.
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 
@@ -9,11 +9,9 @@ use crate::{
     thrift::{Kind, Protocol, Reader},
 };
 
-/// Translates a batch, which is the body of a request to a collector, into a request of OTLP.
-///
+/// Translates the body of a collector HTTP request to OTLP.
 /// # Errors
-///
-/// When it is malformed, or over `budget`.
+/// Fails if it is malformed or exceeds `budget`.
 pub fn from_thrift(batch: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let reader = &mut Reader::new(Protocol::Binary, batch);
     let mut spans = Spans::new(budget);
@@ -21,11 +19,9 @@ pub fn from_thrift(batch: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError
     Ok(spans.finish())
 }
 
-/// Translates a datagram to an agent into a request of OTLP.
-///
+/// Translates an agent UDP packet to OTLP.
 /// # Errors
-///
-/// When it is malformed, or calls something else than `emitBatch`, or is over `budget`.
+/// Fails if it is malformed, calls a method other than `emitBatch`, or exceeds `budget`.
 pub fn from_agent(
     protocol: Protocol,
     datagram: &[u8],
@@ -36,7 +32,7 @@ pub fn from_agent(
     if method != b"emitBatch" {
         let method = String::from_utf8_lossy(method);
         let why = format!(
-            "an agent has no method {:?}",
+            "unknown agent method {:?}",
             method.chars().take(32).collect::<String>()
         );
         return Err(FormatError::new(why));
@@ -178,7 +174,7 @@ fn tags(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<AttributeMap
 
 fn tag(reader: &mut Reader<'_>) -> Result<(String, Value), FormatError> {
     let (mut key, mut type_of) = (String::new(), 0);
-    // What was not written is the type's default.
+    // Absent values default to zero.
     let mut values = [
         Value::StringValue(String::new()),
         Value::DoubleValue(0.0),

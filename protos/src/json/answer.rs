@@ -1,4 +1,4 @@
-//! What servers answer, in JSON: partial success, and the status of a refusal.
+//! JSON encoding of OTLP responses: partial success and error status.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -16,29 +16,26 @@ use crate::status::{Detail, Status};
 use crate::{Budget, Signal};
 
 impl PartialSuccess {
-    /// The response to a request of `signal` in JSON; `{}` when there is nothing to say.
+    /// Encodes the response to a `signal` request as JSON. Full success is `{}`.
     pub fn encode_json(&self, signal: Signal) -> String {
         write::message(Name::response(signal), &self.encode())
     }
 
-    /// Reads a response to a request of `signal` in JSON.
-    ///
+    /// Decodes a JSON response to a `signal` request.
     /// # Errors
-    ///
-    /// When it is no such response.
+    /// Fails if the response is malformed.
     pub fn decode_json(signal: Signal, json: &[u8]) -> Result<Self, JsonError> {
         let encoded = read::message(Name::response(signal), json, &Budget::default())?;
-        // What the reader writes is well formed.
+        // The reader's output is always well formed.
         Ok(Self::decode(&encoded).unwrap_or_default())
     }
 }
 
 impl Status {
-    /// The status in JSON. A detail of a type that has no JSON form here is given as its bytes in
-    /// base64, under `value`.
+    /// Encodes the status as JSON. Details of unknown types are written as base64 under `value`.
     pub fn encode_json(&self) -> String {
         let mut out = String::with_capacity(self.message.len() + 64);
-        // Writing to a String cannot fail, here and below.
+        // Writing to a `String` cannot fail.
         let _ = write!(out, "{{\"code\":{},\"message\":", self.code);
         write::text(&mut out, &self.message);
         for (index, detail) in self.details.iter().enumerate() {
@@ -49,11 +46,9 @@ impl Status {
         out
     }
 
-    /// Reads a status in JSON.
-    ///
+    /// Decodes a JSON status.
     /// # Errors
-    ///
-    /// When it is no status.
+    /// Fails if the status is malformed.
     pub fn decode_json(json: &[u8]) -> Result<Self, JsonError> {
         let mut parser = Parser::new(json)?;
         let mut status = Self::default();
@@ -117,7 +112,7 @@ impl Detail {
             match key {
                 "@type" => detail.type_url = scalar::text(parser)?.into_owned(),
                 "retryDelay" => delay = duration(&scalar::text(parser)?),
-                // Only bytes are bytes: another type's member may have the same name.
+                // Other detail types may have a non-string field called `value`.
                 "value" if parser.peek() == Some(b'"') => {
                     let text = parser.string()?;
                     detail.value = BASE64.decode(text.as_bytes()).unwrap_or_default().into();
@@ -136,8 +131,8 @@ impl Detail {
     }
 }
 
-/// Reads a `Duration` in protobuf's JSON: seconds with up to nine decimals, and an `s`. A negative one
-/// is none, and what is no duration asks for nothing.
+/// Parses a protobuf JSON `Duration`: seconds with up to nine decimals and an `s` suffix. Negative
+/// durations become zero.
 fn duration(text: &str) -> Option<Duration> {
     let seconds = text.strip_suffix('s')?;
     if seconds.starts_with('-') {
@@ -152,7 +147,7 @@ fn duration(text: &str) -> Option<Duration> {
     Some(Duration::new(whole.parse().ok()?, nanos))
 }
 
-/// Takes an object, asking `take` to take each value that is not `null`.
+/// Reads an object, calling `take` for each non-null member.
 fn members(
     parser: &mut Parser<'_>,
     mut take: impl FnMut(&mut Parser<'_>, &str) -> Result<(), JsonError>,
@@ -174,7 +169,7 @@ mod tests {
     use crate::status::RETRY_INFO;
 
     #[test]
-    fn partial_success_has_a_name_for_each_signal() {
+    fn partial_success_field_depends_on_signal() {
         let partial = PartialSuccess {
             rejected: 3,
             message: "too \"old\"".to_owned(),
@@ -212,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_read_back() {
+    fn status_round_trips() {
         let mut status = Status::new(8, "queue is full").retry_after(Duration::from_millis(1500));
         status.details.push(Detail {
             type_url: "type.googleapis.com/google.rpc.ErrorInfo".to_owned(),
@@ -231,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_of_other_servers() {
+    fn retry_delays_are_parsed() {
         for (delay, expected) in [
             ("1s", Some(Duration::from_secs(1))),
             ("0.25s", Some(Duration::from_millis(250))),
@@ -252,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn other_details_are_passed_over() {
+    fn unknown_details_are_skipped() {
         let json = br#" {"code": "7", "details": [{"@type": "x/y.Z", "value": {"a": 1}, "b": 2}], "error": 1}"#;
         let status = Status::decode_json(json).unwrap();
         assert_eq!((status.code, status.delay()), (7, None));

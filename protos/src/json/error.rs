@@ -1,38 +1,38 @@
-//! Why a JSON text is refused.
+//! Errors from reading JSON.
 
 use std::fmt;
 
-/// Names in the path of an error: nested values could name a hundred.
+/// Maximum number of names in an error's field path.
 const PATH_NAMES: usize = 6;
 
-/// What is wrong with a JSON text.
+/// Why JSON input is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Problem {
-    /// Not UTF-8.
+    /// Invalid UTF-8.
     Utf8,
-    /// Not JSON: this was expected.
+    /// A syntax error, with the expected token.
     Syntax(&'static str),
-    /// JSON, but not of the field's type, which is this.
+    /// A value of the wrong type, with the expected type.
     Type(&'static str),
-    /// A number that the field's type, which is this, cannot hold.
+    /// A number out of range for the named type.
     Range(&'static str),
-    /// The name of an enum value that there is not.
+    /// An unknown enum value name.
     EnumName,
-    /// An id that is not hexadecimal.
+    /// An ID that is not hexadecimal.
     Hex,
     /// Bytes that are not base64.
     Base64,
-    /// Deeper nesting than this many levels.
+    /// Nesting exceeds this depth.
     Depth(u32),
-    /// More objects than this.
+    /// The number of objects exceeds this limit.
     Elements(u64),
     /// The output exceeds this many bytes.
     Memory(u64),
 }
 
 impl Problem {
-    /// Whether the text broke a limit, and might be well formed.
+    /// Whether the input exceeded a limit, in which case it may be well formed.
     pub const fn is_limit(self) -> bool {
         matches!(self, Self::Depth(_) | Self::Elements(_) | Self::Memory(_))
     }
@@ -55,7 +55,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A JSON text that is not what it should be, or more than it may be.
+/// JSON input that is malformed or exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonError {
     problem: Problem,
@@ -79,19 +79,19 @@ impl JsonError {
         }
     }
 
-    /// The same, known to be inside a field.
+    /// Prepends a field to the error's path.
     #[cold]
     pub(super) fn within(mut self, field: impl Iterator<Item = u8>) -> Self {
         self.path.push(field.map(char::from).collect());
         self
     }
 
-    /// What is wrong.
+    /// Why the input is invalid.
     pub fn problem(&self) -> Problem {
         self.problem
     }
 
-    /// Where, in bytes from the start of the text.
+    /// Byte offset of the error in the input.
     pub fn offset(&self) -> usize {
         self.offset
     }

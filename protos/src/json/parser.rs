@@ -1,14 +1,12 @@
-//! A pull parser for JSON: the caller says what it wants next.
-//!
-//! Texts are borrowed from the input unless they have escapes. Nothing is built of what is skipped.
+//! A pull parser for JSON.
+//! Strings without escapes are borrowed from the input. Skipped values are not materialised.
 
 use std::borrow::Cow;
 use std::str;
 
 use super::error::{JsonError, Problem};
 
-/// Levels of objects and lists in what is skipped. A field that nobody knows has no better claim to
-/// depth than the known ones.
+/// Maximum nesting depth of skipped values, the same as for known fields.
 const SKIP_LEVELS: u32 = 100;
 
 #[derive(Clone)]
@@ -28,7 +26,7 @@ impl<'a> Parser<'a> {
         self.at
     }
 
-    /// The first byte of what comes next, behind white space.
+    /// Returns the next byte after any whitespace.
     pub(crate) fn peek(&mut self) -> Option<u8> {
         let rest = &self.text.as_bytes()[self.at..];
         let space = rest
@@ -38,7 +36,7 @@ impl<'a> Parser<'a> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    /// Takes the byte that must come next.
+    /// Consumes the expected byte.
     pub(super) fn expect(&mut self, byte: u8, name: &'static str) -> Result<(), JsonError> {
         if self.peek() != Some(byte) {
             return Err(self.error(Problem::Syntax(name)));
@@ -47,7 +45,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Takes the `{` or `[` of a value that must be an object or a list.
+    /// Consumes the `{` or `[` that opens an object or array.
     pub(crate) fn open(&mut self, byte: u8, name: &'static str) -> Result<(), JsonError> {
         if self.peek() != Some(byte) {
             return Err(self.error(Problem::Type(name)));
@@ -56,7 +54,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// The key of the next member of an object, or its end. `first` says that none came before.
+    /// Returns the next key of an object, or `None` at its end. `first` is true for the first call.
     pub(crate) fn key(&mut self, first: bool) -> Result<Option<Cow<'a, str>>, JsonError> {
         if !self.more(b'}', first, "a comma or the end of the object")? {
             return Ok(None);
@@ -69,7 +67,7 @@ impl<'a> Parser<'a> {
         Ok(Some(key))
     }
 
-    /// Whether a list goes on. `first` says that no element came before.
+    /// Returns whether an array has another element. `first` is true for the first call.
     pub(crate) fn element(&mut self, first: bool) -> Result<bool, JsonError> {
         self.more(b']', first, "a comma or the end of the list")
     }
@@ -85,7 +83,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Takes a `null`, if that is what comes next.
+    /// Consumes `null` if it is next.
     pub(crate) fn null(&mut self) -> Result<bool, JsonError> {
         if self.peek() != Some(b'n') {
             return Ok(false);
@@ -93,7 +91,7 @@ impl<'a> Parser<'a> {
         self.word("null").map(|()| true)
     }
 
-    /// Takes a `true` or a `false`, if that is what comes next.
+    /// Consumes `true` or `false` if it is next.
     pub(crate) fn bool(&mut self) -> Result<Option<bool>, JsonError> {
         match self.peek() {
             Some(b't') => self.word("true").map(|()| Some(true)),
@@ -110,7 +108,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Takes a number, as its text.
+    /// Consumes a number and returns its text.
     pub(crate) fn number(&mut self) -> Result<&'a str, JsonError> {
         self.peek();
         let start = self.at;
@@ -120,7 +118,7 @@ impl<'a> Parser<'a> {
         Ok(&self.text[start..self.at])
     }
 
-    /// Takes a text, whose quote comes next.
+    /// Consumes a string.
     pub(crate) fn string(&mut self) -> Result<Cow<'a, str>, JsonError> {
         self.expect(b'"', "a text")?;
         let start = self.at;
@@ -133,7 +131,7 @@ impl<'a> Parser<'a> {
         self.escaped().map(Cow::Owned)
     }
 
-    /// Takes what can be taken as it is.
+    /// Consumes characters up to the next quote, escape or control character.
     fn plain(&mut self) -> &'a str {
         let start = self.at;
         let rest = &self.text.as_bytes()[start..];
@@ -152,7 +150,7 @@ impl<'a> Parser<'a> {
                     return Ok(string);
                 }
                 Some(b'\\') => string.push(self.escape()?),
-                _ => return Err(self.error(Problem::Syntax("the end of the text"))),
+                _ => return Err(self.error(Problem::Syntax("the end of the string"))),
             }
         }
     }
@@ -174,8 +172,8 @@ impl<'a> Parser<'a> {
         Ok(char)
     }
 
-    /// Takes `\uXXXX`, or two of them that are the halves of one character. JavaScript cuts texts between
-    /// the halves: one alone is read as the character for what cannot be shown.
+    /// Consumes `\uXXXX` or a surrogate pair. A lone surrogate, which JavaScript produces when
+    /// truncating strings, becomes U+FFFD.
     fn unicode(&mut self) -> Option<char> {
         let first = self.code_unit()?;
         let behind = self.at;
@@ -198,7 +196,7 @@ impl<'a> Parser<'a> {
         Some(unit)
     }
 
-    /// Takes any value and forgets it.
+    /// Skips any value.
     pub(crate) fn skip(&mut self) -> Result<(), JsonError> {
         self.skip_within(SKIP_LEVELS)
     }
@@ -241,7 +239,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Makes sure that nothing follows.
+    /// Checks that the input has ended.
     pub(crate) fn end(&mut self) -> Result<(), JsonError> {
         match self.peek() {
             None => Ok(()),
@@ -254,7 +252,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The length of the number that `text` begins with, by JSON's grammar.
+/// Length of the JSON number at the start of `text`.
 pub(super) fn number_len(text: &[u8]) -> Option<usize> {
     let digits = |at: usize| {
         let rest = text.get(at..).unwrap_or_default();
@@ -310,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_texts_are_refused() {
+    fn malformed_strings_are_rejected() {
         for json in [
             "",
             "\"",
@@ -349,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_can_be_skipped() {
+    fn any_value_can_be_skipped() {
         for json in [
             r#"{"a":[1,{"b":null},[]],"c":{}}"#,
             "[]",

@@ -1,11 +1,9 @@
-//! JSON to protobuf: each object becomes the message that the schema says it is.
-//!
-//! Lengths come before contents and are known after them: one byte is left free for each, and longer
-//! ones push the content aside. Fields that come in another order than their numbers are put in order
-//! when their object ends, so the same request always becomes the same bytes.
-//!
-//! Names that are given twice mean what they mean to protobuf and to the Collector's reader: lists and
-//! messages add up, of all else the last value counts.
+//! Converts JSON to protobuf according to the schema.
+//! One byte is reserved for each length prefix, and the content is shifted if the length needs
+//! more. Fields are sorted by number at the end of each object, so equal requests produce equal
+//! bytes.
+//! Duplicate keys behave as in protobuf and the Collector: arrays and messages are merged, and
+//! otherwise the last value wins.
 
 use super::error::{JsonError, Problem};
 use super::parser::Parser;
@@ -14,7 +12,7 @@ use crate::Budget;
 use crate::schema::{Field, Kind, Label, Name};
 use crate::varint;
 
-/// Translates the JSON form of the message `root`.
+/// Converts a JSON message of type `root`.
 pub(super) fn message(root: Name, json: &[u8], budget: &Budget) -> Result<Vec<u8>, JsonError> {
     let mut reader = Reader {
         parser: Parser::new(json)?,
@@ -31,11 +29,11 @@ pub(super) fn message(root: Name, json: &[u8], budget: &Budget) -> Result<Vec<u8
     Ok(reader.out)
 }
 
-/// The number of a field that another one has taken the place of. No field has it.
+/// Marks a field that a later one replaced. No real field has this number.
 const REPLACED: u32 = 0;
 
-/// What names were until version 0.15 of OTLP, and what they are. Numbers stayed, so that clients of that time are
-/// understood in protobuf.
+/// Field names before OTLP 0.15 and their replacements. The field numbers did not change, so only
+/// JSON needs this.
 const RENAMED: [(&str, &str); 4] = [
     ("instrumentationLibrarySpans", "scopeSpans"),
     ("instrumentationLibraryMetrics", "scopeMetrics"),
@@ -46,7 +44,7 @@ const RENAMED: [(&str, &str); 4] = [
 struct Reader<'a> {
     parser: Parser<'a>,
     out: Vec<u8>,
-    /// The number and the start of each field of the objects that are open.
+    /// Number and start offset of each field in the open objects.
     marks: Vec<(u32, usize)>,
     levels: usize,
     elements_left: u64,
@@ -54,7 +52,7 @@ struct Reader<'a> {
     bytes_max: u64,
 }
 
-/// The field that was once called so.
+/// Looks up a field by its pre-0.15 name.
 fn by_old_name(name: Name, key: &str) -> Option<&'static Field> {
     let (_, new) = RENAMED.iter().find(|(old, _)| *old == key)?;
     name.field_by_key(new)
@@ -68,7 +66,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Appends the content of a message, which is at `level` below the request; of `null` there is none.
+    /// Appends the content of a message at depth `level`. `null` appends nothing.
     fn object(&mut self, name: Name, level: usize) -> Result<(), JsonError> {
         if self.parser.null()? {
             return Ok(());
@@ -79,7 +77,7 @@ impl Reader<'_> {
         let first_mark = self.marks.len();
         let mut seen = 0u32;
         let mut first = true;
-        // The number of a field that was given by its old name. Who gives both means the same.
+        // A field given under its old name. If both names are present, they hold the same data.
         let mut old = None;
         while let Some(key) = self.parser.key(first)? {
             first = false;
@@ -115,8 +113,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Notes that `field` of a message of type `name` is there, and marks what it takes the place of. Bit 0
-    /// of `seen` stands for the group of which one can be.
+    /// Records that `field` is present and marks any earlier value it replaces. Bit 0 of `seen`
+    /// represents the oneof group.
     fn replace(&mut self, name: Name, field: &Field, first_mark: usize, seen: &mut u32) {
         let is_group = field.label == Label::Oneof;
         if !is_group && (field.label == Label::Repeated || matches!(field.kind, Kind::Message(_))) {
@@ -137,8 +135,7 @@ impl Reader<'_> {
         *seen |= bit;
     }
 
-    /// Sorts the fields of the object whose content begins at `start` by their numbers, without those that
-    /// were replaced.
+    /// Sorts the fields of the object at `start` by number and removes replaced ones.
     fn put_in_order(&mut self, start: usize, first_mark: usize) {
         let marks = &mut self.marks[first_mark..];
         let is_whole = marks.first().is_none_or(|(number, _)| *number != REPLACED);
@@ -156,7 +153,7 @@ impl Reader<'_> {
         self.marks.truncate(first_mark);
     }
 
-    /// Appends a field, from the value that comes next.
+    /// Appends a field from the next JSON value.
     fn field(&mut self, field: &Field, level: usize) -> Result<(), JsonError> {
         if field.label != Label::Repeated {
             return self.value(field, level);
@@ -173,7 +170,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Appends the numbers of a list, behind one key.
+    /// Appends an array of numbers as a packed field.
     fn packed(&mut self, field: &Field) -> Result<(), JsonError> {
         if !self.parser.element(true)? {
             return Ok(());
@@ -190,7 +187,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Appends key and value, unless the value is a default that says nothing.
+    /// Appends a tag and value, unless the value is an implicit default.
     fn value(&mut self, field: &Field, level: usize) -> Result<(), JsonError> {
         let before = self.out.len();
         self.key(field.number, field.kind.wire_type());
@@ -225,7 +222,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Counts an object that is about to begin in one at `level`.
+    /// Counts an object that starts inside one at depth `level`.
     fn enter(&mut self, level: usize) -> Result<(), JsonError> {
         if level == self.levels {
             return Err(self.parser.error(Problem::Depth(self.levels as u32)));
@@ -245,13 +242,13 @@ impl Reader<'_> {
         varint::write(&mut self.out, u64::from(number) << 3 | u64::from(wire_type));
     }
 
-    /// Leaves a byte for a length.
+    /// Reserves one byte for a length prefix.
     fn begin(&mut self) -> usize {
         self.out.push(0);
         self.out.len()
     }
 
-    /// Sets the length of the content that began at `start`.
+    /// Writes the length of the content that starts at `start`.
     fn finish(&mut self, start: usize) {
         let len = self.out.len() - start;
         if let Ok(byte @ 0..0x80) = u8::try_from(len) {
@@ -263,14 +260,14 @@ impl Reader<'_> {
         self.out.splice(start - 1..start, prefix);
     }
 
-    /// Appends length and bytes. Whether there were none.
+    /// Appends length-prefixed bytes. Returns whether they are empty.
     fn bytes(&mut self, bytes: &[u8]) -> bool {
         varint::write(&mut self.out, bytes.len() as u64);
         self.out.extend_from_slice(bytes);
         bytes.is_empty()
     }
 
-    /// Appends a number or a bool. Whether it is the default.
+    /// Appends a number or boolean. Returns whether it is the default.
     fn scalar(&mut self, kind: Kind) -> Result<bool, JsonError> {
         let parser = &mut self.parser;
         let varint = match kind {

@@ -1,4 +1,4 @@
-//! Numbers, ids and bytes: what a text or a number in JSON means for a field of each kind.
+//! Parses JSON scalars into protobuf numbers, IDs and bytes.
 
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
@@ -7,17 +7,17 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use super::error::{JsonError, Problem};
 use super::parser::{Parser, number_len};
 
-/// Padding is optional, as protobuf's JSON has it.
+/// Padding is optional in protobuf JSON.
 const CONFIG: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
 
-/// What is written, and read unless the text has letters of the other one.
+/// The standard alphabet, used unless the input has URL-safe characters.
 pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, CONFIG);
 
 const BASE64_URL: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, CONFIG);
 
-/// Takes a whole number between `low` and `high`, written as a number or as a text. It may be written
-/// with a fraction or an exponent, if its value is whole.
+/// Reads an integer between `low` and `high` from a number or string. A fraction or exponent is
+/// allowed if the value is integral.
 pub(super) fn integer(
     parser: &mut Parser<'_>,
     low: i128,
@@ -39,7 +39,7 @@ pub(super) fn integer(
         .ok_or_else(|| JsonError::new(start, Problem::Range(name)))
 }
 
-/// The value of a text in JSON's number grammar, if it is whole and at most 38 digits long.
+/// Parses a JSON number if it is integral and has at most 38 digits.
 fn whole(text: &str) -> Option<i128> {
     if let Ok(value) = text.parse() {
         return Some(value);
@@ -60,8 +60,8 @@ fn whole(text: &str) -> Option<i128> {
     kept.parse::<i128>().ok()?.checked_mul(power)
 }
 
-/// Takes an enum value: its number, or its name. Only the number is OTLP/JSON; the printers of protobuf
-/// write names, and the Collector reads them.
+/// Reads an enum by number or name. OTLP/JSON allows only numbers, but protobuf libraries write
+/// names and the Collector accepts them.
 pub(super) fn enumeration(parser: &mut Parser<'_>, names: &[&str]) -> Result<i32, JsonError> {
     if parser.peek() == Some(b'"') {
         let error = parser.error(Problem::EnumName);
@@ -75,8 +75,7 @@ pub(super) fn enumeration(parser: &mut Parser<'_>, names: &[&str]) -> Result<i32
     Ok(value as i32)
 }
 
-/// Takes a number with a fraction, or one of the words for what is none: `NaN`, `Infinity` and
-/// `-Infinity`, and whatever else Go's `strconv` takes for them.
+/// Reads a float, including `NaN`, `Infinity` and the other spellings that Go's `strconv` accepts.
 pub(super) fn double(parser: &mut Parser<'_>) -> Result<f64, JsonError> {
     const NAME: &str = "a number";
     let start = parser.peek().map_or(0, |_| parser.offset());
@@ -108,7 +107,7 @@ pub(super) fn double(parser: &mut Parser<'_>) -> Result<f64, JsonError> {
     }
 }
 
-/// Takes an id in hexadecimal.
+/// Reads a hexadecimal ID.
 pub(super) fn id(parser: &mut Parser<'_>) -> Result<Vec<u8>, JsonError> {
     let start = parser.offset();
     let text = text(parser)?;
@@ -124,7 +123,7 @@ pub(super) fn id(parser: &mut Parser<'_>) -> Result<Vec<u8>, JsonError> {
         .ok_or_else(error)
 }
 
-/// Takes bytes in base64, in either alphabet.
+/// Reads base64 in either alphabet.
 pub(super) fn bytes(parser: &mut Parser<'_>) -> Result<Vec<u8>, JsonError> {
     let start = parser.offset();
     let text = text(parser)?;
@@ -138,7 +137,7 @@ pub(super) fn bytes(parser: &mut Parser<'_>) -> Result<Vec<u8>, JsonError> {
         .map_err(|_| JsonError::new(start, Problem::Base64))
 }
 
-/// Takes a text; `null` in a list is an empty one.
+/// Reads a string. `null` in an array is an empty string.
 pub(super) fn text<'a>(parser: &mut Parser<'a>) -> Result<std::borrow::Cow<'a, str>, JsonError> {
     if parser.null()? {
         return Ok("".into());
@@ -158,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_in_every_form() {
+    fn all_integer_notations_are_read() {
         let u64 = |json| integer(&mut parser(json), 0, u64::MAX.into(), "a number");
         for (json, expected) in [
             ("0", 0),
@@ -192,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_and_what_is_no_number() {
+    fn doubles_and_special_values_are_read() {
         for (json, expected) in [
             ("1.5", 1.5),
             ("\"-2.5e-3\"", -0.0025),

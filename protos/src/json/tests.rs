@@ -1,5 +1,4 @@
-//! JSON is judged against the generated types: what they decode from our bytes must be what the text
-//! says, and what we write of their bytes must read back as the same.
+//! Checks the JSON conversion against the generated protobuf types, in both directions.
 
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
@@ -13,7 +12,7 @@ use crate::otlp::{
     ExportLogsServiceRequest, ExportMetricsServiceRequest, ExportTraceServiceRequest, Message,
 };
 
-/// Writes and reads back, in the order that we write and in others, by both sets of names.
+/// Round-trips a request through JSON, also with reordered fields and snake_case names.
 fn there_and_back<R: Message + Default + PartialEq + std::fmt::Debug>(
     signal: Signal,
     request: &R,
@@ -28,7 +27,7 @@ fn there_and_back<R: Message + Default + PartialEq + std::fmt::Debug>(
         (before.items, before.elements)
     );
 
-    // Another parser agrees that it is JSON, and turns the fields around.
+    // An independent parser validates the JSON and reorders the fields.
     let tree: Json = serde_json::from_str(&quote_fractions(&text)).unwrap();
     let turned = serde_json::to_string_pretty(&turn(&tree)).unwrap();
     let again = to_protobuf(signal, turned.as_bytes(), &Budget::default()).unwrap();
@@ -50,8 +49,7 @@ fn there_and_back<R: Message + Default + PartialEq + std::fmt::Debug>(
     Ok(())
 }
 
-/// The same text with quotes around each number that has a fraction or an exponent: the other parser
-/// does not keep the last digit.
+/// Quotes numbers with a fraction or exponent, because the other parser loses their last digit.
 fn quote_fractions(text: &str) -> String {
     let mut quoted = String::new();
     let mut rest = text;
@@ -79,7 +77,7 @@ fn quote_fractions(text: &str) -> String {
     quoted
 }
 
-/// The same objects with their members in the opposite order, in snake case, and with more of them.
+/// Reverses the members of each object, converts names to snake_case and adds unknown members.
 fn turn(json: &Json) -> Json {
     match json {
         Json::Object(members) => {
@@ -111,22 +109,22 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn logs(request in arbitrary::logs()) {
+    fn logs_round_trip(request in arbitrary::logs()) {
         there_and_back(Signal::Logs, &request)?;
     }
 
     #[test]
-    fn metrics(request in arbitrary::metrics()) {
+    fn metrics_round_trip(request in arbitrary::metrics()) {
         there_and_back(Signal::Metrics, &request)?;
     }
 
     #[test]
-    fn traces(request in arbitrary::traces()) {
+    fn traces_round_trip(request in arbitrary::traces()) {
         there_and_back(Signal::Traces, &request)?;
     }
 
     #[test]
-    fn damaged_text_is_refused_or_becomes_a_valid_request(
+    fn corrupt_json_yields_valid_request_or_error(
         request in arbitrary::traces(),
         at in 0.0..1.0,
         insert in "[\\[\\]{}\",:0-9a-z\\\\.-]{0,3}",
@@ -150,7 +148,7 @@ fn read(signal: Signal, json: &str) -> Result<Vec<u8>, String> {
     to_protobuf(signal, json.as_bytes(), &Budget::default()).map_err(|error| error.to_string())
 }
 
-/// What an SDK sends, with the forms that only JSON has.
+/// An SDK request that uses JSON-specific notations.
 const SPANS: &str = r#"{
     "resourceSpans": [{
         "resource": {"attributes": [
@@ -178,7 +176,7 @@ const SPANS: &str = r#"{
 }"#;
 
 #[test]
-fn a_request_of_an_sdk() {
+fn sdk_request_is_read() {
     let body = read(Signal::Traces, SPANS).unwrap();
     let request = ExportTraceServiceRequest::decode(&body[..]).unwrap();
     let resource = &request.resource_spans[0];
@@ -206,7 +204,7 @@ fn a_request_of_an_sdk() {
 }
 
 #[test]
-fn zero_is_written_where_absence_is_something_else() {
+fn explicit_zero_is_preserved() {
     let json = r#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"name":"m","gauge":{"dataPoints":[{"asInt":"0","attributes":[{"key":"","value":{"stringValue":""}}]},{"asDouble":0.0}]}},{"histogram":{"dataPoints":[{"bucketCounts":["0","1"],"min":0.0}]}}]}]}]}"#;
     let body = read(Signal::Metrics, json).unwrap();
     let request = ExportMetricsServiceRequest::decode(&body[..]).unwrap();
@@ -233,12 +231,12 @@ fn zero_is_written_where_absence_is_something_else() {
     assert_eq!(
         written,
         json.replace(r#""key":"","#, ""),
-        "but an empty key is as good as none"
+        "an empty key is the default and is omitted"
     );
 }
 
 #[test]
-fn mistakes_are_named() {
+fn errors_name_field_and_offset() {
     let span = |span: &str| {
         format!(r#"{{"resourceSpans":[{{"scopeSpans":[{{"spans":[{{{span}}}]}}]}}]}}"#)
     };
@@ -260,9 +258,9 @@ fn mistakes_are_named() {
     }
 }
 
-/// What the receiver of the OpenTelemetry Collector makes of it.
+/// Matches the OpenTelemetry Collector's receiver.
 #[test]
-fn careless_writers_are_understood() {
+fn lenient_input_is_accepted() {
     let span = |span: &str| {
         let json = format!(r#"{{"resourceSpans":[{{"scopeSpans":[{{"spans":[{{{span}}}]}}]}}]}}"#);
         read(Signal::Traces, &json).unwrap()
@@ -304,7 +302,7 @@ fn careless_writers_are_understood() {
 }
 
 #[test]
-fn deep_values_are_refused_where_the_walk_refuses_them() {
+fn nesting_limit_matches_validator() {
     let nested = |levels: usize| {
         let open = r#"{"arrayValue":{"values":["#.repeat(levels);
         let close = "]}}".repeat(levels);
@@ -327,8 +325,8 @@ fn deep_values_are_refused_where_the_walk_refuses_them() {
 }
 
 #[test]
-fn encodings_that_repeat_themselves_mean_what_a_decoder_makes_of_them() {
-    // Two resources, to be merged; two schema urls, the last counts; a list around them.
+fn duplicate_fields_match_decoder() {
+    // Two resources, which are merged, and two schema URLs, of which the last wins.
     let resource =
         b"\x0a\x05\x0a\x03\x0a\x01a\x1a\x01x\x12\x00\x0a\x02\x10\x01\x1a\x01y\x12\x02\x1a\x00";
     let body = [&[0x0a, resource.len() as u8], &resource[..]].concat();
@@ -342,7 +340,7 @@ fn encodings_that_repeat_themselves_mean_what_a_decoder_makes_of_them() {
         ExportLogsServiceRequest::decode(&again[..]),
         ExportLogsServiceRequest::decode(&body[..])
     );
-    // Of a group the last one counts, and the same member twice is merged: text, list, list.
+    // In a oneof the last member wins, and repeats of that member are merged.
     let value = b"\x2a\x02\x0a\x00\x0a\x01a\x2a\x02\x0a\x00\x2a\x04\x0a\x02\x10\x01";
     let record = [&[0x2a, value.len() as u8], &value[..]].concat();
     let wrap =
@@ -362,8 +360,8 @@ fn encodings_that_repeat_themselves_mean_what_a_decoder_makes_of_them() {
 }
 
 #[test]
-fn a_number_too_long_for_its_field_is_cut() {
-    // The severity is 2^32, of which 32 bits are left: unspecified, which is not written.
+fn oversized_varint_is_truncated() {
+    // The severity 2^32 truncates to 0, which is omitted.
     let body = b"\x0a\x0c\x12\x0a\x12\x08\x10\x80\x80\x80\x80\x10\x1a\x00";
     assert!(check(Signal::Logs, body, &Budget::default()).is_ok());
     let json = from_protobuf(Signal::Logs, body).unwrap();
@@ -374,7 +372,7 @@ fn a_number_too_long_for_its_field_is_cut() {
 }
 
 #[test]
-fn names_of_old_clients_are_understood() {
+fn pre_0_15_field_names_are_accepted() {
     let read = |text: String| {
         let body = to_protobuf(Signal::Traces, text.as_bytes(), &Budget::default()).unwrap();
         let request = ExportTraceServiceRequest::decode(&body[..]).unwrap();

@@ -1,8 +1,6 @@
-//! Protobuf to JSON: each message becomes an object, its fields in the order of their numbers.
-//!
-//! Encodings may repeat what can be there once, and mix the elements of lists. They mean what a decoder
-//! makes of them: the last number or text counts, messages are merged, and of a group the member that
-//! came last counts.
+//! Converts protobuf to JSON, with fields in number order.
+//! Duplicate fields are resolved as a decoder would: the last scalar wins, messages are merged, and
+//! the last member of a oneof wins.
 
 use std::fmt::Write;
 
@@ -13,14 +11,14 @@ use crate::field::{Fields, Value, utf8};
 use crate::schema::{Field, Kind, Label, Name};
 use crate::varint;
 
-/// The JSON form of `content`, a checked message of type `name`.
+/// Converts `content`, a validated message of type `name`.
 pub(super) fn message(name: Name, content: &[u8]) -> String {
     let mut out = String::with_capacity(content.len() * 2);
     object(&mut out, name, content);
     out
 }
 
-/// Appends a message. The walk has limited how deep they go.
+/// Appends a message. Validation has bounded the recursion depth.
 fn object(out: &mut String, name: Name, content: &[u8]) {
     let mut fields: Vec<(&'static Field, Value<'_>)> = known(name, content);
     fields.sort_by_key(|(field, _)| field.number);
@@ -41,8 +39,7 @@ fn object(out: &mut String, name: Name, content: &[u8]) {
     out.push('}');
 }
 
-/// The fields of a message that have names, in the order of the wire, without the members of a group
-/// that another one replaced.
+/// Returns the known fields in wire order, without replaced oneof members.
 fn known(name: Name, content: &[u8]) -> Vec<(&'static Field, Value<'_>)> {
     let mut fields: Vec<(&'static Field, Value<'_>)> = Vec::new();
     let mut member = 0;
@@ -65,7 +62,7 @@ fn known(name: Name, content: &[u8]) -> Vec<(&'static Field, Value<'_>)> {
     fields
 }
 
-/// Appends the value of a field that is on the wire as `run`. Whether it says anything.
+/// Appends a field from its occurrences in `run`. Returns false if it should be omitted.
 fn value(out: &mut String, run: &[(&Field, Value<'_>)]) -> bool {
     let [(field, _), ..] = run else { return false };
     if field.label == Label::Repeated {
@@ -74,7 +71,7 @@ fn value(out: &mut String, run: &[(&Field, Value<'_>)]) -> bool {
     if let Kind::Message(name) = field.kind {
         match run {
             [(_, Value::Bytes(content))] => object(out, name, content),
-            // Encodings that follow each other are the merged message.
+            // Concatenating encoded messages merges them.
             _ => {
                 let contents: Vec<&[u8]> = run.iter().map(|(_, value)| bytes(*value)).collect();
                 object(out, name, &contents.concat());
@@ -87,7 +84,7 @@ fn value(out: &mut String, run: &[(&Field, Value<'_>)]) -> bool {
     field.label != Label::Single || !is_default(field.kind, last)
 }
 
-/// Whether a value is the one that absence means.
+/// Whether a value is the implicit default.
 fn is_default(kind: Kind, value: Value<'_>) -> bool {
     match value {
         Value::Bytes(bytes) | Value::Group(bytes) => bytes.is_empty(),
@@ -95,7 +92,7 @@ fn is_default(kind: Kind, value: Value<'_>) -> bool {
     }
 }
 
-/// The number on the wire, cut to the size of its kind as a decoder cuts it.
+/// Truncates a wire number to the width of its type, as a decoder does.
 fn number(kind: Kind, value: Value<'_>) -> u64 {
     let number = match value {
         Value::Varint(number) | Value::Fixed64(number) => number,
@@ -108,7 +105,7 @@ fn number(kind: Kind, value: Value<'_>) -> u64 {
     }
 }
 
-/// Appends a list. Whether it has elements: packed numbers may be none.
+/// Appends an array. Returns false if it is empty, which a packed field can be.
 fn list<'a>(out: &mut String, field: &Field, values: impl Iterator<Item = Value<'a>>) -> bool {
     out.push('[');
     let empty = out.len();
@@ -148,7 +145,7 @@ fn bytes(value: Value<'_>) -> &[u8] {
     value.bytes().unwrap_or_default()
 }
 
-/// Appends a value that is no message.
+/// Appends a scalar.
 fn scalar(out: &mut String, kind: Kind, value: Value<'_>) {
     let number = number(kind, value);
     // Writing to a String cannot fail.
@@ -196,13 +193,13 @@ fn double(out: &mut String, value: f64) -> std::fmt::Result {
     Ok(())
 }
 
-/// Appends a text in quotes.
+/// Appends a quoted string.
 pub(super) fn text(out: &mut String, text: &str) {
     out.push('"');
     let mut rest = text;
     while let Some(at) = rest.find(|char| matches!(char, '"' | '\\' | '\0'..' ')) {
         out.push_str(&rest[..at]);
-        // What is found is one byte long.
+        // All matched characters are one byte long.
         match rest.as_bytes()[at] {
             b'"' => out.push_str("\\\""),
             b'\\' => out.push_str("\\\\"),

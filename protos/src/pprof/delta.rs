@@ -1,4 +1,4 @@
-//! What happened since the last profile, of profiles that count since a process began.
+//! Computes delta profiles from cumulative ones.
 
 use hashbrown::{HashMap, hash_map::Entry};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -12,26 +12,25 @@ use crate::{
     varint,
 };
 
-/// Numbers of a sample's fields.
+/// Field numbers of `Sample`.
 pub(super) const STACK: u32 = 1;
 pub(super) const VALUES: u32 = 2;
 const LABEL: u32 = 3;
 
-/// Bytes that a sample takes in all maps and lists together, and an entry of a table.
+/// Estimated memory per sample and per table entry.
 const SAMPLE_BYTES: u64 = 256;
 const ENTRY_BYTES: u64 = 64;
 
-/// Fields of a profile that are numbers of texts: frames to drop and to keep, comments, the type to show
-/// first, and a URL.
+/// Profile fields that are string indexes: drop frames, keep frames, comments, default sample type
+/// and documentation URL.
 const TEXT_NUMBERS: [u32; 5] = [7, 8, 13, 14, 15];
 
-/// Remembers a target's last profile, and takes it away from the next.
-///
-/// What is said of a process that was started anew counts from its beginning: it is one if all that is
-/// counted fell to less than half.
+/// Keeps a target's last profile and subtracts it from the next.
+/// If every cumulative total falls below half, the process is assumed to have restarted and nothing
+/// is subtracted.
 #[derive(Debug)]
 pub struct Delta {
-    /// Names and units of the values that count since the process began. The others are as they are.
+    /// Names and units of the cumulative sample types. Others pass through unchanged.
     counted: &'static [(&'static str, &'static str)],
     last: Option<Last>,
 }
@@ -39,19 +38,19 @@ pub struct Delta {
 #[derive(Debug, Default)]
 struct Last {
     time: u64,
-    /// The values of each stack with its labels.
+    /// Values by stack and labels.
     stacks: HashMap<u128, Vec<i64>>,
     sums: Vec<i64>,
 }
 
 impl Delta {
-    /// Has seen nothing yet.
+    /// Creates a delta state for the given cumulative sample types.
     pub const fn new(counted: &'static [(&'static str, &'static str)]) -> Self {
         let last = None;
         Self { counted, last }
     }
 
-    /// About the memory that a look at this profile takes, in bytes: small fields become large maps.
+    /// Estimates the memory in bytes needed to process a profile.
     pub fn weigh(profile: &[u8]) -> u64 {
         let entries = Fields::new(profile).map(|field| match field.number {
             SAMPLE => SAMPLE_BYTES,
@@ -61,10 +60,9 @@ impl Delta {
         entries.sum()
     }
 
-    /// The profile of what happened since the last one; none if this is the first.
-    ///
+    /// Returns the difference from the previous profile, or `None` for the first.
     /// # Errors
-    /// If it points to what is not there. Then it is as if it had not come.
+    /// Fails if the profile has a dangling reference. The state is then unchanged.
     pub fn since_last(&mut self, profile: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
         let tables = Tables::read(profile)?;
         let is_counted = tables.counted(self.counted)?;
@@ -108,7 +106,7 @@ impl Delta {
 }
 
 impl Last {
-    /// Whether the next profile is of another process: all that is counted fell to less than half.
+    /// Whether the process restarted, meaning that every cumulative total fell below half.
     fn is_followed_by_another(&self, next: &Self, is_counted: &[bool]) -> bool {
         let sums = self.sums.iter().zip(&next.sums).zip(is_counted);
         let mut counted = sums.filter(|(_, is_counted)| **is_counted).peekable();
@@ -116,14 +114,14 @@ impl Last {
     }
 }
 
-/// A stack with its labels and values; of several that are the same, the sums.
+/// A stack with its labels and values, summed over duplicates.
 struct Sample<'a> {
     key: u128,
     message: &'a [u8],
     values: Vec<i64>,
 }
 
-/// What samples point to.
+/// The lookup tables of a profile.
 pub(super) struct Tables<'a> {
     pub(super) types: Vec<&'a [u8]>,
     pub(super) samples: Vec<&'a [u8]>,
@@ -161,7 +159,7 @@ impl<'a> Tables<'a> {
         }
         match fields.finish() {
             Ok(()) => Ok(tables),
-            Err(_) => malformed("is cut off, or is none of pprof's form"),
+            Err(_) => malformed("is truncated or not in pprof format"),
         }
     }
 
@@ -169,11 +167,11 @@ impl<'a> Tables<'a> {
         let text = usize::try_from(number).ok();
         let text = text.and_then(|number| self.texts.get(number).copied());
         text.ok_or(Malformed {
-            reason: "points to a text that is not there",
+            reason: "refers to a missing string",
         })
     }
 
-    /// Which of the values count since the process began.
+    /// Returns which sample types are cumulative.
     fn counted(&self, counted: &[(&str, &str)]) -> Result<Vec<bool>, Malformed> {
         let each = self.types.iter().map(|kind| {
             let name = self.text(field::varint(kind, 1))?;
@@ -184,7 +182,7 @@ impl<'a> Tables<'a> {
         each.collect()
     }
 
-    /// The samples, each stack with its labels once.
+    /// Returns the samples, merging those with the same stack and labels.
     fn samples(&self, values: usize) -> Result<Vec<Sample<'a>>, Malformed> {
         let mut samples: Vec<Sample<'a>> = Vec::with_capacity(self.samples.len());
         let mut places = HashMap::with_capacity(self.samples.len());
@@ -209,7 +207,7 @@ impl<'a> Tables<'a> {
             let key = xxh3_128(&scratch);
             let own: Vec<i64> = field::varints(message, VALUES).map(signed).collect();
             if own.len() != values {
-                return malformed("has a sample with too few or too many values");
+                return malformed("has a sample with the wrong number of values");
             }
             match places.entry(key) {
                 Entry::Vacant(place) => {
@@ -231,11 +229,11 @@ impl<'a> Tables<'a> {
         Ok(samples)
     }
 
-    /// What tells a location from others in every profile of a process: its address, or where there are
-    /// none, its functions and lines.
+    /// Identifies a location across profiles of one process, by address or else by functions and
+    /// lines.
     fn identity(&self, location: u64) -> Result<u64, Malformed> {
         let Some(message) = self.locations.get(&location) else {
-            return malformed("points to a location that is not there");
+            return malformed("refers to a missing location");
         };
         let address = field::varint(message, 3);
         if address != 0 {
@@ -261,7 +259,7 @@ impl<'a> Tables<'a> {
         Ok(xxh3_64(&scratch))
     }
 
-    /// The profile with these samples, and of the tables only what they need.
+    /// Writes the profile with these samples, dropping unreferenced table entries.
     fn write(
         &self,
         profile: &[u8],
@@ -274,7 +272,7 @@ impl<'a> Tables<'a> {
         for field in Fields::new(profile) {
             match (field.number, field.value) {
                 (SAMPLE, _) => {
-                    // All of them where the first was.
+                    // Write all samples at the position of the first.
                     if !std::mem::replace(&mut has_samples, true) {
                         samples.iter().for_each(|sample| sample.write(&mut out));
                     }
@@ -290,7 +288,7 @@ impl<'a> Tables<'a> {
                     }
                 }
                 (TEXT, Value::Bytes(_)) => {
-                    // Others keep their numbers.
+                    // Unused strings are emptied rather than removed, to preserve indexes.
                     match needed.texts[text] {
                         true => out.extend_from_slice(field.raw),
                         false => write_bytes(&mut out, TEXT, b""),
@@ -320,7 +318,7 @@ impl Sample<'_> {
     }
 }
 
-/// What of the tables some samples need.
+/// The table entries that a set of samples refers to.
 struct Needed {
     locations: HashMap<u64, ()>,
     functions: HashMap<u64, ()>,
@@ -334,7 +332,7 @@ impl Needed {
             functions: HashMap::new(),
             texts: vec![false; tables.texts.len()],
         };
-        // The first text is the empty one.
+        // String 0 is the empty string and must remain.
         needed.text(0)?;
         for sample in samples {
             for location in field::varints(sample.message, STACK) {
@@ -382,7 +380,7 @@ impl Needed {
                 *is_needed = true;
                 Ok(())
             }
-            None => malformed("points to a text that is not there"),
+            None => malformed("refers to a missing string"),
         }
     }
 }
@@ -397,7 +395,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// pprof's message, as far as the tests need it.
+    /// The subset of pprof's `Profile` that the tests need.
     #[derive(Clone, PartialEq, Message)]
     struct Profile {
         #[prost(message, repeated, tag = "1")]
@@ -475,8 +473,8 @@ pub(super) mod tests {
 
     const COUNTED: &[(&str, &str)] = &[("alloc_objects", "count"), ("alloc_space", "bytes")];
 
-    /// A heap profile of stacks, innermost function first, with the values of each. Locations are
-    /// numbered as they come, so the same function has another number in another profile.
+    /// Builds a heap profile from stacks (leaf first) and values. Locations are numbered in order
+    /// of appearance, so IDs differ between profiles.
     pub(in crate::pprof) fn profile(time: i64, stacks: &[(&[&str], [i64; 4])]) -> Vec<u8> {
         let mut profile = Profile {
             time,
@@ -520,7 +518,7 @@ pub(super) mod tests {
         profile.encode_to_vec()
     }
 
-    /// The stacks and values of a profile, and its time and duration.
+    /// Returns the stacks with their values, the time and the duration.
     fn shown(bytes: &[u8]) -> (Vec<(String, Vec<i64>)>, i64, i64) {
         let profile = Profile::decode(bytes).unwrap();
         let name = |location: &u64| {
@@ -536,7 +534,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_what_happened_since_is_left() {
+    fn previous_profile_is_subtracted() {
         let mut delta = Delta::new(COUNTED);
         let first = profile(
             100,
@@ -569,7 +567,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_process_that_was_started_anew_counts_from_its_beginning() {
+    fn restart_resets_baseline() {
         let mut delta = Delta::new(COUNTED);
         let old = profile(1, &[(&["a"], [1000, 9000, 1, 1]), (&["b"], [5, 5, 0, 0])]);
         delta.since_last(&old).unwrap();
@@ -579,7 +577,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_points_nowhere_is_refused_and_forgotten() {
+    fn dangling_reference_is_rejected_without_state_change() {
         let mut delta = Delta::new(COUNTED);
         let good = profile(1, &[(&["a"], [1, 1, 0, 0])]);
         delta.since_last(&good).unwrap();
@@ -604,7 +602,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_number_in_the_place_of_a_text_is_none() {
+    fn varint_in_string_table_is_ignored() {
         let mut delta = Delta::new(COUNTED);
         let mut odd = profile(1, &[(&["a"], [1, 1, 0, 0])]);
         odd.extend(b"\x30\x01");
@@ -613,7 +611,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn stacks_are_told_apart_by_labels_and_addresses() {
+    fn stacks_are_distinguished_by_labels_and_addresses() {
         let stack: (&[&str], _) = (&["a"], [1, 1, 0, 0]);
         let mut profile = Profile::decode(&*profile(1, &[stack, stack])).unwrap();
         profile.samples[1].labels.push(Label { key: 1, number: 8 });

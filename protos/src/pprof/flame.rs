@@ -1,4 +1,4 @@
-//! Where the time or the memory of a profile went, function by function.
+//! Aggregates a profile into a flame graph.
 
 use hashbrown::HashMap;
 
@@ -9,42 +9,41 @@ use super::{
 };
 use crate::field;
 
-/// The field with the number of the type to show first.
+/// Field number of `default_sample_type`.
 const SHOWN_FIRST: u32 = 14;
 
-/// Functions inside of each other that are told apart; the rest counts for the last of them.
+/// Maximum depth. Deeper frames are attributed to their ancestor at this depth.
 const DEPTH_MAX: usize = 128;
 
-/// Parts of the whole: what is less than one is left out.
+/// Nodes smaller than this fraction of the total are omitted.
 const PARTS: u64 = 1000;
 
-/// A function, as it was called by the one around it.
+/// A node of a flame graph.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Flame<'a> {
-    /// Its name; of a library without names, nothing.
+    /// The function name, or empty if it is not symbolised.
     pub name: &'a str,
-    /// How much it and all that it calls took.
+    /// Total value, including callees.
     pub value: u64,
-    /// What it calls.
+    /// The callees.
     pub calls: Vec<Self>,
 }
 
-/// The values of one type in a profile.
+/// The flame graph of one sample type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Measured<'a> {
-    /// `cpu`, `inuse_space`
+    /// The sample type, such as `cpu` or `inuse_space`.
     pub kind: &'a str,
-    /// `nanoseconds`, `bytes`
+    /// The unit, such as `nanoseconds` or `bytes`.
     pub unit: &'a str,
-    /// All of it, without a name.
+    /// The unnamed root node.
     pub whole: Flame<'a>,
 }
 
-/// Adds the stacks of a profile up. Of several types it is the one that the profile wants shown first, or the last.
-/// What is less than a thousandth of the whole is left out: nobody could see it.
-///
+/// Builds the flame graph of the default sample type, or else the last one. Nodes below 0.1% of the
+/// total are omitted.
 /// # Errors
-/// If it points to what is not there.
+/// Fails if the profile has a dangling reference.
 pub fn measured(profile: &[u8]) -> Result<Measured<'_>, Malformed> {
     let tables = Tables::read(profile)?;
     let text = |number: u64| tables.text(number).map(field::utf8);
@@ -52,7 +51,7 @@ pub fn measured(profile: &[u8]) -> Result<Measured<'_>, Malformed> {
     let mut types = tables.types.iter();
     let found = types.rposition(|kind| first != 0 && field::varint(kind, 1) == first);
     let Some(shown) = found.or_else(|| tables.types.len().checked_sub(1)) else {
-        return malformed("says of no value what it is");
+        return malformed("has no sample type");
     };
     let (mut sums, mut stack) = (Sums::default(), Vec::new());
     for sample in &tables.samples {
@@ -63,7 +62,7 @@ pub fn measured(profile: &[u8]) -> Result<Measured<'_>, Malformed> {
         stack.clear();
         for location in field::varints(sample, STACK) {
             let Some(message) = tables.locations.get(&location) else {
-                return malformed("points to a location that is not there");
+                return malformed("refers to a missing location");
             };
             let before = stack.len();
             let lines = field::all(message, 4).map(|line| field::varint(line, 1));
@@ -83,11 +82,11 @@ pub fn measured(profile: &[u8]) -> Result<Measured<'_>, Malformed> {
     })
 }
 
-/// Functions as they call each other, each with the number of its name.
+/// A call tree whose names are string indexes.
 struct Sums {
-    /// The whole is the first.
+    /// The root is at index 0.
     calls: Vec<Call>,
-    /// The place of what a function calls, by its own place and the name's number.
+    /// Node index by parent index and name.
     places: HashMap<(usize, u64), usize>,
 }
 
@@ -108,7 +107,7 @@ impl Default for Sums {
 }
 
 impl Sums {
-    /// Adds a stack, the outermost function first.
+    /// Adds a stack, root first.
     fn add(&mut self, stack: impl Iterator<Item = u64>, value: u64) {
         let mut at = 0;
         self.calls[at].value = self.calls[at].value.saturating_add(value);
@@ -150,7 +149,7 @@ mod tests {
     use super::{super::delta::tests::profile, *};
 
     #[test]
-    fn stacks_are_added_up_from_the_outermost_function_on() {
+    fn stacks_are_summed_from_the_root() {
         let bytes = profile(
             1,
             &[
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_recursion_ends() {
+    fn depth_is_limited() {
         let stack = vec!["again"; 10_000];
         let bytes = profile(1, &[(stack.as_slice(), [1; 4])]);
         let found = measured(&bytes).unwrap();

@@ -1,4 +1,4 @@
-//! Makes a profile of stacks.
+//! Builds a pprof profile from stacks.
 
 use std::collections::HashMap;
 
@@ -8,10 +8,10 @@ use crate::{
     varint,
 };
 
-/// The number of the field with the time between two samples.
+/// Field number of the sampling period.
 const PERIOD: u32 = 12;
 
-/// A profile that is being made. What is described gets a number, by which others refer to it; 0 is none.
+/// A profile builder. Mappings, functions and locations get IDs starting at 1.
 #[derive(Debug, Default)]
 pub struct Maker {
     out: Vec<u8>,
@@ -21,36 +21,36 @@ pub struct Maker {
     locations: u64,
 }
 
-/// Where a binary is in memory.
+/// A binary's memory mapping.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mapping<'a> {
-    /// Where it begins.
+    /// Start address.
     pub start: u64,
-    /// Where it ends.
+    /// End address.
     pub end: u64,
-    /// What of the file is there.
+    /// Offset in the file.
     pub offset: u64,
     /// The file's path.
     pub path: &'a str,
-    /// What tells this build from all others.
+    /// The build ID.
     pub build_id: &'a str,
-    /// Whether functions have names.
+    /// Whether function names are resolved.
     pub is_named: bool,
 }
 
-/// When a profile was taken, in nanoseconds.
+/// Timing of a profile, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Times {
-    /// Since 1970.
+    /// Start time since the Unix epoch.
     pub taken: u64,
-    /// How long it took.
+    /// Duration.
     pub duration: u64,
-    /// From one sample to the next.
+    /// Sampling period.
     pub period: u64,
 }
 
 impl Maker {
-    /// A profile of values of this type, in this unit, which is also that of its period.
+    /// Creates a profile with this sample type and unit, which also apply to the period.
     pub fn new(kind: &str, unit: &str) -> Self {
         let mut maker = Self::default();
         let mut pair = Vec::new();
@@ -61,7 +61,7 @@ impl Maker {
         maker
     }
 
-    /// The number of a text.
+    /// Interns a string and returns its index.
     fn text(&mut self, text: &str) -> u64 {
         if text.is_empty() {
             return 0;
@@ -74,7 +74,7 @@ impl Maker {
         number
     }
 
-    /// Describes where a binary is.
+    /// Adds a mapping and returns its ID.
     pub fn mapping(&mut self, mapping: Mapping<'_>) -> u64 {
         self.mappings += 1;
         let mut message = Vec::new();
@@ -94,7 +94,7 @@ impl Maker {
         self.mappings
     }
 
-    /// The function of this name.
+    /// Returns the ID of a function, adding it if needed.
     pub fn function(&mut self, name: &str) -> u64 {
         let name = self.text(name);
         let next = self.functions.len() as u64 + 1;
@@ -109,7 +109,7 @@ impl Maker {
         number
     }
 
-    /// Describes a place in a function, if that is known.
+    /// Adds a location and returns its ID.
     pub fn location(&mut self, mapping: u64, address: u64, function: Option<u64>) -> u64 {
         self.locations += 1;
         let mut message = Vec::new();
@@ -125,7 +125,7 @@ impl Maker {
         self.locations
     }
 
-    /// Adds a stack, from the innermost place on, with its value and labels.
+    /// Adds a sample. `locations` is leaf first.
     pub fn sample(&mut self, locations: &[u64], value: u64, labels: &[(&str, &str)]) {
         let mut stack = Vec::new();
         for location in locations {
@@ -143,7 +143,7 @@ impl Maker {
         write_bytes(&mut self.out, SAMPLE, &message);
     }
 
-    /// The profile.
+    /// Returns the encoded profile.
     pub fn finish(mut self, times: Times) -> Vec<u8> {
         let mut texts: Vec<(String, u64)> = self.texts.drain().collect();
         texts.sort_unstable_by_key(|(_, number)| *number);
@@ -171,7 +171,7 @@ mod tests {
     };
 
     #[test]
-    fn a_profile_says_what_it_was_told() {
+    fn built_profile_is_valid() {
         let mut maker = Maker::new("cpu", "nanoseconds");
         let binary = maker.mapping(Mapping {
             path: "/bin/a",

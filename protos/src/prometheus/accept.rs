@@ -1,10 +1,7 @@
-//! Requests that others send: checked, brought into the form in which Corten keeps series, without the
-//! series that break the rules.
-//!
-//! A request that keeps all rules and is of 1.0 stays the bytes it was, so whoever holds it compressed
-//! may keep it so. Series that only their sender's carelessness separates from a good one (labels out
-//! of order, empty values, exemplars that stand beside their series) are put right, as Prometheus does;
-//! others are left out and counted, as the specification of 2.0 asks for.
+//! Validates incoming remote write requests and converts them to the internal format.
+//! A valid 1.0 request is left unchanged, so the caller can keep its compressed form. As in
+//! Prometheus, unsorted labels, empty label values and exemplars sent as separate series are
+//! repaired. Other invalid series are dropped and counted, as the 2.0 specification requires.
 
 mod v2;
 
@@ -22,7 +19,7 @@ use crate::field::{self, Fields, Value};
 use crate::schema::Name;
 use crate::{Budget, Counts, Reason, WireError};
 
-/// Bytes of a message about rejected series: it goes to a client and to a log.
+/// Maximum length of a rejection message, which goes to the client and the log.
 const MESSAGE_BYTES: usize = 300;
 
 /// A version of remote write.
@@ -43,18 +40,18 @@ impl Version {
     }
 }
 
-/// How much is in a request.
+/// Counts of a request's contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// Samples that are numbers.
+    /// Float samples.
     pub samples: u64,
-    /// Samples that are native histograms.
+    /// Native histogram samples.
     pub histograms: u64,
-    /// Samples and histograms that say since when they count: only remote write 2.0 can send that.
+    /// Samples with a start timestamp, which only remote write 2.0 can carry.
     pub starts: u64,
     /// Exemplars.
     pub exemplars: u64,
-    /// Families that are described.
+    /// Metric metadata entries.
     pub metadata: u64,
 }
 
@@ -68,35 +65,31 @@ impl AddAssign for Written {
     }
 }
 
-/// What came of a request.
+/// The outcome of accepting a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accepted {
-    /// What was taken.
+    /// What was accepted.
     pub written: Written,
-    /// Samples and histograms that were not.
+    /// Number of rejected samples and histograms.
     pub rejected: u64,
-    /// Why the first of them was not, in words for the client.
+    /// Why the first one was rejected, as a message for the client.
     pub reason: Option<String>,
-    /// The request as Corten keeps it; none if the one that came is that already.
+    /// The request in the internal format, or `None` if the original already is.
     pub body: Option<Vec<u8>>,
 }
 
-/// Whether `body` is a request of that version, within a budget, and how much is in it: samples and
-/// histograms are the items, series the resources.
-///
+/// Validates `body` and counts its contents. Samples and histograms count as items, and series as
+/// resources.
 /// # Errors
-///
-/// When the body is malformed, or holds more than `budget` allows.
+/// Fails if the body is malformed or exceeds `budget`.
 pub fn check_write(version: Version, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {
     check_message(version.request(), body, budget)
 }
 
-/// Takes a request: what [`check_write`] checks, and the rules of every series. Texts that are not UTF-8
-/// cost their own series alone.
-///
+/// Validates a request with [`check_write`] and then each series. Invalid UTF-8 rejects only the
+/// affected series.
 /// # Errors
-///
-/// When the body is malformed, or holds more than `budget` allows; nothing of it is taken then.
+/// Fails if the body is malformed or exceeds `budget`; nothing is accepted then.
 pub fn accept(version: Version, body: &[u8], budget: &Budget) -> Result<Accepted, WireError> {
     let (counts, is_text) = match check_write(version, body, budget) {
         Err(error) if error.reason() == Reason::Utf8 => {
@@ -118,7 +111,7 @@ pub fn accept(version: Version, body: &[u8], budget: &Budget) -> Result<Accepted
     Ok(accepted)
 }
 
-/// What is wrong with a series.
+/// Why a series is invalid.
 #[derive(Clone, Debug)]
 enum Fault {
     NoName,
@@ -131,15 +124,15 @@ enum Fault {
 }
 
 impl Fault {
-    /// A sentence about an encoded series, or one of which only the labels are there.
+    /// Formats the error with the series' labels.
     fn sentence(&self, series: &[u8]) -> String {
         let what = match self {
             Self::NoName => "the series has no name".to_owned(),
             Self::Empty => "the series has neither samples nor histograms".to_owned(),
             Self::Text => "a label is not UTF-8".to_owned(),
-            Self::Duplicate(name) => format!("label {name:?} is there twice"),
+            Self::Duplicate(name) => format!("duplicate label {name:?}"),
             Self::Reference => {
-                "a reference points to no symbol, or a label has no value".to_owned()
+                "a symbol reference is out of range, or a label has no value".to_owned()
             }
             Self::Histogram(what) => format!("native histogram: {what}"),
             Self::EmptyLabelName => "a label has no name".to_owned(),
@@ -162,19 +155,19 @@ impl Accepted {
     }
 }
 
-/// What a look at the labels of a series says.
+/// The result of inspecting a series' labels.
 enum Order {
-    /// They are as they should be.
+    /// The labels are canonical.
     Good,
-    /// They must be sorted, have empty values, or stand behind samples.
+    /// The labels are unsorted, have empty values, or follow samples.
     Careless,
 }
 
-/// Takes a checked request of 1.0. `is_text` says that all its texts are UTF-8.
+/// Accepts a validated 1.0 request. `is_text` is true if all its strings are valid UTF-8.
 fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
     let mut accepted = Accepted::default();
     let mut set = LabelSet::new();
-    // The bytes before the first series that cannot stay as it is need no writer.
+    // Copying starts only at the first series that has to change.
     let mut writer: Option<Vec<u8>> = None;
     let mut fields = Fields::new(body);
     let mut at = 0;
@@ -191,7 +184,7 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
                     Err(Fault::Text)
                 };
                 match (looked, field::all(series, 4).try_for_each(check_one)) {
-                    // It says nothing, and 1.0 does not forbid it.
+                    // Empty series are legal in 1.0 but carry nothing.
                     _ if written == Written::default() => false,
                     (Ok(Order::Good), Ok(())) => {
                         accepted.written += written;
@@ -236,7 +229,7 @@ impl Written {
         self.samples + self.histograms
     }
 
-    /// Counts an encoded number.
+    /// Counts an encoded float sample.
     #[inline]
     pub(super) fn add_sample(&mut self, sample: &[u8]) {
         self.samples += 1;
@@ -250,7 +243,7 @@ impl Written {
     }
 }
 
-/// How much is in an encoded series of 1.0.
+/// Counts the contents of an encoded 1.0 series.
 pub(super) fn count_v1(series: &[u8]) -> Written {
     let mut written = Written::default();
     for field in Fields::new(series) {
@@ -264,7 +257,7 @@ pub(super) fn count_v1(series: &[u8]) -> Written {
     written
 }
 
-/// Looks whether the labels of a series of 1.0 are in order.
+/// Checks the labels of a 1.0 series.
 fn look(series: &[u8]) -> Result<Order, Fault> {
     let mut order = Order::Good;
     let mut before = "";
@@ -300,7 +293,7 @@ fn check_one(histogram: &[u8]) -> Result<(), Fault> {
     check_histogram(histogram).map_err(|fault| Fault::Histogram(fault.as_str()))
 }
 
-/// Appends a series of 1.0 with its labels put right.
+/// Appends a 1.0 series with canonical labels.
 fn rewrite(series: &[u8], set: &mut LabelSet, out: &mut Vec<u8>) -> Result<(), Fault> {
     set.clear();
     for (name, value) in field::all(series, 1).filter_map(pair) {

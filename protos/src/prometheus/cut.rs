@@ -1,8 +1,6 @@
-//! Cutting a request as Corten keeps it: some of its items, and where it may be cut.
-//!
-//! Items are samples and native histograms in the order of the wire, counted from 0. What has no item
-//! of its own goes where it belongs: exemplars with the items of their series, the description of a
-//! family with its series.
+//! Splits and filters requests in the internal format.
+//! Items are samples and native histograms, numbered from 0 in wire order. Exemplars stay with the
+//! items of their series, and metadata stays with the series of its family.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -14,13 +12,13 @@ use super::translate::{families_of, name_of};
 use super::{SeriesView, Written, metadata, series};
 use crate::field::{self, Field, Fields};
 
-/// Bytes that a series takes beyond its labels and items: its key, and a length of up to four bytes.
+/// Overhead of a series: its tag and a length of up to four bytes.
 const SERIES_BYTES: usize = 5;
 
-/// The request with those items of `body`, a checked request as Corten keeps it, that are wanted.
+/// Returns a request with only the items of the validated `body` whose number is `wanted`.
 pub fn select(body: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
     let mut out = Vec::new();
-    // Families of the series that are wanted, and of those that are not.
+    // Families of the selected and the unselected series.
     let (mut names, mut others) = (HashSet::new(), HashSet::new());
     let has_metadata = field::all(body, 3).next().is_some();
     let mut item = 0;
@@ -30,7 +28,7 @@ pub fn select(body: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
         let found = (start..item).filter(|item| wanted(*item)).count() as u64;
         let is_wanted = match item > start {
             true => found > 0,
-            // Exemplars alone go with the item before them.
+            // An exemplar-only series follows the preceding item.
             false => wanted(start.saturating_sub(1)),
         };
         if has_metadata {
@@ -55,18 +53,18 @@ pub fn select(body: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
     out
 }
 
-/// What is left of a request without the items that are later than a time.
+/// A request with its too-recent items removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpTo {
     /// The request.
     pub body: Vec<u8>,
-    /// How much is in it.
+    /// Counts of the remaining contents.
     pub written: Written,
-    /// The labels of the first series that had such an item.
+    /// Labels of the first series that lost an item.
     pub series: String,
 }
 
-/// Leaves out what is later than this, in milliseconds since 1970. None if nothing is.
+/// Removes items later than `latest`, in Unix milliseconds. Returns `None` if there are none.
 pub fn up_to(body: &[u8], latest: i64) -> Option<UpTo> {
     let is_late = |series: &SeriesView<'_>| series.survey().1 > Some(latest);
     let first = series(body).find(is_late)?;
@@ -84,7 +82,7 @@ pub fn up_to(body: &[u8], latest: i64) -> Option<UpTo> {
     })
 }
 
-/// A series that has these items, with those that are wanted. Its exemplars go with the last of them.
+/// Returns a series with only its wanted items. Exemplars stay with the last item.
 fn part(series: &[u8], items: Range<u64>, wanted: &impl Fn(u64) -> bool) -> Vec<u8> {
     let mut part = Vec::with_capacity(series.len());
     let mut item = items.start;
@@ -105,8 +103,8 @@ fn part(series: &[u8], items: Range<u64>, wanted: &impl Fn(u64) -> bool) -> Vec<
     part
 }
 
-/// Where to cut `body` into pieces of at most `bytes_max`, as far as that is possible. What families
-/// are is not counted.
+/// Returns the item numbers at which to split `body` into parts of at most `bytes_max`, where
+/// possible. Metadata is not counted.
 pub fn joints(body: &[u8], bytes_max: usize) -> Vec<u64> {
     let mut joints = Vec::new();
     let (mut item, mut bytes) = (0, 0);
@@ -133,13 +131,12 @@ pub fn joints(body: &[u8], bytes_max: usize) -> Vec<u64> {
     joints
 }
 
-/// A number for each series of `body`: the same for the same series, of whatever request of this
-/// process.
+/// Hashes the labels of each series. Equal series have equal hashes across requests.
 pub fn series_hashes(body: &[u8]) -> impl Iterator<Item = u64> + '_ {
     super::series(body).map(|series| xxh64(series.labels().encoded(), 0))
 }
 
-/// The request without what its families are.
+/// Returns the request without metric metadata.
 pub fn without_metadata(body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(body.len());
     for field in Fields::new(body).filter(|field| field.number == 1) {

@@ -1,4 +1,4 @@
-//! Other labels for the series of a request, without a look at their samples.
+//! Relabels or drops the series of a request without decoding their samples.
 
 use std::sync::Arc;
 
@@ -7,19 +7,19 @@ use super::{Labels, Written};
 use crate::field::{Fields, Value};
 use crate::varint;
 
-/// What is done to a series.
+/// The action for a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Edit {
-    /// It stays.
+    /// Keep it unchanged.
     Keep,
-    /// It is left out.
+    /// Drop it.
     Drop,
-    /// It gets these encoded labels.
+    /// Replace its labels with these encoded labels.
     Relabel(Arc<[u8]>),
 }
 
-/// The request that `body`, one as Corten keeps it, becomes when each of its series is edited; none if
-/// all of them stay. Metadata stays in any case.
+/// Applies `decide` to each series of a request in the internal format. Returns `None` if nothing
+/// changed. Metadata is always kept.
 pub fn edit(body: &[u8], mut decide: impl FnMut(Labels<'_>) -> Edit) -> Option<(Vec<u8>, Written)> {
     let mut out: Option<Vec<u8>> = None;
     let mut written = Written::default();
@@ -64,10 +64,10 @@ fn write_series(out: &mut Vec<u8>, labels: &[u8], rest: &[u8]) {
     out.extend_from_slice(rest);
 }
 
-/// Bytes of the labels with which a series begins.
+/// Length of the label fields at the start of a series.
 #[inline]
 pub(super) fn labels_len(series: &[u8]) -> usize {
-    /// Field 1 with a length, as nearly everybody writes it.
+    /// The minimal encoding of the tag of field 1.
     const LABEL: u8 = 0x0a;
     let mut end = 0;
     while series.get(end) == Some(&LABEL)
@@ -82,7 +82,7 @@ pub(super) fn labels_len(series: &[u8]) -> usize {
     }
 }
 
-/// The same where keys have more bytes than they need.
+/// Slow path for tags with non-minimal encodings.
 #[cold]
 fn labels_len_of_long_keys(series: &[u8]) -> usize {
     let labels = Fields::new(series).take_while(|field| field.number == 1);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_end_where_something_else_begins() {
+    fn labels_len_stops_at_first_other_field() {
         let label = [0x0a, 2, 0x0a, 0];
         let long = [0x8a, 0, 2, 0x0a, 0];
         let sample = [0x12, 0];
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn series_stay_go_or_get_other_labels() {
+    fn series_are_kept_dropped_or_relabelled() {
         let mut writer = SeriesWriter::new();
         writer.metadata(&Metadata {
             family: "a",

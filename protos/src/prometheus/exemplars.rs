@@ -1,8 +1,6 @@
-//! Exemplars that stand beside their series.
-//!
-//! Prometheus sends a sample and its exemplar as two series with the same labels. Remote write 2.0 forbids a
-//! series without samples, and who turns a sample into something else looks for its exemplars with it. So
-//! the two become one again.
+//! Joins exemplar-only series with their samples.
+//! Prometheus sends a sample and its exemplar as two series with the same labels. Remote write 2.0
+//! forbids series without samples, and converters expect exemplars next to their sample.
 
 use std::collections::HashMap;
 
@@ -11,21 +9,20 @@ use super::edit::labels_len;
 use super::histogram::write_bytes;
 use crate::field::{self, Fields, Value};
 
-/// A series with exemplars that are to be in it.
+/// A series and the exemplars to add to it.
 struct Whole<'a> {
     series: SeriesView<'a>,
     exemplars: Vec<&'a [u8]>,
 }
 
-/// The request that `body`, one as Corten keeps it, becomes when exemplars go to the series with a sample
-/// that came before them, or else to the next one; none if that changes nothing. What has no such series
-/// stays beside the others.
+/// Moves exemplars to the preceding series with the same labels, or else the next one. Exemplars
+/// without such a series are kept separately. Returns `None` if nothing changed.
 pub(super) fn join_exemplars(body: &[u8]) -> Option<Vec<u8>> {
     if !super::series(body).any(is_bare) {
         return None;
     }
     let mut all: Vec<Whole<'_>> = Vec::new();
-    // Places of series with samples, and exemplars for which none has come, by their labels.
+    // By labels: the index of each series with samples, and exemplars still waiting for one.
     let mut places: HashMap<&[u8], usize> = HashMap::new();
     let mut waiting: HashMap<&[u8], Vec<SeriesView<'_>>> = HashMap::new();
     let mut is_changed = false;
@@ -67,7 +64,7 @@ pub(super) fn join_exemplars(body: &[u8]) -> Option<Vec<u8>> {
 /// Whether a series has exemplars and nothing else.
 fn is_bare(series: SeriesView<'_>) -> bool {
     let parts = Fields::new(&series.message[labels_len(series.message)..]);
-    // A sample comes first mostly, and is the end of the search.
+    // Usually a sample comes first and ends the search.
     let mut parts = parts.filter(|field| matches!(field.number, 2..=4));
     parts.next().is_some_and(|first| first.number == 3) && parts.all(|part| part.number == 3)
 }
@@ -82,7 +79,7 @@ impl Whole<'_> {
             return write_bytes(out, 1, self.series.message);
         }
         self.exemplars.extend(exemplars(self.series));
-        // Prometheus refuses one that is earlier than the last.
+        // Prometheus rejects out-of-order exemplars.
         self.exemplars
             .sort_by_key(|exemplar| field::varint(exemplar, 3) as i64);
         let mut series = Vec::with_capacity(self.series.message.len() * 2);

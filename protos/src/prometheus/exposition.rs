@@ -1,10 +1,7 @@
-//! What targets expose: the text format 0.0.4, OpenMetrics 1.0, and delimited protobuf. [`Parser`] reads
-//! them, [`Exposition`] writes the first.
-//!
-//! A parser takes bytes as they come and gives back entries as soon as they are whole. It holds what
-//! it was last fed and one unfinished line (in protobuf, one metric), so a body of any size takes
-//! little memory:
-//!
+//! Exposition formats: Prometheus text 0.0.4, OpenMetrics 1.0 and delimited protobuf. [`Parser`]
+//! reads all three, and [`Exposition`] writes the text format.
+//! The parser is streaming. It holds only the last chunk and one incomplete line (in protobuf, one
+//! metric), so memory use does not depend on the body size:
 //! ```
 //! # use protos::prometheus::exposition::{Entry, Format, Options, Parser};
 //! let mut parser = Parser::new(Format::Text, Options::default());
@@ -22,9 +19,8 @@
 //! # assert_eq!(sum, 3.0);
 //! # Ok::<(), protos::prometheus::exposition::ParseError>(())
 //! ```
-//!
-//! What is accepted is what Prometheus 3 accepts, with two exceptions: line feeds in quotes are read in
-//! format 0.0.4 but not in OpenMetrics, whose grammar has none, and a NUL does not end an exposition.
+//! It accepts what Prometheus 3 accepts, with two exceptions: raw newlines in quotes are allowed in
+//! format 0.0.4 but not in OpenMetrics, and a NUL byte does not end the input.
 
 mod entry;
 mod fault;
@@ -46,29 +42,29 @@ use series::Dialect;
 
 use super::MetricKind;
 
-/// Bytes in one line of text, or one metric in protobuf, by default. The longest honest ones are
-/// native histograms and info metrics with long labels, of some kilobytes.
+/// Default maximum size of a text line or protobuf metric. Real ones reach a few kilobytes.
 const LINE_BYTES: usize = 1 << 20;
 
-/// How a target exposes its metrics.
+/// An exposition format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// `text/plain; version=0.0.4` or `1.0.0`.
     Text,
     /// `application/openmetrics-text; version=1.0.0` or `0.0.1`.
     OpenMetrics,
-    /// `application/vnd.google.protobuf` of `io.prometheus.client.MetricFamily`, each behind its length.
+    /// `application/vnd.google.protobuf` with length-delimited `io.prometheus.client.MetricFamily`
+    /// messages.
     Protobuf,
 }
 
-/// What a parser is to look for, and how long a line may be.
+/// Parser options.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Bytes that one line of text or one metric in protobuf may have.
+    /// Maximum size in bytes of a text line or protobuf metric.
     pub line_bytes: usize,
-    /// Whether native histograms are read; otherwise their classic buckets are.
+    /// Whether to read native histograms. If false, their classic buckets are read.
     pub native_histograms: bool,
-    /// Whether the classic buckets of a native histogram are read beside it.
+    /// Whether to also read the classic buckets of a native histogram.
     pub classic_histograms: bool,
 }
 
@@ -82,7 +78,7 @@ impl Default for Options {
     }
 }
 
-/// Reads one exposition.
+/// A streaming parser for one exposition.
 #[derive(Debug)]
 pub struct Parser {
     form: Form,
@@ -94,19 +90,19 @@ enum Form {
     Protobuf(Box<Protobuf>),
 }
 
-/// Either text format.
+/// State for the two text formats.
 #[derive(Debug)]
 struct TextForm {
     lines: Lines,
     dialect: Dialect,
-    /// The type that was stated last.
+    /// The most recently declared metric type.
     kind: MetricKind,
     /// Whether `# EOF` was read.
     ended: bool,
 }
 
 impl Parser {
-    /// A parser for one exposition.
+    /// Creates a parser.
     pub fn new(format: Format, options: Options) -> Self {
         let text = |dialect| {
             Form::Lines(TextForm {
@@ -124,8 +120,7 @@ impl Parser {
         Self { form }
     }
 
-    /// Takes the bytes that come next. They are copied; whoever feeds should first take all entries
-    /// that are ready.
+    /// Appends a copy of the next chunk. Drain the available entries first to keep memory use low.
     pub fn feed(&mut self, chunk: &[u8]) {
         match &mut self.form {
             Form::Lines(text) => text.lines.feed(chunk),
@@ -133,7 +128,7 @@ impl Parser {
         }
     }
 
-    /// Says that nothing more comes. What is left is given by [`next`](Self::next).
+    /// Signals the end of input. [`next`](Self::next) returns the remaining entries.
     pub fn finish(&mut self) {
         match &mut self.form {
             Form::Lines(text) => text.lines.finish(),
@@ -141,11 +136,9 @@ impl Parser {
         }
     }
 
-    /// The next entry; none when more bytes are needed, or after [`finish`](Self::finish) at the end.
-    ///
+    /// Returns the next entry, or `None` if more input is needed or the input has ended.
     /// # Errors
-    ///
-    /// When the exposition is malformed. Nothing can be read from it afterwards.
+    /// Fails if the exposition is malformed. The parser cannot be used afterwards.
     #[expect(
         clippy::should_implement_trait,
         reason = "an entry borrows from the parser"
@@ -154,14 +147,12 @@ impl Parser {
         self.next_expecting(&[])
     }
 
-    /// The same, for whoever thinks that the next series is `expected`, because it followed the same
-    /// one in the last scrape. If so, it is not walked again: finding its end costs a comparison.
-    /// Where the guess is wrong nothing is lost. `expected` must be the raw bytes of a series that a
-    /// parser of the same format has given.
-    ///
+    /// Like [`next`](Self::next), with a hint that the next series is `expected`, typically from
+    /// the previous scrape.
+    /// A correct hint replaces parsing the series with one comparison, and a wrong one is harmless.
+    /// `expected` must be the raw bytes of a series returned by a parser of the same format.
     /// # Errors
-    ///
-    /// As [`next`](Self::next).
+    /// Same as [`next`](Self::next).
     #[inline]
     pub fn next_expecting(&mut self, expected: &[u8]) -> Result<Option<Entry<'_>>, ParseError> {
         match &mut self.form {
@@ -193,7 +184,7 @@ impl TextForm {
                     self.lines.consume(&range);
                 }
                 Ok(Line::Content(content)) => break (range, content),
-                // The line feed was one in quotes, and the line goes on behind it.
+                // The newline was inside quotes, so the line continues.
                 Err(fault) if fault.problem == Problem::Quote && self.may_extend(&range) => {
                     self.lines.extend(&range, fault.at);
                 }

@@ -1,74 +1,74 @@
-//! What a target says of its families: the types, sentences and units behind the names of series.
+//! Per-target metric metadata: type, HELP text and unit of each family.
 
 use std::collections::HashMap;
 
 use super::MetricKind;
 
-/// Suffixes that the series of a family can have, in the order in which they are taken off.
+/// Series name suffixes, in the order they are tried.
 const SUFFIXES: [&str; 6] = ["_bucket", "_count", "_sum", "_total", "_info", "_created"];
 
-/// Families that are remembered for one target, and bytes of their texts. A target that has more is
-/// broken; the others count as not described.
+/// Maximum families and metadata bytes cached per target. Further families are treated as having no
+/// metadata.
 const FAMILIES_MAX: usize = 50_000;
 const TEXT_BYTES_MAX: usize = 16 << 20;
 
-/// What families are, by their names.
+/// Metric metadata by family name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Families {
     families: HashMap<Box<str>, Family>,
     bytes: usize,
 }
 
-/// What a family is.
+/// The metadata of one family.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Family {
     /// Its type.
     pub kind: MetricKind,
-    /// A sentence about it.
+    /// Its HELP text.
     pub help: Box<str>,
     /// Its unit.
     pub unit: Box<str>,
 }
 
 impl Families {
-    /// No family.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many there are.
+    /// Number of families.
     pub fn len(&self) -> usize {
         self.families.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no families.
     pub fn is_empty(&self) -> bool {
         self.families.is_empty()
     }
 
-    /// Names and families, in any order.
+    /// Iterates over names and metadata in arbitrary order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Family)> {
         self.families.iter().map(|(name, family)| (&**name, family))
     }
 
-    /// What is known of a family.
+    /// Returns the metadata of a family.
     pub fn get(&self, name: &str) -> Option<&Family> {
         self.families.get(name)
     }
 
-    /// Says what type a family has. Whether that is new.
+    /// Sets a family's type. Returns whether it changed.
     pub fn set_kind(&mut self, name: &str, kind: MetricKind) -> bool {
         self.with(name, |family| {
             std::mem::replace(&mut family.kind, kind) != kind
         })
     }
 
-    /// Says something about a family. Whether that is new.
+    /// Sets a family's HELP text. Returns whether it changed.
     pub fn set_help(&mut self, name: &str, help: &str) -> bool {
         self.with(name, |family| replace(&mut family.help, help))
     }
 
-    /// Says in what a family is measured. Whether that is new.
+    /// Sets a family's unit. Returns whether it changed.
     pub fn set_unit(&mut self, name: &str, unit: &str) -> bool {
         self.with(name, |family| replace(&mut family.unit, unit))
     }
@@ -90,8 +90,8 @@ impl Families {
         true
     }
 
-    /// The family that a series of that name belongs to, and the name under which the OpenTelemetry
-    /// Collector has it. Counters keep their own names.
+    /// Returns a series' family and the metric name that the OpenTelemetry Collector gives it.
+    /// Counters keep their suffix.
     pub(super) fn of<'n>(&self, series: &'n str) -> Option<(&'n str, &Family)> {
         if let Some(family) = self.get(series) {
             return Some((series, family));
@@ -119,7 +119,7 @@ fn replace(text: &mut Box<str>, with: &str) -> bool {
     is_new
 }
 
-/// The name of a series without the suffix that its type gives it.
+/// Strips the type suffix from a series name.
 pub(super) fn stem(series: &str) -> &str {
     SUFFIXES
         .iter()

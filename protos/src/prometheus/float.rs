@@ -1,18 +1,18 @@
-//! Numbers as expositions write them.
+//! Float parsing and formatting for expositions.
 
 use std::str;
 
-/// Most digits that a double holds exactly as an integer.
+/// Maximum digits of an integer that an `f64` represents exactly.
 const EXACT_DIGITS: usize = 15;
 
-/// Exponents from which on Go's `strconv` writes a number with one.
+/// Go's `strconv` uses exponent notation from this exponent up.
 const EXPONENT_MAX: i32 = 6;
 
-/// Exponents below which Go's `strconv` writes a number with one.
+/// Go's `strconv` uses exponent notation below this exponent.
 const EXPONENT_MIN: i32 = -4;
 
-/// The number that `text` says, as Prometheus's parsers read it: decimal, `NaN` without a sign, `Inf`
-/// or `Infinity` in any case. A number that is too large for a double is none.
+/// Parses a float as Prometheus does: a decimal, unsigned `NaN`, `Inf` or `Infinity`, in any case.
+/// Returns `None` on overflow.
 pub fn parse_float(text: &[u8]) -> Option<f64> {
     if text.len() <= EXACT_DIGITS
         && !text.is_empty()
@@ -36,7 +36,7 @@ pub fn parse_float(text: &[u8]) -> Option<f64> {
     }
 }
 
-/// The integer that only digits say.
+/// Fast path for unsigned integers.
 #[inline]
 fn digits(text: &[u8]) -> Option<u64> {
     text.iter().try_fold(0u64, |value, &byte| {
@@ -45,8 +45,8 @@ fn digits(text: &[u8]) -> Option<u64> {
     })
 }
 
-/// Appends a number in the one form that the values of `le` and `quantile` have: the shortest that
-/// reads back the same, and never without a point or an exponent.
+/// Appends the canonical form of an `le` or `quantile` value: the shortest that round-trips, always
+/// with a decimal point or exponent.
 pub fn format_float(out: &mut String, value: f64) {
     if value == 0.0 {
         return out.push_str("0.0");
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_go_reads_them() {
+    fn parsing_matches_go() {
         let good = [
             ("0", 0.0),
             ("-0", -0.0),
@@ -121,7 +121,7 @@ mod tests {
 
     /// Golden values from Prometheus's `labels.FormatOpenMetricsFloat`.
     #[test]
-    fn numbers_in_labels_have_one_form() {
+    fn label_values_are_canonical() {
         let table = [
             (1.0, "1.0"),
             (0.0, "0.0"),

@@ -1,8 +1,6 @@
-//! Metrics of OTLP as series of Prometheus, by the OpenTelemetry compatibility specification and as
-//! Alloy's `otelcol.exporter.prometheus` does it.
-//!
-//! Read from encoded bytes and written as encoded bytes: what a data point costs is its labels, put
-//! together in memory that is used again and again.
+//! Converts OTLP metrics to Prometheus series, following the OpenTelemetry compatibility
+//! specification and Alloy's `otelcol.exporter.prometheus`.
+//! Both input and output are encoded bytes, and label buffers are reused between data points.
 
 mod buckets;
 mod exemplar;
@@ -17,39 +15,39 @@ use crate::{Attribute, AttributeValue, Metric, MetricKind as Kind, Resource, Sco
 use buckets::Buckets;
 use name::{label_name, metric_name};
 
-/// Attributes that are in the labels `job` and `instance`.
+/// Attributes that map to the `job` and `instance` labels.
 const IDENTIFYING: [&str; 3] = ["service.name", "service.namespace", "service.instance.id"];
 
-/// `AggregationTemporality` of values that count from a start.
+/// The cumulative `AggregationTemporality`.
 const CUMULATIVE: i32 = 2;
 
-/// Bytes that one request may become. Labels are repeated for each series here and once for a resource
-/// there, so a small request with long attributes can become a very large one.
+/// Default output limit per request. Resource attributes can be repeated on every series, so a
+/// small request can expand greatly.
 pub const OUTPUT_BYTES_MAX: usize = 256 << 20;
 
-/// What is wanted.
+/// Conversion options.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Whether units and types are put behind names.
+    /// Whether to append unit and type suffixes to names.
     pub suffixes: bool,
-    /// Whether there is a series `target_info` for each resource.
+    /// Whether to write a `target_info` series per resource.
     pub target_info: bool,
-    /// Whether there is a series `otel_scope_info` for each scope.
+    /// Whether to write an `otel_scope_info` series per scope.
     pub scope_info: bool,
-    /// Whether series have the name and version of their scope as labels.
+    /// Whether to add the scope name and version as labels.
     pub scope_labels: bool,
-    /// Whether `target_info` has the attributes that are in `job` and `instance` too.
+    /// Whether `target_info` keeps the attributes that map to `job` and `instance`.
     pub identifying_attributes: bool,
-    /// Whether series have all attributes of their resource as labels.
+    /// Whether to add all resource attributes as labels.
     pub resource_labels: bool,
-    /// Whether histograms with stated bounds become native ones with custom buckets.
+    /// Whether to convert explicit-bucket histograms to native histograms with custom buckets.
     pub custom_buckets: bool,
-    /// Whether families are described.
+    /// Whether to write metric metadata.
     pub metadata: bool,
 }
 
 impl Default for Options {
-    /// Alloy's.
+    /// Alloy's defaults.
     fn default() -> Self {
         Self {
             suffixes: true,
@@ -64,30 +62,30 @@ impl Default for Options {
     }
 }
 
-/// What came of a request.
+/// The result of a conversion.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Converted {
-    /// The series, as a request.
+    /// The encoded write request.
     pub body: Vec<u8>,
-    /// How much is in it.
+    /// Counts of its contents.
     pub written: Written,
-    /// What is not in it.
+    /// Data points that were dropped.
     pub dropped: Dropped,
 }
 
-/// Data points that Prometheus has no form for.
+/// Counts of data points that Prometheus cannot represent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dropped {
-    /// They say what changed since the last point, and not since a start.
+    /// Points with delta temporality.
     pub delta: u64,
     /// Histograms that are too coarse, or inconsistent.
     pub histogram: u64,
-    /// Of a name nothing is left, or there are no data.
+    /// Points of metrics with no usable name or no data.
     pub unnamed: u64,
 }
 
 impl Dropped {
-    /// All of them.
+    /// Total dropped points.
     pub fn total(&self) -> u64 {
         self.delta + self.histogram + self.unnamed
     }
@@ -100,33 +98,33 @@ impl Dropped {
 )]
 pub struct TooLarge;
 
-/// What is remembered of series from one request to the next. They are asked about by their encoded labels.
+/// State kept between requests, keyed by encoded labels.
 pub trait SeriesState {
-    /// Whether the counting of a series has begun anew at `start`, in milliseconds since 1970, so that a zero
-    /// is to be written there.
+    /// Whether `start`, in Unix milliseconds, is a new start time for the series, so that a zero
+    /// sample should be written there.
     fn begins(&mut self, _labels: &[u8], _start: i64) -> bool {
         false
     }
 
-    /// Whether a series that describes a resource or a scope is to be written now.
+    /// Whether a `target_info` or `otel_scope_info` series should be written now.
     fn is_due(&mut self, _labels: &[u8]) -> bool {
         true
     }
 }
 
-/// Nothing is remembered.
+/// Keeps no state.
 impl SeriesState for () {}
 
-/// Converts requests. One is used again and again.
+/// Converts requests, reusing its buffers.
 #[derive(Debug, Default)]
 pub struct Converter {
     writer: SeriesWriter,
     output_limit: Option<usize>,
     dropped: Dropped,
-    /// The labels of a data point, and the same encoded.
+    /// The current data point's labels, decoded and encoded.
     set: LabelSet,
     labels: Vec<u8>,
-    /// Labels that all points of a resource or scope have, by name.
+    /// Labels shared by all points of the current resource and scope.
     resource: Vec<(String, String)>,
     scope: Vec<(String, String)>,
     exemplar: LabelSet,
@@ -135,17 +133,17 @@ pub struct Converter {
     text: String,
 }
 
-/// What is the same for a whole resource.
+/// State shared by all points of a resource.
 struct Request<'a, 'b> {
     options: Options,
     state: &'b mut dyn SeriesState,
     resource: Resource<'a>,
-    /// What the resource says of itself, read once: it can stand behind all its scopes.
+    /// Read once, because finding them may require skipping all scopes.
     attributes: Vec<Attribute<'a>>,
 }
 
 impl Converter {
-    /// A converter.
+    /// Creates a converter.
     pub fn new() -> Self {
         Self::default()
     }
@@ -155,11 +153,9 @@ impl Converter {
         self.output_limit = Some(bytes);
     }
 
-    /// The series of `body`, a checked request of metrics, at `now`, in milliseconds since 1970.
-    ///
+    /// Converts a validated metrics request. `now` is in Unix milliseconds.
     /// # Errors
-    ///
-    /// If they take too many bytes.
+    /// Fails if the output exceeds the limit.
     pub fn convert(
         &mut self,
         body: &[u8],
@@ -208,7 +204,7 @@ impl Converter {
         Ok(())
     }
 
-    /// Makes `job` and `instance` of a resource.
+    /// Derives `job` and `instance` from a resource.
     fn identify(&mut self, resource: Resource<'_>) {
         let text = |key| {
             let mut text = String::new();
@@ -258,7 +254,7 @@ impl Converter {
             .try_for_each(|metric| self.metric(request, Metric::new(metric)))
     }
 
-    /// Writes a series of the value 1 with the labels in the set.
+    /// Writes an info series with the current labels.
     fn info(
         &mut self,
         name: &str,
@@ -331,9 +327,9 @@ impl Converter {
         }
     }
 
-    /// Adds attributes as labels, and settles the set. They go before labels of the same name that are there.
-    /// Of one key the last value counts; the values of different keys that become one name are joined, as the
-    /// specification says.
+    /// Adds attributes as labels, overriding existing ones, and normalises the set. For duplicate
+    /// keys the last value wins. Values of different keys with the same label name are joined, as
+    /// the specification requires.
     fn add<'a>(&mut self, attributes: impl Iterator<Item = Attribute<'a>> + Clone) {
         for attribute in attributes.clone() {
             self.push(attribute.key, &attribute.value);
@@ -343,7 +339,7 @@ impl Converter {
         }
     }
 
-    /// Gives each label that is made of several attributes all their values, in the order of the keys.
+    /// Joins the values of attributes whose label names collide, in key order.
     fn join<'a>(&mut self, attributes: impl Iterator<Item = Attribute<'a>>) {
         let by_key = attributes.map(|attribute| (attribute.key, attribute.value));
         let by_key: BTreeMap<&str, AttributeValue<'_>> = by_key.collect();
@@ -379,11 +375,11 @@ impl Converter {
         }
     }
 
-    /// Encodes the labels in the set, which is settled, under this name.
+    /// Encodes the normalised label set with this metric name.
     fn encode(&mut self, name: &str) -> Result<(), TooLarge> {
         self.set.set(super::NAME, name);
         self.labels.clear();
-        // A settled set has no name twice.
+        // A normalised set has no duplicates.
         let _ = self.set.encode(&mut self.labels);
         match self.writer.len() + self.labels.len() > self.output_limit.unwrap_or(OUTPUT_BYTES_MAX)
         {

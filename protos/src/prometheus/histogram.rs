@@ -1,8 +1,6 @@
-//! Native histograms: from the form that targets expose to that of remote write, and whether one is
-//! consistent.
-//!
-//! Both forms hold the same numbers under other field numbers, so a histogram is translated by writing
-//! other keys before the same bytes.
+//! Validates native histograms and converts them from the exposition encoding to remote write.
+//! Both encodings hold the same values under different field numbers, so conversion only rewrites
+//! tags.
 
 use std::fmt;
 
@@ -13,52 +11,52 @@ use crate::{Budget, varint};
 
 pub(super) use crate::field::{varints, write_bytes, write_varint};
 
-/// The schema that means buckets with bounds of their own.
+/// The schema for custom buckets.
 pub(super) const CUSTOM: i32 = -53;
 
-/// Schemas of exponential buckets: Prometheus takes up to 52 and makes coarser what is above 8.
+/// Valid exponential schemas. Prometheus accepts up to 52 but downscales anything above 8.
 const EXPONENTIAL: std::ops::RangeInclusive<i32> = -4..=8;
 
-/// Buckets that one histogram may have: 16 times what client libraries allow by default (160). Each is
-/// a few bytes on the wire and can be much more to a backend.
+/// Maximum buckets per histogram: 16 times the client libraries' default of 160. Buckets are small
+/// on the wire but expensive for a backend.
 const BUCKETS_MAX: u64 = 2560;
 
-/// What is wrong with a histogram.
+/// Why a native histogram is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HistogramFault {
-    /// Its bytes are no histogram.
+    /// The message is malformed.
     Malformed,
-    /// A schema that does not exist.
+    /// The schema is unknown.
     Schema,
-    /// Spans that overlap.
+    /// Spans overlap.
     Offset,
-    /// Spans that say another number of buckets than there are.
+    /// Span lengths do not match the number of buckets.
     Spans,
-    /// A bucket with less than nothing in it.
+    /// A bucket has a negative count.
     Negative,
-    /// More observations in buckets than there are, or fewer.
+    /// The buckets do not add up to the count.
     Count,
-    /// Custom buckets whose bounds are not in order, not finite, or too few.
+    /// Custom bounds are unsorted, not finite, or too few.
     Bounds,
-    /// Custom buckets beside a zero bucket or negative ones, or bounds beside exponential buckets.
+    /// Custom and exponential bucket fields are mixed.
     Mixed,
-    /// More buckets than any backend takes.
+    /// There are too many buckets.
     Buckets,
 }
 
 impl HistogramFault {
-    /// A few words for a message.
+    /// A short description.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Malformed => "malformed",
-            Self::Schema => "no such schema",
+            Self::Schema => "unknown schema",
             Self::Offset => "spans overlap",
-            Self::Spans => "the spans say another number of buckets than there are",
+            Self::Spans => "span lengths do not match the number of buckets",
             Self::Negative => "a bucket has a negative count",
             Self::Count => "the buckets do not add up to the count",
             Self::Bounds => "the custom bounds are out of order, not finite or too few",
-            Self::Mixed => "custom and exponential buckets in one",
+            Self::Mixed => "custom and exponential buckets are mixed",
             Self::Buckets => "too many buckets",
         }
     }
@@ -122,12 +120,10 @@ pub(super) fn write_double(out: &mut Vec<u8>, number: u32, value: f64) {
     out.extend_from_slice(&value.to_bits().to_le_bytes());
 }
 
-/// Whether an encoded histogram of remote write is one that a backend can take: the rules of
-/// Prometheus's `Histogram.Validate`.
-///
+/// Validates a histogram in remote write encoding with the rules of Prometheus's
+/// `Histogram.Validate`.
 /// # Errors
-///
-/// The first rule that it breaks.
+/// Returns the first violated rule.
 pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramFault> {
     check_message(Name::NativeHistogram, encoded, &Budget::UNLIMITED)
         .map_err(|_| HistogramFault::Malformed)?;
@@ -165,13 +161,13 @@ pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramFault> {
     tally.check(encoded, is_float, zero)
 }
 
-/// What the spans of one side say.
+/// Summary of the spans of one side.
 #[derive(Default)]
 struct Spans {
     count: u64,
-    /// Buckets.
+    /// Number of buckets.
     length: u64,
-    /// Buckets, with those left out between them.
+    /// Number of buckets including gaps.
     reach: i64,
     first: i32,
 }
@@ -187,7 +183,7 @@ fn spans(encoded: &[u8], number: u32) -> Result<Spans, HistogramFault> {
             _ => {}
         }
         spans.count += 1;
-        // Neither can overflow: each span took bytes, and is below 2^33.
+        // Cannot overflow: the input size bounds the number of spans, and each adds less than 2^33.
         spans.length += length;
         spans.reach += i64::from(offset) + length as i64;
     }
@@ -210,14 +206,14 @@ fn check_bounds(bounds: impl Iterator<Item = f64>, spans: &Spans) -> Result<(), 
     Ok(())
 }
 
-/// The observations in buckets.
+/// Sum of the bucket counts.
 #[derive(Default)]
 struct Tally {
     integers: u64,
 }
 
 impl Tally {
-    /// Adds the buckets in a field, and says how many there are.
+    /// Adds the buckets in a field and returns their number.
     fn add(&mut self, encoded: &[u8], number: u32, is_float: bool) -> Result<u64, HistogramFault> {
         let mut buckets = 0;
         if is_float {
@@ -242,7 +238,7 @@ impl Tally {
         Ok(buckets)
     }
 
-    /// Integers must add up; floats need not, because they are rounded.
+    /// Integer counts must add up exactly; float counts are exempt because of rounding.
     fn check(&self, encoded: &[u8], is_float: bool, zero: f64) -> Result<(), HistogramFault> {
         let count = field::varint(encoded, 1);
         if is_float {
@@ -257,7 +253,7 @@ impl Tally {
             .integers
             .checked_add(zero)
             .ok_or(HistogramFault::Count)?;
-        // Observations that are not a number are counted, and are in no bucket.
+        // NaN observations are counted but fall in no bucket.
         let may_be_more = f64::from_bits(field::fixed64(encoded, 3)).is_nan();
         match sum == count || (may_be_more && sum < count) {
             true => Ok(()),
@@ -266,13 +262,13 @@ impl Tally {
     }
 }
 
-/// A `sint32` as it is on the wire.
+/// Decodes a `sint32`.
 pub(super) fn unzigzag32(value: u64) -> i32 {
     let value = value as u32;
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }
 
-/// A `sint64` as it is on the wire.
+/// Decodes a `sint64`.
 pub(super) fn unzigzag64(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
@@ -282,7 +278,7 @@ pub(super) fn doubles(message: &[u8], number: u32) -> impl Iterator<Item = f64> 
     fixed64s(message, number).map(f64::from_bits)
 }
 
-/// The words of 64 bits of a repeated field, packed or not.
+/// The `fixed64` values of a repeated field, packed or not.
 pub(super) fn fixed64s(message: &[u8], number: u32) -> impl Iterator<Item = u64> + '_ {
     Fields::new(message)
         .filter(move |field| field.number == number)

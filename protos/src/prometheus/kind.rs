@@ -1,32 +1,32 @@
-//! What a family of series is.
+//! Prometheus metric types.
 
 use std::fmt;
 
-/// A metric type, by the numbers that both versions of remote write have for it.
+/// A metric type, numbered as in both versions of remote write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum MetricKind {
-    /// Nobody said.
+    /// No declared type.
     #[default]
     Unknown = 0,
-    /// Goes up only.
+    /// A counter.
     Counter = 1,
-    /// Goes up and down.
+    /// A gauge.
     Gauge = 2,
-    /// Buckets of counters.
+    /// A histogram.
     Histogram = 3,
-    /// Buckets of gauges.
+    /// A histogram whose buckets are gauges.
     GaugeHistogram = 4,
-    /// Quantiles.
+    /// A summary.
     Summary = 5,
-    /// Labels, with the value 1.
+    /// An info metric, whose value is always 1.
     Info = 6,
-    /// One of several states.
+    /// A set of boolean states.
     StateSet = 7,
 }
 
 impl MetricKind {
-    /// Every kind at its number.
+    /// All types, indexed by number.
     pub const ALL: [Self; 8] = [
         Self::Unknown,
         Self::Counter,
@@ -38,7 +38,7 @@ impl MetricKind {
         Self::StateSet,
     ];
 
-    /// The kind with that number; unknown if there is none.
+    /// Returns the type with this number, or `Unknown`.
     pub fn from_number(number: u64) -> Self {
         usize::try_from(number)
             .ok()
@@ -52,7 +52,7 @@ impl MetricKind {
         u64::from(self as u8)
     }
 
-    /// The word of OpenMetrics.
+    /// The OpenMetrics name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -66,14 +66,14 @@ impl MetricKind {
         }
     }
 
-    /// The kind that OpenMetrics calls so.
+    /// Parses an OpenMetrics type name.
     pub(super) fn from_open_metrics(word: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|kind| kind.as_str().as_bytes() == word)
     }
 
-    /// The kind that the text format 0.0.4 calls so: it has five, and one of them by another name.
+    /// Parses a type name of text format 0.0.4.
     pub(super) fn from_text(word: &[u8]) -> Option<Self> {
         match word {
             b"counter" => Some(Self::Counter),
@@ -85,7 +85,7 @@ impl MetricKind {
         }
     }
 
-    /// The word of the text format 0.0.4 for it, or for what comes closest.
+    /// The closest type name in text format 0.0.4.
     pub(super) fn as_text(self) -> &'static str {
         match self {
             Self::Unknown => "untyped",
@@ -96,12 +96,12 @@ impl MetricKind {
         }
     }
 
-    /// Whether its members say when their counting began.
+    /// Whether series of this type have a start timestamp.
     pub fn has_start(self) -> bool {
         matches!(self, Self::Counter | Self::Histogram | Self::Summary)
     }
 
-    /// The label whose value is a number, which is written in one way only.
+    /// The label whose value is normalised as a number.
     pub(super) fn number_label(self) -> Option<&'static str> {
         match self {
             Self::Histogram => Some("le"),

@@ -1,8 +1,6 @@
-//! The labels of a series: a set to change, and the bytes that it becomes.
-//!
-//! Encoded labels are the `labels` fields of remote write 1.0's `TimeSeries`, one behind the other,
-//! sorted by name, without duplicates and without empty values (an empty value means the same as no
-//! label). Two series are the same if and only if their bytes are.
+//! Label sets, mutable and encoded.
+//! Encoded labels are the concatenated `labels` fields of a remote write 1.0 `TimeSeries`, sorted
+//! by name, without duplicates or empty values. Two series are equal exactly if their bytes are.
 
 use std::fmt;
 use std::ops::Range;
@@ -12,7 +10,7 @@ use xxhash_rust::xxh64::{Xxh64, xxh64};
 use crate::field::{self, Fields};
 use crate::varint;
 
-/// Stands between names and values that are hashed: no UTF-8 text has it.
+/// Separates names and values when hashing; it never occurs in UTF-8.
 const SEPARATOR: u8 = 0xff;
 
 /// Encoded labels.
@@ -20,32 +18,32 @@ const SEPARATOR: u8 = 0xff;
 pub struct Labels<'a>(&'a [u8]);
 
 impl<'a> Labels<'a> {
-    /// The labels in `encoded`, which a [`LabelSet`] or [`accept`](super::accept) has made.
+    /// Wraps labels encoded by a [`LabelSet`] or [`accept`](super::accept).
     #[inline]
     pub fn new(encoded: &'a [u8]) -> Self {
         Self(encoded)
     }
 
-    /// The bytes.
+    /// The encoded bytes.
     #[inline]
     pub fn encoded(self) -> &'a [u8] {
         self.0
     }
 
-    /// Names and values in the order of the names.
+    /// Iterates over names and values, sorted by name.
     pub fn iter(self) -> impl Iterator<Item = (&'a str, &'a str)> {
         Fields::new(self.0).filter_map(|label| pair(label.value.bytes()?))
     }
 
-    /// The value of a label, empty if there is none.
+    /// The value of a label, or empty if it is absent.
     pub fn get(self, name: &str) -> &'a str {
         self.iter()
             .find(|(found, _)| *found == name)
             .map_or("", |(_, value)| value)
     }
 
-    /// Appends these labels with `others`, which are sorted by name and have no empty values. Where both
-    /// have a label, the one that is here stays.
+    /// Appends these labels merged with `others`, which must be sorted and have no empty values. On
+    /// conflict, `self` wins.
     pub fn encode_with(self, others: &[(String, String)], out: &mut Vec<u8>) {
         let mut others = others.iter().peekable();
         for field in Fields::new(self.0) {
@@ -65,8 +63,7 @@ impl<'a> Labels<'a> {
         }
     }
 
-    /// A hash that is the same on every node and for every version of this program: Prometheus's
-    /// `StableHash` of the same labels.
+    /// A hash that is stable across nodes and versions, equal to Prometheus's `StableHash`.
     pub fn hash(self) -> u64 {
         let mut hasher = Xxh64::new(0);
         for (name, value) in self.iter() {
@@ -80,7 +77,7 @@ impl<'a> Labels<'a> {
 }
 
 impl fmt::Display for Labels<'_> {
-    /// As Prometheus shows labels: `{a="1", b="2"}`.
+    /// Formats as Prometheus does: `{a="1", b="2"}`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("{")?;
         for (index, (name, value)) in self.iter().enumerate() {
@@ -96,7 +93,7 @@ pub(super) fn pair(label: &[u8]) -> Option<(&str, &str)> {
     Some((field::text(label, 1), field::text(label, 2)))
 }
 
-/// Appends one label as a field of number `number`.
+/// Appends one label as field `number`.
 pub(super) fn write_label(out: &mut Vec<u8>, number: u32, name: &str, value: &str) {
     let text = |text: &str| 1 + varint::len(text.len() as u64) + text.len();
     varint::write(out, u64::from(number) << 3 | 2);
@@ -108,23 +105,22 @@ pub(super) fn write_label(out: &mut Vec<u8>, number: u32, name: &str, value: &st
     }
 }
 
-/// A name that is there twice.
+/// A duplicate label name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Duplicate(pub String);
 
 impl fmt::Display for Duplicate {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "label {:?} is there twice", self.0)
+        write!(formatter, "duplicate label {:?}", self.0)
     }
 }
 
 impl std::error::Error for Duplicate {}
 
-/// Labels that are being put together or changed. One set is used again and again: once it has grown
-/// it allocates nothing.
+/// A mutable label set. Reusing one avoids allocations.
 #[derive(Clone, Debug, Default)]
 pub struct LabelSet {
-    /// All texts, also those that were replaced, until the set is cleared.
+    /// Storage for all names and values, including replaced ones, until the set is cleared.
     text: String,
     pairs: Vec<Pair>,
 }
@@ -136,47 +132,47 @@ struct Pair {
 }
 
 impl LabelSet {
-    /// No labels.
+    /// Creates an empty set.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes all labels out.
+    /// Removes all labels.
     pub fn clear(&mut self) {
         self.text.clear();
         self.pairs.clear();
     }
 
-    /// How many labels there are.
+    /// Number of labels.
     pub fn len(&self) -> usize {
         self.pairs.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
 
-    /// Adds a label without looking whether its name is there already.
+    /// Adds a label without checking for duplicates.
     pub fn push(&mut self, name: &str, value: &str) {
         let name = self.keep(name);
         let value = self.keep(value);
         self.pairs.push(Pair { name, value });
     }
 
-    /// The value of a label, empty if there is none.
+    /// The value of a label, or empty if it is absent.
     pub fn get(&self, name: &str) -> &str {
         self.find(name)
             .and_then(|index| self.pairs.get(index))
             .map_or("", |pair| self.part(&pair.value))
     }
 
-    /// Whether there is a label of that name.
+    /// Whether the set has a label with this name.
     pub fn contains(&self, name: &str) -> bool {
         self.find(name).is_some()
     }
 
-    /// Gives a label a value; an empty one takes the label away.
+    /// Sets a label. An empty value removes it.
     pub fn set(&mut self, name: &str, value: &str) {
         if value.is_empty() {
             return self.remove(name);
@@ -192,28 +188,28 @@ impl LabelSet {
         }
     }
 
-    /// Takes a label away.
+    /// Removes a label.
     pub fn remove(&mut self, name: &str) {
         if let Some(index) = self.find(name) {
             self.pairs.remove(index);
         }
     }
 
-    /// Keeps the labels of which `keep` says so.
+    /// Keeps the labels for which `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, &str) -> bool) {
         let text = &self.text;
         self.pairs
             .retain(|pair| keep(slice(text, &pair.name), slice(text, &pair.value)));
     }
 
-    /// Names and values in the order in which they came.
+    /// Iterates over names and values in their current order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs
             .iter()
             .map(|pair| (self.part(&pair.name), self.part(&pair.value)))
     }
 
-    /// Name and value of the label at that place.
+    /// The name and value at an index.
     pub fn at(&self, index: usize) -> Option<(&str, &str)> {
         let pair = self.pairs.get(index)?;
         Some((self.part(&pair.name), self.part(&pair.value)))
@@ -226,8 +222,8 @@ impl LabelSet {
             .sort_by(|a, b| slice(text, &a.name).cmp(slice(text, &b.name)));
     }
 
-    /// Sorts the labels by name; of several with the same name the one that came last stays. Whether there
-    /// were such.
+    /// Sorts by name and removes duplicates, keeping the last value. Returns whether there were
+    /// duplicates.
     pub fn settle(&mut self) -> bool {
         self.sort();
         let (text, before) = (&self.text, self.pairs.len());
@@ -241,16 +237,14 @@ impl LabelSet {
         self.pairs.len() < before
     }
 
-    /// Appends the encoded labels. Empty values are left out.
-    ///
+    /// Appends the encoded labels, omitting empty values.
     /// # Errors
-    ///
-    /// If a name is there twice; nothing is appended then.
+    /// Fails on a duplicate name, without appending anything.
     pub fn encode(&mut self, out: &mut Vec<u8>) -> Result<(), Duplicate> {
         self.encode_as(1, out)
     }
 
-    /// The same under another field number.
+    /// Like [`encode`](Self::encode), with another field number.
     pub(super) fn encode_as(&mut self, number: u32, out: &mut Vec<u8>) -> Result<(), Duplicate> {
         self.sort();
         let name_of = |index: usize| self.at(index).map_or("", |(name, _)| name);
@@ -263,7 +257,7 @@ impl LabelSet {
         Ok(())
     }
 
-    /// The hash that the labels have once they are encoded; they must be sorted.
+    /// The same hash as [`Labels::hash`]. The set must be sorted.
     pub fn hash(&self) -> u64 {
         let mut bytes = Vec::with_capacity(self.text.len() + 2 * self.pairs.len());
         for (name, value) in self.iter().filter(|(_, value)| !value.is_empty()) {
@@ -311,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_is_changed_and_encoded() {
+    fn set_is_edited_and_encoded() {
         let mut set: LabelSet = [("job", "node"), ("__name__", "up"), ("a", "")]
             .into_iter()
             .collect();
@@ -338,7 +332,7 @@ mod tests {
 
     /// Golden value from Prometheus's `labels.StableHash`.
     #[test]
-    fn the_hash_is_prometheus_s() {
+    fn hash_matches_prometheus() {
         let mut set: LabelSet = [
             ("__name__", "up"),
             ("instance", "localhost:9090"),

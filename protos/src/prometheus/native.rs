@@ -1,4 +1,4 @@
-//! Native histograms that are made coarser, or of classic ones.
+//! Reduces the resolution of native histograms and builds them from classic ones.
 
 use super::histogram::{
     CUSTOM, check_histogram, unzigzag32, write_bytes, write_double, write_varint,
@@ -6,15 +6,15 @@ use super::histogram::{
 use super::spans::{NEGATIVE, POSITIVE, Side, buckets, zigzag};
 use crate::field::{self, Fields};
 
-/// The coarsest schema.
+/// The lowest schema.
 const SCHEMA_MIN: i32 = -4;
 
-/// How fine the buckets of an encoded histogram are: -4 to 8, or -53 for custom ones.
+/// The schema of an encoded histogram: -4 to 8, or -53 for custom buckets.
 pub fn schema_of(histogram: &[u8]) -> i32 {
     unzigzag32(field::varint(histogram, 4))
 }
 
-/// Buckets that are written out in an encoded histogram.
+/// Number of encoded buckets in a histogram.
 pub fn count_buckets(histogram: &[u8]) -> usize {
     let is_float = is_float(histogram);
     [NEGATIVE, POSITIVE]
@@ -23,8 +23,8 @@ pub fn count_buckets(histogram: &[u8]) -> usize {
         .sum()
 }
 
-/// The same histogram with buckets of the schema, which is coarser. None if there is none: it is as
-/// coarse already, has custom buckets, or there is no such schema.
+/// Reduces a histogram to a lower `schema`. Returns `None` if it has custom buckets, or if `schema`
+/// is invalid or not lower.
 pub fn coarser(histogram: &[u8], schema: i32) -> Option<Vec<u8>> {
     let before = schema_of(histogram);
     if before == CUSTOM || before <= schema || schema < SCHEMA_MIN {
@@ -41,7 +41,7 @@ pub fn coarser(histogram: &[u8], schema: i32) -> Option<Vec<u8>> {
         side.clear();
         let (mut index, mut sum) = (0, 0u64);
         for (fine, count) in buckets(histogram, numbers, is_float) {
-            // The upper bound of a coarse bucket is that of the last fine one in it.
+            // A coarse bucket shares its upper bound with the last fine bucket in it.
             let at = ((fine - 1) >> (before - schema)) + 1;
             if at != index {
                 flush(&mut side, index, &mut sum);
@@ -68,7 +68,7 @@ fn is_float(histogram: &[u8]) -> bool {
     Fields::new(histogram).any(|found| found.number == 2)
 }
 
-/// The same histogram with nothing in it: what a series began with.
+/// Returns an empty histogram with the same layout, for a zero sample at the start timestamp.
 pub fn without_observations(histogram: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     write_varint(&mut out, 1, 0);
@@ -80,9 +80,9 @@ pub fn without_observations(histogram: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Appends a classic histogram as a native one with custom buckets: `upto` are the upper bounds with
-/// the observations up to there, in the order of the bounds; without a `count` the last of them is it.
-/// False if they contradict each other; `out` is worth nothing then.
+/// Appends a classic histogram as a native one with custom buckets. `upto` holds sorted upper
+/// bounds with cumulative counts, and `count` defaults to the last of them.
+/// Returns false, leaving `out` unusable, if the counts are inconsistent.
 pub fn from_classic(upto: &[(f64, f64)], count: Option<f64>, sum: f64, out: &mut Vec<u8>) -> bool {
     let count = count
         .or(upto.last().map(|(_, count)| *count))
@@ -99,7 +99,6 @@ pub fn from_classic(upto: &[(f64, f64)], count: Option<f64>, sum: f64, out: &mut
     let mut before = 0.0;
     for (index, upto) in all().enumerate() {
         let inside = upto - before;
-        // Not a number is no more than before either.
         if inside.is_nan() || inside < 0.0 {
             return false;
         }
@@ -136,9 +135,9 @@ mod tests {
         BucketSpan { offset, length }
     }
 
-    /// The pairs of Prometheus's own test of `reduceResolution`, from schema 2 to 0 and on.
+    /// Vectors from Prometheus's test of `reduceResolution`.
     #[test]
-    fn buckets_are_put_together() {
+    fn integer_buckets_are_merged() {
         let fine = Histogram {
             count: Some(Count::Int(39)),
             schema: 0,
@@ -152,7 +151,7 @@ mod tests {
         assert_eq!(count_buckets(&fine), 7);
         let coarse = Histogram::decode(&coarser(&fine, -1).unwrap()[..]).unwrap();
         assert_eq!(coarse.schema, -1);
-        // Buckets 0 | 1 2 | 3 .. 7 8: what was 1, 3 + 1, 2, 1 + 1.
+        // Buckets 0 | 1 2 | 3 .. 7 8 hold 1, 3 + 1, 2 and 1 + 1.
         assert_eq!(coarse.positive_spans, [span(0, 5)]);
         assert_eq!(coarse.positive_deltas, [1, 3, -2, -2, 2]);
         assert_eq!(
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_are_put_together_too() {
+    fn float_buckets_are_merged() {
         let fine = Histogram {
             count: Some(Count::Float(1.75)),
             schema: 8,
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn classic_histograms_become_native_ones() {
+    fn classic_histograms_become_native() {
         let convert = |upto: &[(f64, f64)], count| {
             let mut out = Vec::new();
             from_classic(upto, count, 4.0, &mut out).then(|| Histogram::decode(&out[..]).unwrap())
@@ -191,7 +190,7 @@ mod tests {
         assert_eq!(whole.custom_values, [1.0, 2.0]);
         assert_eq!(whole.positive_spans, [span(1, 2)]);
         assert_eq!(whole.positive_deltas, [3, -1]);
-        // Without the last bucket, and without the count.
+        // The `+Inf` bucket and the count are each optional.
         let short = convert(&[(1.0, 0.0), (2.0, 3.0)], Some(5.0)).unwrap();
         assert_eq!(short, whole);
         let counted = convert(&[(1.0, 0.0), (2.0, 3.0), (infinite, 5.0)], None).unwrap();

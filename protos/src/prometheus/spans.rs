@@ -1,26 +1,26 @@
-//! The buckets of one side of a native histogram: put together, and written as spans.
+//! Builds the spans and counts of one side of a native histogram.
 
 use super::histogram::{unzigzag32, unzigzag64, varints, write_bytes, write_varint};
 use crate::{field, varint};
 
-/// Empty buckets in a row that are written out; more of them end a span.
+/// Longest gap that is filled with empty buckets instead of starting a new span.
 const EMPTY_BUCKETS_MAX: i64 = 2;
 
-/// The fields of one side: spans, deltas of integers, and counts of floats.
+/// Field numbers of one side: spans, integer deltas and float counts.
 pub(super) type Numbers = (u32, u32, u32);
 
-/// The fields of the negative side and of the positive one.
+/// Field numbers of the negative and positive sides.
 pub(super) const NEGATIVE: Numbers = (8, 9, 10);
 pub(super) const POSITIVE: Numbers = (11, 12, 13);
 
-/// One side. It is used again and again.
+/// Reusable buffers for one side.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Side {
     /// Offset and length of each span.
     spans: Vec<(i64, u64)>,
-    /// Integers, or the bits of floats: a zero is the same in both.
+    /// Integer counts or float bits. Zero is the same in both.
     counts: Vec<u64>,
-    /// Behind the last bucket.
+    /// Index after the last bucket.
     next: i64,
 }
 
@@ -31,7 +31,7 @@ impl Side {
         self.next = 0;
     }
 
-    /// Adds a bucket that has something in it, behind all others.
+    /// Appends a non-empty bucket. Indexes must be increasing.
     pub(super) fn add(&mut self, index: i64, count: u64) {
         let gap = index - self.next;
         match self.spans.last_mut() {
@@ -41,7 +41,7 @@ impl Side {
                     self.counts.push(0);
                 }
             }
-            // The first offset counts from zero, the others from the end of the span before.
+            // The first offset is absolute; later ones are relative to the previous span's end.
             _ => self.spans.push((gap, 1)),
         }
         self.counts.push(count);
@@ -79,8 +79,7 @@ impl Side {
     }
 }
 
-/// The numbers and counts of the buckets of one side of an encoded histogram, as they are added to a
-/// [`Side`].
+/// Iterates over the bucket indexes and counts of one side, in the form that [`Side::add`] expects.
 pub(super) fn buckets(
     histogram: &[u8],
     (spans, deltas, counts): Numbers,

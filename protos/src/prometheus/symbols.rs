@@ -1,22 +1,22 @@
-//! The texts of a request of remote write 2.0, each once.
+//! The symbol table of a remote write 2.0 request.
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 
 use hashbrown::HashTable;
 
-/// Texts with their places. It is used again and again: once it has grown it allocates nothing.
+/// A string interner. Reusing one avoids allocations.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Symbols {
     text: String,
     places: Vec<Range<usize>>,
     index: HashTable<u32>,
-    /// Seeded anew in each process: whoever names series must not be able to make lookups slow.
+    /// Randomly seeded, so that crafted labels cannot cause hash collisions.
     hasher: RandomState,
 }
 
 impl Symbols {
-    /// Forgets all texts but the empty one, which is always at place 0.
+    /// Removes all symbols except the empty string at index 0.
     pub(super) fn clear(&mut self) {
         self.text.clear();
         self.places.clear();
@@ -24,7 +24,7 @@ impl Symbols {
         self.places.push(0..0);
     }
 
-    /// The place of a text.
+    /// Interns a string and returns its index.
     pub(super) fn place(&mut self, text: &str) -> u32 {
         if text.is_empty() {
             return 0;
@@ -45,7 +45,7 @@ impl Symbols {
         place
     }
 
-    /// The texts in the order of their places.
+    /// Iterates over the symbols in index order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
         self.places.iter().map(|place| &self.text[place.clone()])
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_text_has_one_place() {
+    fn strings_are_interned_once() {
         let mut symbols = Symbols::default();
         for _ in 0..2 {
             symbols.clear();

@@ -1,4 +1,4 @@
-//! Expositions and requests, as tables and against the decoded forms.
+//! Table and property tests for expositions and write requests.
 
 mod arbitrary;
 mod cuts;

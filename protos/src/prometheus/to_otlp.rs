@@ -1,8 +1,7 @@
-//! Series of Prometheus as metrics of OTLP, as the OpenTelemetry Collector's Prometheus receiver makes
-//! them of a scrape, and Alloy's `otelcol.receiver.prometheus` with it.
-//!
-//! Written as encoded bytes. A gauge or a counter goes straight from its series into its metric; the
-//! series of a histogram or a summary are gathered until their point is whole.
+//! Converts Prometheus series to OTLP metrics, matching the Collector's Prometheus receiver and
+//! Alloy's `otelcol.receiver.prometheus`.
+//! The output is written as encoded bytes. Gauges and counters are converted directly; the series
+//! of a histogram or summary are first grouped into one point.
 
 mod buckets;
 mod family;
@@ -19,45 +18,45 @@ use resource::Resource;
 
 pub use resource::Origin;
 
-/// The scope of series that do not name theirs: as the Collector's receiver calls itself.
+/// Default scope name, the same as in the Collector's receiver.
 const SCOPE: &str = "otelcol/prometheusreceiver";
 
-/// Labels that say of which scope a series is.
+/// Labels that identify a series' scope.
 const SCOPE_LABELS: [&str; 3] = [
     "otel_scope_name",
     "otel_scope_version",
     "otel_scope_schema_url",
 ];
 
-/// What came of a request.
+/// The result of a conversion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Converted {
-    /// The metrics, an encoded `ExportMetricsServiceRequest`.
+    /// The encoded `ExportMetricsServiceRequest`.
     pub body: Vec<u8>,
-    /// Data points in it.
+    /// Number of data points.
     pub points: u64,
-    /// What is not in it.
+    /// Samples that were dropped.
     pub dropped: Dropped,
 }
 
-/// Samples that OTLP has no form for.
+/// Counts of samples that OTLP cannot represent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dropped {
-    /// They have no name.
+    /// Samples without a metric name.
     pub unnamed: u64,
-    /// Parts of a histogram or summary without its count, or that do not fit it.
+    /// Histogram or summary samples that lack a `_count` or do not fit their family.
     pub incomplete: u64,
 }
 
 impl Dropped {
-    /// All of them.
+    /// Total dropped samples.
     pub fn total(&self) -> u64 {
         self.unnamed + self.incomplete
     }
 }
 
-/// The metrics of `body`, a request as Corten keeps it. `origin` says of which target its series are, if
-/// they are of one; `version` is that of the scope of series that name none.
+/// Converts a request in the internal format. `origin` describes the scraped target, if any, and
+/// `version` is the version of the default scope.
 pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
     let described = described(body);
     let mut conversion = Conversion {
@@ -82,7 +81,7 @@ pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
     }
 }
 
-/// What the request itself says of its families.
+/// Reads the metric metadata in a request.
 fn described(body: &[u8]) -> Families {
     let mut families = Families::new();
     for metadata in field::all(body, 3) {
@@ -94,26 +93,25 @@ fn described(body: &[u8]) -> Families {
     families
 }
 
-/// A conversion under way.
+/// State of one conversion.
 struct Conversion<'a> {
     origin: &'a Origin,
     described: &'a Families,
     resources: Vec<Resource<'a>>,
-    /// Places of resources by job and instance.
+    /// Resource index by job and instance.
     index: HashMap<(&'a str, &'a str), usize>,
     dropped: Dropped,
-    /// When counting began, in milliseconds, where a series of its own says it: by the name without
-    /// its suffix, and the other labels.
+    /// Start times in milliseconds from `_created` series, by family name and labels.
     created: HashMap<(&'a str, Vec<u8>), i64>,
 }
 
-/// The labels of a series that say where it belongs.
+/// The labels that determine a series' metric, resource and scope.
 #[derive(Clone, Copy, Default)]
 struct Place<'a> {
     name: &'a str,
     job: &'a str,
     instance: &'a str,
-    /// Name, version and schema.
+    /// Name, version and schema URL.
     scope: [&'a str; 3],
 }
 
@@ -138,14 +136,14 @@ impl<'a> Place<'a> {
 }
 
 impl<'a> Conversion<'a> {
-    /// What is known of the family of a series: the target's own words go before the request's.
+    /// Looks up a series' metadata, preferring the target's over the request's.
     fn family_of(&self, name: &'a str) -> Option<(&'a str, &'a super::Family)> {
         let origin: &'a Origin = self.origin;
         let described: &'a Families = self.described;
         origin.families.of(name).or_else(|| described.of(name))
     }
 
-    /// Looks for series that say when others began to count.
+    /// Collects start times from `_created` series.
     fn note_created(&mut self, body: &'a [u8]) {
         for series in series(body) {
             let labels = series.labels();
@@ -160,7 +158,7 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// The name of the series that one with this name is about, if it says when they began to count.
+    /// Returns the family name if `name` is a `_created` series.
     fn created_stem(&self, name: &'a str) -> Option<&'a str> {
         let stem = name.strip_suffix("_created")?;
         let known = self.origin.families.get(stem);
@@ -224,7 +222,7 @@ impl<'a> Conversion<'a> {
         created.copied().unwrap_or_default()
     }
 
-    /// The place of the resource that a series is of.
+    /// Returns the index of a series' resource.
     fn resource(&mut self, place: Place<'a>) -> usize {
         let origin: &'a Origin = self.origin;
         let or = |value: &'a str, name: &str| match value {
@@ -232,7 +230,7 @@ impl<'a> Conversion<'a> {
             value => value,
         };
         let (job, instance) = (or(place.job, "job"), or(place.instance, "instance"));
-        // Most requests are of one target.
+        // Most requests come from one target.
         if let Some(last) = self.resources.last()
             && last.is(job, instance)
         {
@@ -252,7 +250,7 @@ impl<'a> Conversion<'a> {
         form: Form,
     ) -> &mut Family<'a> {
         let name = match form {
-            // Each of its series is a metric: there is no form that holds them together.
+            // Each series name becomes its own metric.
             Form::Gauge => place.name,
             _ => known.map_or(place.name, |(family, _)| family),
         };

@@ -1,4 +1,4 @@
-//! A request as Corten keeps it, into remote write 2.0.
+//! Translates requests from the internal format to remote write 2.0.
 
 use std::collections::HashMap;
 
@@ -10,10 +10,10 @@ use super::{Labels, MetricKind, NAME};
 use crate::field::{self, Fields, Value};
 use crate::varint;
 
-/// Ends of the names that the series of one family have.
+/// Suffixes of the series in one family.
 const SUFFIXES: [&str; 4] = ["_bucket", "_count", "_sum", "_total"];
 
-/// Makes requests of 2.0. One is used again and again, so that its tables stay.
+/// Builds remote write 2.0 requests, reusing its buffers.
 #[derive(Clone, Debug, Default)]
 pub struct Translator {
     symbols: Symbols,
@@ -23,14 +23,14 @@ pub struct Translator {
 }
 
 impl Translator {
-    /// A translator.
+    /// Creates a translator.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The encoded `io.prometheus.write.v2.Request` for `body`, a checked request as Corten keeps it.
-    /// Each series has the metadata that the same request has for its name. Exemplars without a sample of
-    /// their series in the request are not in it: 2.0 forbids a series without samples.
+    /// Encodes a validated request as an `io.prometheus.write.v2.Request`.
+    /// Each series gets the metadata that the request has for its family. Exemplars without a
+    /// sample in the request are omitted, because 2.0 forbids series without samples.
     pub fn translate(&mut self, body: &[u8]) -> Vec<u8> {
         let joined = join_exemplars(body);
         let body = joined.as_deref().unwrap_or(body);
@@ -39,9 +39,9 @@ impl Translator {
         let families = self.families(body);
         for series in field::all(body, 1) {
             match self.encode(series, |_| true) {
-                // Exemplars alone.
+                // An exemplar-only series.
                 (false, false) => continue,
-                // A series of 2.0 has one or the other.
+                // A 2.0 series has either samples or histograms.
                 (true, true) => {
                     self.encode(series, |number| number != 4);
                     self.finish(series, &families);
@@ -59,7 +59,8 @@ impl Translator {
         request
     }
 
-    /// Encodes a series with those of its fields that are wanted. Whether it has samples, and histograms.
+    /// Encodes the wanted fields of a series. Returns whether it has samples and whether it has
+    /// histograms.
     fn encode(&mut self, series: &[u8], is_wanted: impl Fn(u32) -> bool) -> (bool, bool) {
         let (mut has_samples, mut has_histograms) = (false, false);
         self.one.clear();
@@ -81,7 +82,7 @@ impl Translator {
         (has_samples, has_histograms)
     }
 
-    /// Appends the series that was encoded, with what its family is.
+    /// Appends the encoded series with its metadata.
     fn finish(&mut self, series: &[u8], families: &HashMap<&str, Vec<u8>>) {
         if !families.is_empty()
             && let Some(family) = family_of(name_of(series), families)
@@ -91,7 +92,7 @@ impl Translator {
         write_bytes(&mut self.series, 5, &self.one);
     }
 
-    /// The encoded metadata of each family that the request has some for.
+    /// Encodes the metadata of each family in the request.
     fn families<'a>(&mut self, body: &'a [u8]) -> HashMap<&'a str, Vec<u8>> {
         field::all(body, 3)
             .map(|metadata| {
@@ -142,7 +143,7 @@ pub(super) fn name_of(series: &[u8]) -> &str {
         .map_or("", |(_, value)| value)
 }
 
-/// The families that a series of that name may belong to, the likeliest first.
+/// The families that a series name may belong to, most likely first.
 pub fn families_of(name: &str) -> impl Iterator<Item = &str> {
     let stems = SUFFIXES
         .iter()
@@ -150,13 +151,12 @@ pub fn families_of(name: &str) -> impl Iterator<Item = &str> {
     std::iter::once(name).chain(stems)
 }
 
-/// The family that a series of that name belongs to, of those that are known.
+/// Looks up the metadata for a series name.
 fn family_of<'f>(name: &str, families: &'f HashMap<&str, Vec<u8>>) -> Option<&'f Vec<u8>> {
     families_of(name).find_map(|family| families.get(family))
 }
 
-/// The family that a series belongs to, by its own name and kind: histograms and summaries have
-/// several series.
+/// Strips the suffix from a histogram or summary series name.
 pub(super) fn family_name(name: &str, kind: MetricKind) -> &str {
     let suffixes: &[&str] = match kind {
         MetricKind::Histogram | MetricKind::GaugeHistogram => &SUFFIXES[..3],
@@ -169,7 +169,7 @@ pub(super) fn family_name(name: &str, kind: MetricKind) -> &str {
         .unwrap_or(name)
 }
 
-/// Names and values of encoded labels, for messages.
+/// Formats encoded labels for messages.
 pub(super) fn show(labels: &[u8]) -> String {
     Labels::new(labels).to_string()
 }

@@ -1,4 +1,4 @@
-//! Views of a request as Corten keeps it: nothing is copied.
+//! Zero-copy views of a request in the internal format.
 
 use super::edit::labels_len;
 use super::histogram::CUSTOM;
@@ -13,18 +13,18 @@ pub struct SeriesView<'a> {
     pub(super) message: &'a [u8],
 }
 
-/// A number at a time.
+/// A float sample.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SampleView {
-    /// The number.
+    /// The value.
     pub value: f64,
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     pub timestamp: i64,
-    /// When counting began, in milliseconds since 1970; 0 when unknown.
+    /// Start timestamp in Unix milliseconds, or 0 if unknown.
     pub start: i64,
 }
 
-/// What the families of a request are, in its order.
+/// Iterates over the metric metadata of a request.
 pub fn metadata(body: &[u8]) -> impl Iterator<Item = Metadata<'_>> {
     field::all(body, 3).map(|message| Metadata {
         family: field::text(message, 2),
@@ -34,7 +34,7 @@ pub fn metadata(body: &[u8]) -> impl Iterator<Item = Metadata<'_>> {
     })
 }
 
-/// The series of a request, in its order.
+/// Iterates over the series of a request.
 pub fn series(body: &[u8]) -> impl Iterator<Item = SeriesView<'_>> {
     field::all(body, 1).map(|message| SeriesView { message })
 }
@@ -51,7 +51,7 @@ impl<'a> SeriesView<'a> {
         Labels::new(&self.message[..labels_len(self.message)])
     }
 
-    /// Its numbers.
+    /// Its float samples.
     pub fn samples(self) -> impl Iterator<Item = SampleView> + 'a {
         field::all(self.message, 2).map(|sample| SampleView {
             value: f64::from_bits(field::fixed64(sample, 1)),
@@ -60,8 +60,7 @@ impl<'a> SeriesView<'a> {
         })
     }
 
-    /// How much is in it, and the latest time of a sample or histogram, in milliseconds since 1970; none
-    /// if it has neither.
+    /// Returns its counts and its latest sample timestamp in Unix milliseconds, if any.
     pub fn survey(self) -> (Written, Option<i64>) {
         let (mut written, mut latest) = (Written::default(), None);
         for field in Fields::new(&self.message[labels_len(self.message)..]) {
@@ -84,14 +83,14 @@ impl<'a> SeriesView<'a> {
         (written, latest)
     }
 
-    /// Samples and histograms in it.
+    /// Number of samples and histograms.
     pub fn items(self) -> u64 {
         let is_item = |field: &Field<'_>| matches!(field.number, 2 | 4);
         let parts = Fields::new(&self.message[labels_len(self.message)..]);
         parts.filter(is_item).count() as u64
     }
 
-    /// The times of its samples and histograms in their order, in milliseconds since 1970.
+    /// Timestamps of its samples and histograms in wire order, in Unix milliseconds.
     pub(super) fn times(self) -> impl Iterator<Item = i64> + 'a {
         let parts = Fields::new(&self.message[labels_len(self.message)..]);
         parts.filter_map(|field| match (field.number, field.value) {
@@ -101,7 +100,7 @@ impl<'a> SeriesView<'a> {
         })
     }
 
-    /// Samples and histograms from a time on, in milliseconds since 1970.
+    /// Number of samples and histograms at or after `earliest`, in Unix milliseconds.
     pub fn items_since(self, earliest: i64) -> u64 {
         let samples = self.samples().map(|sample| sample.timestamp);
         let times = samples.chain(self.histograms().map(HistogramView::timestamp));
@@ -126,12 +125,12 @@ pub struct HistogramView<'a> {
 }
 
 impl<'a> HistogramView<'a> {
-    /// All its bytes.
+    /// The encoded message.
     pub fn encoded(self) -> &'a [u8] {
         self.message
     }
 
-    /// How many observations there are.
+    /// Number of observations.
     pub fn count(self) -> f64 {
         match Fields::new(self.message).any(|field| field.number == 2) {
             true => f64::from_bits(field::fixed64(self.message, 2)),
@@ -139,27 +138,27 @@ impl<'a> HistogramView<'a> {
         }
     }
 
-    /// Their sum; the marker for the end of a series is in it.
+    /// Sum of the observations, or the staleness marker.
     pub fn sum(self) -> f64 {
         f64::from_bits(field::fixed64(self.message, 3))
     }
 
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     pub fn timestamp(self) -> i64 {
         field::varint(self.message, 15) as i64
     }
 
-    /// When counting began, in milliseconds since 1970; 0 when unknown.
+    /// Start timestamp in Unix milliseconds, or 0 if unknown.
     pub fn start(self) -> i64 {
         field::varint(self.message, 17) as i64
     }
 
-    /// How fine its buckets are: -4 to 8, or -53 for custom ones.
+    /// The schema: -4 to 8, or -53 for custom buckets.
     pub fn schema(self) -> i32 {
         schema_of(self.message)
     }
 
-    /// Whether its buckets have bounds of their own.
+    /// Whether it has custom buckets.
     pub fn has_custom_buckets(self) -> bool {
         self.schema() == CUSTOM
     }
@@ -177,12 +176,12 @@ impl<'a> ExemplarView<'a> {
         field::all(self.message, 1).filter_map(pair)
     }
 
-    /// What was measured.
+    /// The value.
     pub fn value(self) -> f64 {
         f64::from_bits(field::fixed64(self.message, 2))
     }
 
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     pub fn timestamp(self) -> i64 {
         field::varint(self.message, 3) as i64
     }

@@ -1,5 +1,4 @@
-//! Write requests in the form in which Corten keeps series: a sample is appended to labels that are
-//! encoded already.
+//! Writes requests in the internal format from pre-encoded labels.
 
 use super::edit::labels_len;
 use super::histogram::{CUSTOM, write_bytes, write_double, write_varint};
@@ -8,43 +7,43 @@ use super::{MetricKind, SeriesView, Written};
 use crate::field::{self, Fields, Value};
 use crate::varint;
 
-/// The field of a series in a request.
+/// Tag of a series in a request.
 const SERIES: u8 = 0x0a;
 
-/// Puts together one request.
+/// Builds one request.
 #[derive(Clone, Debug, Default)]
 pub struct SeriesWriter {
     out: Vec<u8>,
-    /// The series that is being written, if it has more than one sample.
+    /// Buffer for a series with several parts.
     series: Vec<u8>,
     written: Written,
 }
 
-/// What a family of series is.
+/// The metadata of a metric family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Metadata<'a> {
     /// The family's name.
     pub family: &'a str,
     /// Its type.
     pub kind: MetricKind,
-    /// A sentence about it.
+    /// Its HELP text.
     pub help: &'a str,
     /// Its unit.
     pub unit: &'a str,
 }
 
 impl SeriesWriter {
-    /// A writer of an empty request.
+    /// Creates an empty writer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Makes room for a request of so many bytes.
+    /// Reserves capacity for `bytes` more bytes.
     pub fn reserve(&mut self, bytes: usize) {
         self.out.reserve_exact(bytes);
     }
 
-    /// Bytes of the request so far.
+    /// Bytes written so far.
     pub fn len(&self) -> usize {
         self.out.len()
     }
@@ -54,13 +53,13 @@ impl SeriesWriter {
         self.out.is_empty()
     }
 
-    /// What was written so far.
+    /// Counts of what was written so far.
     pub fn written(&self) -> Written {
         self.written
     }
 
-    /// Appends a series with one number. `labels` are encoded, `timestamp` and `start` in milliseconds
-    /// since 1970.
+    /// Appends a series with one sample. `labels` are encoded; `timestamp` and `start` are in Unix
+    /// milliseconds.
     #[inline]
     pub fn sample(&mut self, labels: &[u8], value: f64, timestamp: i64, start: Option<i64>) {
         let sample = sample_len(timestamp, start);
@@ -72,15 +71,14 @@ impl SeriesWriter {
         self.written.starts += u64::from(start.is_some());
     }
 
-    /// Begins a series that has more than one number: exemplars, or a native histogram. Nothing else
-    /// may be written until it is finished.
+    /// Starts a series with several samples, exemplars or native histograms.
     pub fn begin(&mut self, labels: &[u8]) -> SeriesParts<'_> {
         self.series.clear();
         self.series.extend_from_slice(labels);
         SeriesParts { writer: self }
     }
 
-    /// Appends what a family is.
+    /// Appends metric metadata.
     pub fn metadata(&mut self, metadata: &Metadata<'_>) {
         self.series.clear();
         write_varint(&mut self.series, 1, metadata.kind.number());
@@ -93,9 +91,8 @@ impl SeriesWriter {
         self.written.metadata += 1;
     }
 
-    /// Appends a series of another request under `labels`, which are encoded; without what `parts` says
-    /// is left out. Nothing is appended if it had samples and none is left. (Prometheus sends exemplars
-    /// as series without samples.)
+    /// Copies the selected `parts` of a series under new encoded `labels`. A series that loses all
+    /// its samples is skipped, but exemplar-only series are kept.
     pub fn copy(&mut self, labels: &[u8], series: SeriesView<'_>, parts: Parts) {
         self.series.clear();
         self.series.extend_from_slice(labels);
@@ -135,13 +132,13 @@ impl SeriesWriter {
         }
     }
 
-    /// Appends a series that is encoded already, with everything in it.
+    /// Appends a fully encoded series.
     pub(super) fn raw_series(&mut self, series: &[u8], written: Written) {
         write_bytes(&mut self.out, 1, series);
         self.written += written;
     }
 
-    /// The request; the writer is empty afterwards.
+    /// Returns the request and resets the writer.
     pub fn take(&mut self) -> (Vec<u8>, Written) {
         (
             std::mem::take(&mut self.out),
@@ -150,18 +147,18 @@ impl SeriesWriter {
     }
 }
 
-/// What is taken over of a series.
+/// Which parts of a series to copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parts {
-    /// Whether exemplars are.
+    /// Whether to copy exemplars.
     pub exemplars: bool,
-    /// Whether native histograms are.
+    /// Whether to copy native histograms.
     pub histograms: bool,
-    /// Whether those with custom buckets are, too: remote write 1.0 does not know them.
+    /// Whether to copy custom-bucket histograms, which remote write 1.0 does not support.
     pub custom_buckets: bool,
-    /// Whether it is said since when they count: remote write 1.0 cannot.
+    /// Whether to copy start timestamps, which remote write 1.0 does not support.
     pub starts: bool,
-    /// The earliest time of a sample, in milliseconds since 1970.
+    /// Oldest sample timestamp to copy, in Unix milliseconds.
     pub earliest: i64,
 }
 
@@ -181,20 +178,20 @@ impl Parts {
             && (self.custom_buckets || schema_of(histogram) != CUSTOM)
     }
 
-    /// Whether the time in field `number` of a sample is late enough.
+    /// Whether the timestamp in field `number` is recent enough.
     fn is_young(&self, sample: &[u8], number: u32) -> bool {
         self.earliest == i64::MIN || field::varint(sample, number) as i64 >= self.earliest
     }
 }
 
-/// A series that is being written.
+/// A series being written.
 #[derive(Debug)]
 pub struct SeriesParts<'w> {
     writer: &'w mut SeriesWriter,
 }
 
 impl SeriesParts<'_> {
-    /// Appends a number.
+    /// Appends a float sample.
     pub fn sample(self, value: f64, timestamp: i64, start: Option<i64>) -> Self {
         write_sample(&mut self.writer.series, value, timestamp, start);
         self.writer.written.samples += 1;
@@ -202,7 +199,7 @@ impl SeriesParts<'_> {
         self
     }
 
-    /// Appends a native histogram in the encoding of remote write, without its timestamps.
+    /// Appends a native histogram, given in remote write encoding without timestamps.
     pub fn histogram(self, encoded: &[u8], timestamp: i64, start: Option<i64>) -> Self {
         let time = 1 + varint::len(timestamp as u64);
         let start_len = start.map_or(0, |start| 2 + varint::len(start as u64));
@@ -219,7 +216,7 @@ impl SeriesParts<'_> {
         self
     }
 
-    /// Appends an exemplar whose labels are encoded.
+    /// Appends an exemplar with encoded labels.
     pub fn exemplar(self, labels: &[u8], value: f64, timestamp: i64) -> Self {
         let length = labels.len() + 9 + 1 + varint::len(timestamp as u64);
         let series = &mut self.writer.series;
@@ -238,7 +235,7 @@ impl SeriesParts<'_> {
     }
 }
 
-/// Bytes of an encoded sample, without key and length.
+/// Encoded size of a sample, without tag and length.
 fn sample_len(timestamp: i64, start: Option<i64>) -> usize {
     let start = start.map_or(0, |start| 1 + varint::len(start as u64));
     9 + 1 + varint::len(timestamp as u64) + start
@@ -248,7 +245,7 @@ fn sample_len(timestamp: i64, start: Option<i64>) -> usize {
 #[inline]
 fn write_sample(out: &mut Vec<u8>, value: f64, timestamp: i64, start: Option<i64>) {
     out.push(0x12);
-    // At most 31, which is one byte.
+    // At most 31, so the length fits one byte.
     out.push(sample_len(timestamp, start) as u8);
     write_double(out, 1, value);
     write_varint(out, 2, timestamp as u64);
@@ -263,7 +260,7 @@ mod tests {
     use crate::prometheus::series;
 
     #[test]
-    fn a_copy_has_exemplars_without_samples_but_none_of_samples_that_are_left_out() {
+    fn copy_drops_exemplars_only_with_their_samples() {
         let mut writer = SeriesWriter::new();
         writer.begin(b"").exemplar(b"", 1.0, 5).finish();
         writer

@@ -1,4 +1,4 @@
-//! The views must read what the generated decoder reads.
+//! Checks the views against the generated decoder.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ use crate::otlp::common::v1::{AnyValue, KeyValue};
 use crate::otlp::metrics::v1::metric::Data;
 use crate::{DataPoint, LogRecord, MetricKind, Span, arbitrary};
 
-/// A value as the decoder would have it.
+/// Converts a view to a decoded value.
 fn decoded(value: AttributeValue<'_>) -> AnyValue {
     let value = match value {
         AttributeValue::Empty => None,
@@ -44,8 +44,8 @@ fn pairs<'a>(attributes: impl Iterator<Item = Attribute<'a>>) -> Vec<KeyValue> {
         .collect()
 }
 
-/// What the views make of a decoded list: without indexes into a dictionary, which only profiles have,
-/// and with an empty value for none.
+/// Normalises decoded attributes to what views expose: no string table indexes (used only by
+/// profiles), and missing values as empty.
 fn plain(attributes: &[KeyValue]) -> Vec<KeyValue> {
     attributes
         .iter()
@@ -81,7 +81,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn spans(request in arbitrary::traces()) {
+    fn span_views_match_decoder(request in arbitrary::traces()) {
         let body = request.encode_to_vec();
         prop_assert_eq!(resources(&body).count(), request.resource_spans.len());
         for (resource, expected) in resources(&body).zip(&request.resource_spans) {
@@ -120,7 +120,7 @@ proptest! {
     }
 
     #[test]
-    fn log_records(request in arbitrary::logs()) {
+    fn log_record_views_match_decoder(request in arbitrary::logs()) {
         let body = request.encode_to_vec();
         let views = resources(&body)
             .flat_map(|resource| resource.scopes())
@@ -146,7 +146,7 @@ proptest! {
     }
 
     #[test]
-    fn metrics(request in arbitrary::metrics()) {
+    fn metric_views_match_decoder(request in arbitrary::metrics()) {
         let body = request.encode_to_vec();
         let views = resources(&body)
             .flat_map(|resource| resource.scopes())
@@ -229,8 +229,8 @@ fn points(data: Option<&Data>) -> (Option<MetricKind>, i32, bool, Vec<Point>) {
 }
 
 #[test]
-fn an_attribute_is_found_by_its_key() {
-    // service.name is there twice, and the resource message as well, as a merge would leave it.
+fn attribute_is_found_by_key() {
+    // Both the key and the resource message are duplicated.
     let resource = b"\x0a\x06\x0a\x04\x0a\x02id\x0a\x0f\x0a\x0d\x0a\x04name\x12\x05\x0a\x03one\
                      \x0a\x0f\x0a\x0d\x0a\x04name\x12\x05\x0a\x03two";
     let name = resource_attribute(resource, "name").unwrap();

@@ -1,4 +1,4 @@
-//! The names of enum values, each at its number.
+//! Enum value names, indexed by number.
 
 use super::Kind::{self, Enum};
 
@@ -48,5 +48,5 @@ pub(super) const SPAN_KIND: Kind = Enum(&[
 pub(super) const STATUS_CODE: Kind =
     Enum(&["STATUS_CODE_UNSET", "STATUS_CODE_OK", "STATUS_CODE_ERROR"]);
 
-/// An enum of remote write, which has no JSON.
+/// A remote write enum, which needs no names because it has no JSON form.
 pub(super) const UNNAMED: Kind = Enum(&[]);

@@ -1,5 +1,4 @@
-//! The fields of every message, as `opentelemetry/proto` 1.10 and remote write 1.0 and 2.0-rc.4 have
-//! them.
+//! The fields of every message in `opentelemetry/proto` 1.10 and remote write 1.0 and 2.0-rc.4.
 
 use super::Kind::{
     Bool, Bytes, Double, Fixed32, Fixed64, Id, Int32, Int64, Message, Sfixed64, Sint32, Sint64,
@@ -375,7 +374,7 @@ const WRITE_SERIES: &[Field] = &[
 
 const WRITE_LABEL: &[Field] = &[one(1, "name", Text), one(2, "value", Text)];
 
-/// Both versions' sample; 1.0 has no start timestamp.
+/// The sample of both versions; 1.0 has no start timestamp.
 const WRITE_SAMPLE: &[Field] = &[
     one(1, "value", Double),
     one(2, "timestamp", Int64),
@@ -395,7 +394,7 @@ const WRITE_METADATA: &[Field] = &[
     one(5, "unit", Text),
 ];
 
-/// Two oneofs, of which the walk only counts fields.
+/// The message has two oneofs. The second is listed as optional fields, which validates the same.
 const NATIVE_HISTOGRAM: &[Field] = &[
     either(1, "count_int", Uint64),
     either(2, "count_float", Double),

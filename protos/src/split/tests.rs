@@ -1,4 +1,4 @@
-//! Parts, decoded and put together again, are the request.
+//! Checks that the decoded parts add up to the original request.
 
 use std::fmt::Debug;
 
@@ -13,7 +13,7 @@ use crate::otlp::{
 };
 use crate::{Budget, arbitrary, check, merge};
 
-/// Each item with everything around it, in order: what a part must keep of it.
+/// Flattens a request into single-item requests.
 trait Flat: Message + Default {
     fn flat(self) -> Vec<Self>;
 }
@@ -90,7 +90,7 @@ impl Flat for ExportMetricsServiceRequest {
     }
 }
 
-/// The same kind of metric, once for each of its points.
+/// Splits metric data into one copy per point.
 fn single_points(data: Option<Data>) -> Vec<Data> {
     macro_rules! each {
         ($kind:ident, $data:expr) => {
@@ -115,7 +115,7 @@ fn single_points(data: Option<Data>) -> Vec<Data> {
     }
 }
 
-/// The items of all parts, one part after the other.
+/// Concatenates the items of all parts.
 fn items<R: Flat>(signal: Signal, parts: &[Part]) -> Result<Vec<R>, TestCaseError> {
     let mut items = Vec::new();
     for part in parts {
@@ -128,7 +128,7 @@ fn items<R: Flat>(signal: Signal, parts: &[Part]) -> Result<Vec<R>, TestCaseErro
     Ok(items)
 }
 
-/// Splits by a key of the leaf's bytes, and compares each part with what should be in it.
+/// Splits by a key derived from the leaf's bytes and checks each part.
 fn by_key<R: Flat + PartialEq + Clone + Debug>(
     signal: Signal,
     request: &R,
@@ -138,7 +138,7 @@ fn by_key<R: Flat + PartialEq + Clone + Debug>(
     let key = |leaf: &[u8]| leaf.iter().map(|&byte| u64::from(byte)).sum::<u64>() % 3;
     let parts = split(signal, &body, grain, key);
     prop_assert!(parts.is_sorted_by(|one, next| one.bucket < next.bucket));
-    // What a part gets: the request's leaves with its key, alone.
+    // The expected parts are built from single-leaf requests.
     let mut expected = vec![Vec::new(); 3];
     for part in split(signal, &body, grain, {
         let mut leaf = 0;
@@ -162,7 +162,7 @@ fn by_key<R: Flat + PartialEq + Clone + Debug>(
     Ok(())
 }
 
-/// Cuts by count and by size, where the order of the whole request is kept.
+/// Splits by count and by size, which preserve the overall order.
 fn by_limit<R: Flat + PartialEq + Clone + Debug>(
     signal: Signal,
     request: &R,
@@ -197,7 +197,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn traces(request in arbitrary::traces(), items_max in 1u64..6, bytes_max in 0usize..2000) {
+    fn traces_split_losslessly(request in arbitrary::traces(), items_max in 1u64..6, bytes_max in 0usize..2000) {
         by_key(Signal::Traces, &request, Grain::Resource)?;
         by_key(Signal::Traces, &request, Grain::Scope)?;
         by_key(Signal::Traces, &request, Grain::Entry)?;
@@ -205,7 +205,7 @@ proptest! {
     }
 
     #[test]
-    fn logs(request in arbitrary::logs(), items_max in 1u64..6, bytes_max in 0usize..2000) {
+    fn logs_split_losslessly(request in arbitrary::logs(), items_max in 1u64..6, bytes_max in 0usize..2000) {
         by_key(Signal::Logs, &request, Grain::Resource)?;
         by_key(Signal::Logs, &request, Grain::Scope)?;
         by_key(Signal::Logs, &request, Grain::Item)?;
@@ -213,7 +213,7 @@ proptest! {
     }
 
     #[test]
-    fn metrics(request in arbitrary::metrics(), items_max in 1u64..6, bytes_max in 0usize..2000) {
+    fn metrics_split_losslessly(request in arbitrary::metrics(), items_max in 1u64..6, bytes_max in 0usize..2000) {
         by_key(Signal::Metrics, &request, Grain::Resource)?;
         by_key(Signal::Metrics, &request, Grain::Scope)?;
         by_key(Signal::Metrics, &request, Grain::Entry)?;
@@ -222,12 +222,12 @@ proptest! {
     }
 }
 
-/// `content` as field `number` of an outer message.
+/// Encodes `content` as field `number`.
 fn wrap(number: u8, content: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2, content.len() as u8], content].concat()
 }
 
-/// Three spans of two traces, with unknown fields at each level, some of them behind the spans.
+/// Three spans of two traces, with unknown fields at each level, some after the spans.
 fn body_with_unknown_fields() -> Bytes {
     let span = |trace: u8| {
         wrap(
@@ -248,7 +248,7 @@ fn body_with_unknown_fields() -> Bytes {
 }
 
 #[test]
-fn unknown_fields_are_in_every_part_once() {
+fn unknown_fields_are_copied_to_every_part() {
     let body = body_with_unknown_fields();
     check(Signal::Traces, &body, &Budget::default()).unwrap();
     let trace = |span| u64::from(crate::Span::new(span).trace_id()[0]);
@@ -280,7 +280,7 @@ fn unknown_fields_are_in_every_part_once() {
 }
 
 #[test]
-fn one_part_is_the_request_itself() {
+fn single_part_is_not_copied() {
     let body = body_with_unknown_fields();
     let parts = split(Signal::Traces, &body, Grain::Entry, |_| 7);
     assert_eq!(
@@ -301,13 +301,12 @@ fn one_part_is_the_request_itself() {
 }
 
 #[test]
-fn nothing_to_hold_is_no_part() {
+fn empty_request_yields_no_parts() {
     let empty = Bytes::from_static(b"\x0a\x02\x12\x00");
     assert_eq!(split_items(Signal::Logs, &empty, NonZeroU64::MIN), []);
     assert_eq!(split_bytes(Signal::Logs, &Bytes::new(), 0), []);
 }
 
-/// A part for each span of a large request must not take the square of its size.
 #[test]
 fn many_parts_take_linear_time() {
     let spans = vec![

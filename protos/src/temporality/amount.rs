@@ -1,22 +1,22 @@
-//! What a data point counts: what is between two of them, and what they are together.
+//! Addition and subtraction of data point values.
 
 use crate::field::{self, Fields, Value, varints, write_bytes, write_fixed64, write_varint};
 use crate::metric::{DataPoint, MetricKind};
 use crate::varint;
 
-/// The buckets that an exponential histogram has at most when others are added to it, on each side.
+/// Maximum buckets per side after adding exponential histograms.
 const BUCKETS_MAX: i64 = 160;
 
-/// Why nothing can be said of what is between two totals.
+/// Why two cumulative values cannot be subtracted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Break {
-    /// It has begun anew.
+    /// The counter was reset.
     Reset,
-    /// Their buckets are not the same.
+    /// The bucket layouts differ.
     Buckets,
 }
 
-/// What a data point of a sum or a histogram counts.
+/// The value of a sum, histogram or summary data point.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Amount {
     Int(i64),
@@ -30,7 +30,7 @@ pub(super) enum Amount {
 pub(super) struct Histogram {
     count: u64,
     values: Values,
-    /// The bits of each.
+    /// The bounds as float bits.
     bounds: Vec<u64>,
     buckets: Vec<u64>,
 }
@@ -46,7 +46,7 @@ pub(super) struct Exponential {
     negative: Buckets,
 }
 
-/// What is known of all the values in a histogram.
+/// The optional sum, minimum and maximum of a histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Values {
     sum: Option<f64>,
@@ -54,7 +54,7 @@ struct Values {
     max: Option<f64>,
 }
 
-/// Counts from a place on, without zeros around them.
+/// Bucket counts starting at `offset`, without leading or trailing zeros.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Buckets {
     offset: i32,
@@ -62,7 +62,7 @@ struct Buckets {
 }
 
 impl Amount {
-    /// None for a point without a value, or of another kind.
+    /// Returns `None` for a gauge or a point without a value.
     pub(super) fn read(point: DataPoint<'_>) -> Option<Self> {
         let message = point.bytes();
         match point.kind() {
@@ -99,7 +99,7 @@ impl Amount {
         }
     }
 
-    /// The same point with this in the place of what it counts, since `start`.
+    /// Encodes `point` with this value and start time.
     pub(super) fn write(&self, point: DataPoint<'_>, start: u64) -> Vec<u8> {
         let replaced: &[u32] = match self {
             Self::Int(_) | Self::Double(_) => &[2, 4, 6],
@@ -137,7 +137,7 @@ impl Amount {
         out
     }
 
-    /// What has come since an earlier total.
+    /// Subtracts an earlier cumulative value.
     pub(super) fn since(&self, earlier: &Self) -> Result<Self, Break> {
         match (self, earlier) {
             (Self::Int(new), Self::Int(old)) if new >= old => Ok(Self::Int(new.wrapping_sub(*old))),
@@ -160,13 +160,13 @@ impl Amount {
         }
     }
 
-    /// The same without a part of it that was not sent after all.
+    /// Subtracts a delta that was not delivered.
     pub(super) fn without(&mut self, part: &Self) {
         match (&mut *self, part) {
-            // Rounding must not make it seem greater than the next total.
+            // A rounding error must not make the next value look like a reset.
             (Self::Double(all), Self::Double(part)) => *all = (*all - part).max(0.0),
             (Self::Exponential(all), Self::Exponential(part)) => {
-                // A part that came first can have finer buckets.
+                // An earlier delta can have finer buckets.
                 if let Some(left) = all.less(&part.like(all.scale, all.zero_threshold)) {
                     *all = left;
                 }
@@ -179,7 +179,7 @@ impl Amount {
         }
     }
 
-    /// Both together; none if their buckets have nothing in common.
+    /// Adds two values. Returns `None` if their types or buckets are incompatible.
     pub(super) fn with(&self, more: &Self) -> Option<Self> {
         Some(match (self, more) {
             (Self::Int(all), Self::Int(more)) => Self::Int(all.saturating_add(*more)),
@@ -192,19 +192,19 @@ impl Amount {
         })
     }
 
-    /// Whether it is a value that is no number.
+    /// Whether the value is NaN.
     pub(super) fn is_nan(&self) -> bool {
         matches!(self, Self::Double(value) if value.is_nan())
     }
 }
 
 impl Values {
-    /// By the fields of the sum, the least and the greatest value.
+    /// Reads the sum, minimum and maximum from the given fields.
     fn read(message: &[u8], numbers: [u32; 3]) -> Self {
         let [sum, min, max] = numbers.map(|number| {
             let is_there = Fields::new(message).any(|field| field.number == number);
             let value = is_there.then(|| f64::from_bits(field::fixed64(message, number)));
-            // One that is no number says nothing.
+            // NaN is treated as absent.
             value.filter(|value| !value.is_nan())
         });
         Self { sum, min, max }
@@ -218,7 +218,7 @@ impl Values {
         }
     }
 
-    /// Of those that are not among the old ones: which of them was the least is not known.
+    /// Subtracts `old`. The minimum and maximum of the difference are unknown.
     fn since(self, old: Self) -> Self {
         Self {
             sum: self.sum.map(|sum| sum - old.sum.unwrap_or_default()),
@@ -271,7 +271,8 @@ impl Histogram {
 }
 
 impl Exponential {
-    /// None if it has begun anew: buckets only become coarser, and the threshold only rises.
+    /// Returns `None` on a reset. Without one, the scale can only fall and the zero threshold only
+    /// rise.
     fn since(&self, old: &Self) -> Option<Self> {
         if self.scale > old.scale || self.zero_threshold < old.zero_threshold {
             return None;
@@ -279,7 +280,7 @@ impl Exponential {
         self.less(&old.like(self.scale, self.zero_threshold))
     }
 
-    /// What is left without others in the same buckets.
+    /// Subtracts a histogram with the same layout.
     fn less(&self, others: &Self) -> Option<Self> {
         Some(Self {
             count: self.count.checked_sub(others.count)?,
@@ -291,7 +292,7 @@ impl Exponential {
         })
     }
 
-    /// Both together, in buckets as fine as there can be.
+    /// Adds two histograms at the highest scale that fits.
     fn with(&self, more: &Self) -> Self {
         let zero_threshold = self.zero_threshold.max(more.zero_threshold);
         let scale = self.scale.min(more.scale);
@@ -315,11 +316,11 @@ impl Exponential {
         }
     }
 
-    /// The same in buckets that are as fine at most, with a threshold that is as high at least.
+    /// Converts to an equal or lower scale and an equal or higher zero threshold.
     fn like(&self, scale: i32, zero_threshold: f64) -> Self {
         let mut new = self.clone();
         if zero_threshold > self.zero_threshold {
-            // The bucket that the threshold is in is counted as zero, too.
+            // The bucket that contains the threshold also moves to the zero bucket.
             let last = zero_threshold.log2() * f64::from(self.scale).exp2();
             let last = (last.ceil() as i64).saturating_sub(1);
             for side in [&mut new.positive, &mut new.negative] {
@@ -371,7 +372,7 @@ impl Buckets {
         self
     }
 
-    /// The places of the first one and behind the last one.
+    /// The half-open index range.
     fn ends(&self) -> (i64, i64) {
         let first = i64::from(self.offset);
         (first, first + self.counts.len() as i64)
@@ -383,7 +384,7 @@ impl Buckets {
         count.copied().unwrap_or_default()
     }
 
-    /// The counts with their places.
+    /// Iterates over indexes and counts.
     fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
         (i64::from(self.offset)..).zip(self.counts.iter().copied())
     }
@@ -400,7 +401,7 @@ impl Buckets {
         Some(left.trimmed())
     }
 
-    /// From the first to the last of both.
+    /// The index range that covers both.
     fn ends_with(&self, more: &Self) -> (i64, i64) {
         match (self.counts.is_empty(), more.counts.is_empty()) {
             (true, _) => more.ends(),
@@ -426,7 +427,7 @@ impl Buckets {
         }
     }
 
-    /// Takes the buckets up to this one out, and says what was in them.
+    /// Removes the buckets up to index `last` and returns their total count.
     fn cut(&mut self, last: i64) -> u64 {
         let cut = self.iter().take_while(|(index, _)| *index <= last).count();
         let sum = self.counts.drain(..cut).fold(0, u64::saturating_add);
@@ -435,7 +436,7 @@ impl Buckets {
         sum
     }
 
-    /// Makes one bucket of two, so many times.
+    /// Halves the resolution `times` times.
     fn merge(&mut self, times: i32) {
         let offset = self.offset >> times;
         let mut counts: Vec<u64> = Vec::new();
@@ -464,13 +465,13 @@ fn fixed64s(message: &[u8], number: u32) -> Vec<u64> {
     found
 }
 
-/// A `sint32`.
+/// Decodes a `sint32`.
 fn zigzag(value: u64) -> i32 {
     let value = value as u32;
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }
 
-/// How a `sint32` is written.
+/// Encodes a `sint32`.
 fn unzigzag(value: i32) -> u64 {
     u64::from(((value << 1) ^ (value >> 31)) as u32)
 }

@@ -1,4 +1,4 @@
-//! What has come since the last time, out of totals.
+//! Converts cumulative metrics to deltas.
 
 use std::collections::HashMap;
 
@@ -8,19 +8,19 @@ use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric};
 
-/// What becomes of the first point of a series.
+/// How to handle the first point of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum First {
-    /// It counts if the series has begun after this time, in nanoseconds since 1970. Nobody can have counted it
-    /// before then.
+    /// Keep it if the series started after this time, in Unix nanoseconds, so that it cannot have
+    /// been counted before.
     Since(u64),
-    /// It counts.
+    /// Keep it.
     Kept,
-    /// It only says from where on the next one counts.
+    /// Drop it and use it only as the baseline.
     Dropped,
 }
 
-/// The totals that were sent of each series.
+/// The cumulative value already sent for each series.
 #[derive(Debug, Default)]
 pub struct Deltas {
     series: HashMap<Identity, Sent>,
@@ -28,12 +28,12 @@ pub struct Deltas {
 
 #[derive(Debug)]
 struct Sent {
-    /// Of the last point.
+    /// Time of the last point.
     time: u64,
     total: Amount,
 }
 
-/// Parts of totals that a request sends. If it does not arrive, they have to be taken back.
+/// The deltas that a request carries, to be undone if it is not accepted.
 #[derive(Debug, Default)]
 pub struct Parts(Vec<Part>);
 
@@ -41,7 +41,7 @@ pub struct Parts(Vec<Part>);
 struct Part {
     series: Identity,
     amount: Amount,
-    /// The times of the point before it and of itself.
+    /// Times of the previous point and of this one.
     times: (u64, u64),
 }
 
@@ -58,7 +58,7 @@ impl Remembered for Deltas {
 impl Revocable for Deltas {
     type Parts = Parts;
 
-    /// What a refused request would have sent is sent with the next points.
+    /// The deltas of a refused request are added to the next points.
     fn take_back(&mut self, parts: Parts) {
         for Part {
             series,
@@ -77,8 +77,8 @@ impl Revocable for Deltas {
 }
 
 impl Deltas {
-    /// Converts the totals that never fall of the metrics that are `chosen` in a request. The body must have
-    /// passed [`check`](crate::check()).
+    /// Converts the `chosen` monotonic cumulative metrics. The body must have passed
+    /// [`check`](crate::check()).
     pub fn convert(
         &mut self,
         body: &[u8],
@@ -107,7 +107,7 @@ impl Deltas {
             return Outcome::Kept;
         };
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
-        // What begins anew is another series.
+        // A new start time makes a new series.
         write_fixed64(&mut series, 3, start);
         series.push(u8::from(matches!(total, Amount::Int(_))));
         let series: Identity = series.into();

@@ -1,4 +1,4 @@
-//! Since when totals count whose senders do not say it.
+//! Infers start times for cumulative metrics that lack them.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -9,21 +9,21 @@ use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
 
-/// What has begun anew did so just before its first point, in nanoseconds.
+/// A reset is assumed to have happened this many nanoseconds before the point that reveals it.
 const BEFORE: u64 = 1_000_000;
 
-/// When a series begins.
+/// How to choose the start time of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Begin {
-    /// With the first point that has come.
+    /// The time of its first point.
     AtFirst,
-    /// With the first point that has come, which is not sent: the others say what has come since.
+    /// The time of its first point, which is dropped and subtracted from later points.
     BehindFirst,
-    /// At this time, in nanoseconds since 1970.
+    /// This time, in Unix nanoseconds.
     At(u64),
 }
 
-/// When each series has begun.
+/// The start time of each series.
 #[derive(Debug, Default)]
 pub struct Starts {
     series: HashMap<Identity, Begun>,
@@ -32,12 +32,12 @@ pub struct Starts {
 #[derive(Debug)]
 struct Begun {
     start: u64,
-    /// What the first point had, if it is taken off the others.
+    /// The first point's value, if it is subtracted from later points.
     first: Option<Amount>,
     /// The last point and its time.
     last: Amount,
     time: u64,
-    /// When it came.
+    /// When the last point was received.
     seen: u64,
 }
 
@@ -52,8 +52,8 @@ impl Remembered for Starts {
 }
 
 impl Starts {
-    /// Says of points since when they count, if they do not do so themselves. Times are in nanoseconds since 1970.
-    /// The body must have passed [`check`](crate::check()).
+    /// Sets the start time of points that lack one. Times are in Unix nanoseconds. The body must
+    /// have passed [`check`](crate::check()).
     pub fn convert(&mut self, body: &[u8], begin: Begin, now: u64) -> Converted {
         let counts =
             |metric: Metric<'_>| metric.kind() == Some(MetricKind::Summary) || is_total(metric);
@@ -64,7 +64,7 @@ impl Starts {
 
     fn point(&mut self, point: DataPoint<'_>, series: Vec<u8>, begin: Begin, now: u64) -> Outcome {
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
-        // One that begins where it ends does not know better.
+        // A start time equal to the timestamp means unknown.
         if start != 0 && start != time {
             return Outcome::Kept;
         }
@@ -102,7 +102,7 @@ impl Starts {
 }
 
 impl Begun {
-    /// Looks whether a point that is later than the others has begun anew.
+    /// Records a newer point and detects resets.
     fn take(&mut self, total: &Amount, time: u64) {
         if time <= self.time {
             return;
@@ -117,7 +117,7 @@ impl Begun {
 
     fn outcome(&self, point: DataPoint<'_>, total: &Amount, time: u64) -> Outcome {
         match &self.first {
-            // It may have been refused and come again.
+            // This may be a retry of the first point.
             Some(_) if time <= self.start => Outcome::Dropped("initial"),
             Some(first) => match total.since(first) {
                 Ok(amount) => Outcome::Changed(amount.write(point, self.start)),
@@ -129,7 +129,7 @@ impl Begun {
     }
 }
 
-/// The same point, since `start`.
+/// Returns the point with a new start time.
 fn started(point: DataPoint<'_>, start: u64) -> Outcome {
     const START: u32 = 2;
     let rest = point.fields().filter(|field| field.number != START);

@@ -1,4 +1,4 @@
-//! Totals in, what has come since out, and the other way round.
+//! Tests for the conversion between cumulative and delta temporality.
 
 use proptest::prelude::*;
 
@@ -31,7 +31,7 @@ fn request(data: Data) -> Vec<u8> {
     request.encode_to_vec()
 }
 
-/// The only metric that is left.
+/// Returns the data of the only remaining metric.
 fn left(converted: &Converted) -> Option<Data> {
     let request = ExportMetricsServiceRequest::decode(&converted.body.as_ref()?[..]).unwrap();
     let metric = &request.resource_metrics.first()?.scope_metrics[0].metrics[0];
@@ -56,7 +56,7 @@ fn sum_of(temporality: i32, value: i64, start: u64, time: u64) -> Vec<u8> {
     }))
 }
 
-/// What is left of a sum: its value and since when; or the reason why it is not there.
+/// Returns the value and start time of a sum, or why it was dropped.
 fn found(converted: &Converted, temporality: i32) -> Result<(i64, u64), &'static str> {
     match left(converted) {
         Some(Data::Sum(sum)) => {
@@ -76,7 +76,7 @@ fn added(converted: &Converted) -> Result<(i64, u64), &'static str> {
 }
 
 #[test]
-fn the_first_total_counts_if_nobody_can_have_counted_it() {
+fn first_point_follows_configured_policy() {
     for (first, start, time, expected) in [
         (First::Since(5), 5, 9, Ok((7, 5))),
         (First::Since(5), 4, 9, Err("initial")),
@@ -87,14 +87,14 @@ fn the_first_total_counts_if_nobody_can_have_counted_it() {
         let mut deltas = Deltas::default();
         let (converted, _) = deltas.convert(&sum(7, start, time), first, |_| true);
         assert_eq!(added(&converted), expected, "{first:?}");
-        // The next one is counted from there on.
+        // The first point is always the baseline for the next.
         let (converted, _) = deltas.convert(&sum(10, start, 12), first, |_| true);
         assert_eq!(added(&converted), Ok((3, time)));
     }
 }
 
 #[test]
-fn sums_become_what_was_added() {
+fn cumulative_sums_become_deltas() {
     let mut deltas = Deltas::default();
     for (value, time, expected) in [
         (5, 1, Err("initial")),
@@ -109,13 +109,13 @@ fn sums_become_what_was_added() {
     }
     let body = sum(20, 0, 6);
     let (converted, _) = deltas.convert(&body, First::Dropped, |_| false);
-    assert_eq!(converted.body, None, "it is not wanted");
+    assert_eq!(converted.body, None, "the metric was not selected");
     deltas.forget(6);
     assert!(deltas.is_empty());
 }
 
 #[test]
-fn what_does_not_arrive_is_sent_with_the_next_points() {
+fn refused_delta_is_added_to_next_point() {
     let mut deltas = Deltas::default();
     let convert = |deltas: &mut Deltas, value, time| {
         let (converted, parts) = deltas.convert(&sum(value, 1, time), First::Kept, |_| true);
@@ -124,7 +124,7 @@ fn what_does_not_arrive_is_sent_with_the_next_points() {
     let (first, parts) = convert(&mut deltas, 10, 2);
     assert_eq!(first, Ok((10, 1)));
     deltas.take_back(parts);
-    // The same again, and then one that is on its way while it is refused once more.
+    // The retry is refused again while a later point is in flight.
     let (again, parts) = convert(&mut deltas, 10, 2);
     assert_eq!(again, first);
     assert_eq!(convert(&mut deltas, 15, 3).0, Ok((5, 2)));
@@ -134,7 +134,7 @@ fn what_does_not_arrive_is_sent_with_the_next_points() {
 }
 
 #[test]
-fn histograms_are_subtracted_by_their_buckets() {
+fn histograms_are_subtracted_per_bucket() {
     let histogram = |bucket_counts: &[u64], bounds: &[f64], sum, time| {
         let point = HistogramDataPoint {
             time_unix_nano: time,
@@ -158,13 +158,13 @@ fn histograms_are_subtracted_by_their_buckets() {
             histogram(&[1, 5], &[5.0], 30.0, 2),
             Some((vec![0, 3], 3, 21.0, 1)),
         ),
-        // It has begun anew, and may have done so before the last point.
+        // A reset.
         (histogram(&[1, 1], &[5.0], 8.0, 3), None),
         (
             histogram(&[2, 1], &[5.0], 9.0, 4),
             Some((vec![1, 0], 1, 1.0, 3)),
         ),
-        // As many values are not the same ones.
+        // The same count in different buckets is also a reset.
         (histogram(&[1, 2], &[5.0], 12.0, 5), None),
         (histogram(&[1, 1], &[6.0], 8.0, 6), None),
         (
@@ -178,7 +178,7 @@ fn histograms_are_subtracted_by_their_buckets() {
                 panic!("{data:?}");
             };
             let point = histogram.data_points[0].clone();
-            // Of a part nobody knows them.
+            // The minimum and maximum of a delta are unknown.
             assert_eq!((point.min, point.max), (None, None));
             (
                 point.bucket_counts,
@@ -214,12 +214,12 @@ fn exponential_histograms_may_become_coarser() {
     let mut deltas = Deltas::default();
     for (body, expected) in [
         (histogram(1, 2, &[1, 2, 3], (0, 0.0), 1), None),
-        // The buckets 2 and 3 are one now, and 4 is the first half of the next.
+        // Buckets 2 and 3 are merged, and 4 is the first half of the next.
         (
             histogram(0, 1, &[4, 3, 2], (0, 0.0), 2),
             Some((1, vec![1, 0, 2], 0, 3)),
         ),
-        // What is up to 4 is zero from now on.
+        // The zero threshold rises to 4.
         (
             histogram(0, 2, &[3, 5], (6, 4.0), 3),
             Some((3, vec![3], 2, 5)),
@@ -249,12 +249,12 @@ fn exponential_histograms_may_become_coarser() {
 }
 
 #[test]
-fn what_comes_is_added_up_once() {
+fn duplicate_deltas_are_counted_once() {
     let mut totals = Totals::default();
     for (value, time, expected) in [
         (5, 10, Ok((5, 9))),
         (2, 20, Ok((7, 9))),
-        // The same again, because nobody knows whether it has arrived.
+        // A retry after a lost acknowledgement.
         (2, 20, Ok((7, 9))),
         (4, 15, Err("late")),
         (4, 15, Err("repeated")),
@@ -272,7 +272,11 @@ fn what_comes_is_added_up_once() {
     let (converted, _) = totals.convert(&sum_of(DELTA, 1, 49, 50), 1, 100);
     assert_eq!(found(&converted, CUMULATIVE), Ok((17, 9)));
     let total = sum(1, 1, 1);
-    assert_eq!(totals.convert(&total, 1, 100).0.body, None, "it is one");
+    assert_eq!(
+        totals.convert(&total, 1, 100).0.body,
+        None,
+        "the metric is already cumulative"
+    );
     let other = request(Data::Sum(Sum {
         data_points: vec![NumberDataPoint {
             value: Some(number_data_point::Value::AsInt(1)),
@@ -304,7 +308,7 @@ fn values(converted: &Converted) -> Vec<(i64, u64)> {
 }
 
 #[test]
-fn counts_of_one_moment_are_alike_and_all_count() {
+fn identical_instant_points_are_all_counted() {
     const MS: u64 = 1_000_000;
     let mut totals = Totals::default();
     let one = sum_of(DELTA, 1, 5 * MS, 5 * MS);
@@ -316,18 +320,18 @@ fn counts_of_one_moment_are_alike_and_all_count() {
     for (time, expected) in [
         (6, vec![(4, 8 * MS)]),
         (4, vec![(5, 9 * MS)]),
-        // Not into the future.
+        // Timestamps are never moved into the future.
         (4, vec![]),
         (20, vec![(7, 20 * MS)]),
     ] {
         let body = sum_of(DELTA, 1, time * MS, time * MS);
         let (converted, _) = totals.convert(&body, 1, 9 * MS);
-        assert_eq!(values(&converted), expected, "times only rise");
+        assert_eq!(values(&converted), expected, "timestamps must increase");
     }
 }
 
 #[test]
-fn the_latest_point_may_come_first() {
+fn points_are_sorted_by_time() {
     let point = |time| NumberDataPoint {
         time_unix_nano: time,
         value: Some(number_data_point::Value::AsInt(1)),
@@ -343,7 +347,7 @@ fn the_latest_point_may_come_first() {
 }
 
 #[test]
-fn histograms_that_were_refused_count_when_they_come_again() {
+fn refused_histogram_is_counted_once_on_retry() {
     let histogram = |counts: &[u64], time| {
         request(Data::Histogram(Histogram {
             data_points: vec![HistogramDataPoint {
@@ -360,26 +364,26 @@ fn histograms_that_were_refused_count_when_they_come_again() {
     let (_, brought) = totals.convert(&histogram(&[3, 1], 1), 1, 0);
     totals.take_back(brought);
     for (counts, time, expected) in [
-        // Another one comes first, and the total does not fall.
+        // Another point arrives before the retry, and the total does not decrease.
         ([1, 0], 2, vec![3, 1]),
         ([3, 1], 3, vec![4, 1]),
         ([0, 2], 4, vec![4, 3]),
     ] {
         let (converted, _) = totals.convert(&histogram(&counts, time), 1, 0);
         let Some(Data::Histogram(found)) = left(&converted) else {
-            panic!("there is none");
+            panic!("expected a histogram");
         };
         assert_eq!(found.data_points[0].bucket_counts, expected, "{time}");
     }
 }
 
 #[test]
-fn histograms_are_added_by_their_buckets() {
+fn histograms_are_added_per_bucket() {
     let mut totals = Totals::default();
     for (bounds, counts, time, expected) in [
         (&[5.0], [1, 2], 1, (vec![1, 2], 3, 0)),
         (&[5.0], [0, 4], 2, (vec![1, 6], 7, 0)),
-        // Others begin anew.
+        // New bounds reset the series.
         (&[6.0], [1, 1], 3, (vec![1, 1], 2, 2)),
     ] {
         let point = HistogramDataPoint {
@@ -397,7 +401,7 @@ fn histograms_are_added_by_their_buckets() {
             aggregation_temporality: DELTA,
         }));
         let Some(Data::Histogram(histogram)) = left(&totals.convert(&body, 9, 0).0) else {
-            panic!("there is none");
+            panic!("expected a histogram");
         };
         assert_eq!(histogram.aggregation_temporality, CUMULATIVE);
         let point = &histogram.data_points[0];
@@ -413,7 +417,7 @@ fn histograms_are_added_by_their_buckets() {
 }
 
 #[test]
-fn exponential_histograms_are_added_in_the_coarsest_buckets() {
+fn exponential_histograms_are_added_at_lowest_scale() {
     let mut totals = Totals::default();
     for (time, (scale, offset, counts, zero_threshold, expected)) in (1..).zip([
         (
@@ -423,12 +427,12 @@ fn exponential_histograms_are_added_in_the_coarsest_buckets() {
             0.0,
             (1, vec![(2, 1), (3, 2), (4, 3)], 0),
         ),
-        // The buckets 2 and 3 become one, and 4 the first half of the next.
+        // Buckets 2 and 3 are merged, and 4 is the first half of the next.
         (0, 1, vec![1, 1], 0.0, (0, vec![(1, 4), (2, 4)], 0)),
-        // What is up to 4 is zero.
+        // The zero threshold rises to 4.
         (0, 2, vec![1], 4.0, (0, vec![(2, 5)], 4)),
         (0, 161, vec![7], 4.0, (0, vec![(2, 5), (161, 7)], 4)),
-        // So wide a range has room in coarser buckets only.
+        // This range only fits at a lower scale.
         (
             0,
             162,
@@ -436,7 +440,7 @@ fn exponential_histograms_are_added_in_the_coarsest_buckets() {
             4.0,
             (-1, vec![(1, 5), (80, 7), (81, 1)], 4),
         ),
-        // Nothing that can be written makes it go on for ever.
+        // Extreme values must not cause an infinite loop.
         (
             i32::MIN,
             i32::MIN,
@@ -462,7 +466,7 @@ fn exponential_histograms_are_added_in_the_coarsest_buckets() {
         }));
         let Some(Data::ExponentialHistogram(histogram)) = left(&totals.convert(&body, 9, 0).0)
         else {
-            panic!("there is none");
+            panic!("expected an exponential histogram");
         };
         let point = histogram.data_points[0].clone();
         let positive = point.positive.unwrap();
@@ -477,7 +481,7 @@ fn items(body: &[u8]) -> u64 {
     counts.unwrap().items
 }
 
-/// What is left of a request: valid, and with all of its points but those that are said to be left out.
+/// Checks that the result is valid and that every point is either present or counted as dropped.
 fn whole(converted: Converted, before: &[u8]) -> Vec<u8> {
     let after = converted.body.unwrap_or_else(|| before.to_vec());
     let dropped: u64 = converted.dropped.values().sum();
@@ -487,7 +491,7 @@ fn whole(converted: Converted, before: &[u8]) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn every_point_is_there_or_accounted_for(requests in prop::collection::vec(arbitrary::metrics(), 1..6)) {
+    fn every_point_is_kept_or_counted(requests in prop::collection::vec(arbitrary::metrics(), 1..6)) {
         let (mut deltas, mut totals) = (Deltas::default(), Totals::default());
         for (number, request) in requests.iter().enumerate() {
             let body = request.encode_to_vec();
@@ -507,7 +511,7 @@ proptest! {
 
 proptest! {
     #[test]
-    fn totals_are_those_of_what_was_taken(
+    fn totals_match_accepted_deltas(
         steps in prop::collection::vec((1_i64..5, 0_u64..4, any::<bool>()), 1..40),
     ) {
         let mut totals = Totals::default();
@@ -520,7 +524,7 @@ proptest! {
             }
             taken += value;
             for (total, time) in values(&converted) {
-                assert!(total >= last.0 && time > last.1, "{total}@{time} behind {last:?}");
+                assert!(total >= last.0 && time > last.1, "{total}@{time} after {last:?}");
                 last = (total, time);
             }
             true
@@ -539,7 +543,7 @@ proptest! {
     }
 }
 
-/// What becomes of totals at these times: the value and the start of each, or the reason why it is not there.
+/// Returns the resulting value and start time of each point, or why it was dropped.
 fn begun(begin: Begin, points: &[(i64, u64, u64)]) -> Vec<Result<(i64, u64), &'static str>> {
     let mut starts = Starts::default();
     let points = points.iter().map(|(value, start, time)| {
@@ -554,7 +558,7 @@ fn begun(begin: Begin, points: &[(i64, u64, u64)]) -> Vec<Result<(i64, u64), &'s
 }
 
 #[test]
-fn totals_get_a_start_if_they_have_none() {
+fn missing_start_time_is_inferred() {
     const MS: u64 = 1_000_000;
     let points = [
         (10, 0, 10 * MS),
@@ -597,14 +601,14 @@ fn totals_get_a_start_if_they_have_none() {
 }
 
 #[test]
-fn starts_that_are_known_stay() {
-    // The second one begins where it ends.
+fn existing_start_time_is_kept() {
+    // The second point's start time equals its timestamp.
     let points = [(10, 3, 10), (15, 20, 20), (16, 0, 30)];
     assert_eq!(
         begun(Begin::AtFirst, &points),
         [Ok((10, 3)), Ok((15, 20)), Ok((16, 20))]
     );
-    // It comes again, because it was refused, and an old one comes late.
+    // A retry of the first point, then a late point.
     let points = [(10, 0, 10), (10, 0, 10), (12, 0, 12), (11, 0, 11)];
     assert_eq!(
         begun(Begin::BehindFirst, &points),
@@ -620,14 +624,14 @@ fn starts_that_are_known_stay() {
     assert_eq!(
         starts.convert(&level, Begin::AtFirst, 6).body,
         None,
-        "it can fall"
+        "non-monotonic sums are not adjusted"
     );
     starts.forget(6);
     assert!(starts.is_empty());
 }
 
 #[test]
-fn summaries_begin_like_sums() {
+fn summaries_get_start_times() {
     let summary = |count, sum, time| {
         let point = SummaryDataPoint {
             time_unix_nano: time,

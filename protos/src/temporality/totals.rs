@@ -1,4 +1,4 @@
-//! How much there is in all, out of what comes.
+//! Converts delta metrics to cumulative ones.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -10,14 +10,14 @@ use crate::field::{Fields, write_fixed64};
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric};
 
-/// How many points of a series are known, to count none twice that comes again.
+/// Number of recent points per series that are checked for duplicates.
 const KNOWN: usize = 8;
 
-/// By how much later than the last total another is sent that is not for a later time, in nanoseconds: backends take one
-/// for each millisecond.
+/// Nanoseconds by which an out-of-order total is moved past the previous one. Backends accept one
+/// sample per millisecond.
 const STEP: u64 = 1_000_000;
 
-/// The totals of all that has come of each series.
+/// The running total of each series.
 #[derive(Debug, Default)]
 pub struct Totals {
     series: HashMap<Identity, Series>,
@@ -25,22 +25,22 @@ pub struct Totals {
 
 #[derive(Debug)]
 struct Series {
-    /// Since when it is counted.
+    /// The start time.
     start: u64,
     total: Amount,
-    /// What of the total was in requests that were refused. It counts when it comes again.
+    /// The part of the total that came from refused requests. It is not added again on retry.
     refused: Option<Amount>,
     /// The time of the latest point.
     latest: u64,
     /// The time of the last total that was sent.
     sent: u64,
-    /// The last points that say of which time they are, as hashes.
+    /// Hashes of the most recent points.
     known: Vec<u64>,
-    /// When the last one came.
+    /// When the last point was received.
     seen: u64,
 }
 
-/// What a request has brought. If it is refused, that has to be taken back.
+/// The deltas that a request added, to be undone if it is refused.
 #[derive(Debug, Default)]
 pub struct Brought(Vec<Part>);
 
@@ -49,7 +49,7 @@ struct Part {
     series: Identity,
     amount: Amount,
     hash: u64,
-    /// The times of the totals that were sent before and for it.
+    /// The `sent` time before and after this point.
     sent: (u64, u64),
 }
 
@@ -66,7 +66,7 @@ impl Remembered for Totals {
 impl Revocable for Totals {
     type Parts = Brought;
 
-    /// Totals never fall, so what a refused request has brought stays in them, and is not added when it comes again.
+    /// Totals must not decrease, so refused deltas stay in them and are skipped on retry.
     fn take_back(&mut self, brought: Brought) {
         for part in brought.0 {
             if let Some(series) = self.series.get_mut(&part.series) {
@@ -77,8 +77,8 @@ impl Revocable for Totals {
 }
 
 impl Totals {
-    /// Adds what has come, and sends the totals in its place. New series count as long as there are fewer than
-    /// `series_max`. Times are in nanoseconds since 1970. The body must have passed [`check`](crate::check()).
+    /// Replaces each delta with the running total. At most `series_max` series are tracked. Times
+    /// are in Unix nanoseconds. The body must have passed [`check`](crate::check()).
     pub fn convert(&mut self, body: &[u8], series_max: usize, now: u64) -> (Converted, Brought) {
         let mut brought = Brought::default();
         let is_delta = |metric: Metric<'_>| metric.temporality() == DELTA;
@@ -109,7 +109,7 @@ impl Totals {
         series.seen = now;
         let hash = hash(point);
         if is_interval(point) && series.known.contains(&hash) {
-            // Its sender has not heard that it was taken.
+            // A retry after a lost acknowledgement.
             return match point.time_unix_nano() == series.latest {
                 true => Outcome::Changed(series.write(point, series.sent)),
                 false => Outcome::Dropped("repeated"),
@@ -130,8 +130,8 @@ impl Totals {
     }
 }
 
-/// Whether a point says since when it counts, so that there is no other like it. Counts of log lines are of a moment,
-/// and may be alike.
+/// Whether a point covers an interval, which makes it unique. Instant points, such as log line
+/// counts, can legitimately be identical.
 fn is_interval(point: DataPoint<'_>) -> bool {
     (1..point.time_unix_nano()).contains(&point.start_time_unix_nano())
 }
@@ -155,14 +155,14 @@ impl Series {
         }
     }
 
-    /// Adds a point. False if its buckets are not those of the total.
+    /// Adds a point. Returns false if its buckets do not match the total.
     fn add(&mut self, point: DataPoint<'_>, amount: &Amount) -> bool {
         let Some(more) = self.without_refused(amount) else {
             return true;
         };
         match self.total.with(&more) {
             Some(total) => self.total = total,
-            // They are those of a new series, or of one that has ended.
+            // Newer points with different buckets reset the series.
             None if point.time_unix_nano() > self.latest => {
                 *self = Self {
                     sent: self.sent,
@@ -175,7 +175,7 @@ impl Series {
         true
     }
 
-    /// Sends the total in the place of a point that was added.
+    /// Returns the total that replaces an added point.
     fn send(&mut self, point: DataPoint<'_>, hash: u64, now: u64) -> Outcome {
         if self.known.len() == KNOWN {
             self.known.remove(0);
@@ -186,10 +186,10 @@ impl Series {
         if time > self.sent || self.sent == 0 {
             self.sent = time;
         } else {
-            // A total of its own time would be wrong.
+            // The point is out of order, so its own timestamp cannot be used.
             let next = self.sent.saturating_add(STEP);
             if next > now {
-                // Many came for one time. The next total has it.
+                // No timestamp is left before `now`. The next total includes this delta.
                 return Outcome::Dropped("late");
             }
             self.sent = next;
@@ -197,7 +197,7 @@ impl Series {
         Outcome::Changed(self.write(point, self.sent))
     }
 
-    /// What is to be added of an amount of which some may be in the total already.
+    /// Returns the part of a delta that is not already in the total.
     fn without_refused(&mut self, amount: &Amount) -> Option<Amount> {
         let Some(refused) = self.refused.take() else {
             return Some(amount.clone());
@@ -223,7 +223,7 @@ impl Series {
         }
     }
 
-    /// The total in the place of a point.
+    /// Encodes `point` with the total as its value.
     fn write(&self, point: DataPoint<'_>, time: u64) -> Vec<u8> {
         const TIME: u32 = 3;
         let total = self.total.write(point, self.start);

@@ -1,4 +1,4 @@
-//! Both versions in JSON.
+//! Reads Zipkin v1 and v2 JSON.
 
 use std::{borrow::Cow, net::IpAddr};
 
@@ -68,7 +68,7 @@ fn list(
     Ok(())
 }
 
-/// Goes through an object. `take` says whether it has taken the value; null is absence.
+/// Reads an object, skipping null members. `take` returns whether it consumed the value.
 fn object<'a>(
     parser: &mut Parser<'a>,
     mut take: impl FnMut(&mut Parser<'a>, &str) -> Result<bool>,
@@ -87,7 +87,7 @@ fn object<'a>(
     Ok(())
 }
 
-/// A text; a number or a truth value as it would be written.
+/// Reads a string, number or boolean as a string.
 fn text<'a>(parser: &mut Parser<'a>) -> Result<Cow<'a, str>> {
     if parser.peek() == Some(b'"') {
         return Ok(parser.string()?);
@@ -98,11 +98,11 @@ fn text<'a>(parser: &mut Parser<'a>) -> Result<Cow<'a, str>> {
     }
 }
 
-/// Microseconds, which some clients write with a fraction or as a text.
+/// Reads microseconds, which some clients write as a float or string.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a cast of a float stops at the ends of the type"
+    reason = "float casts saturate"
 )]
 fn number(parser: &mut Parser<'_>) -> Result<u64> {
     let text = text(parser)?;
@@ -112,7 +112,7 @@ fn number(parser: &mut Parser<'_>) -> Result<u64> {
     number.map_err(|_| parser.error(Problem::Type("a number")).into())
 }
 
-/// An id in hexadecimal digits, filled up with zeros.
+/// Parses a hexadecimal ID, padding it with leading zeros.
 pub(super) fn id(text: &str, bytes: usize) -> Option<Vec<u8>> {
     if text.is_empty() || text.len() > 2 * bytes {
         return None;
@@ -127,7 +127,7 @@ fn read_id(parser: &mut Parser<'_>, bytes: usize) -> Result<Vec<u8>> {
     parser.peek();
     let wrong = parser.error(Problem::Hex);
     let text = parser.string()?;
-    // An empty one is none.
+    // An empty ID means absent.
     match text.is_empty() {
         true => Ok(Vec::new()),
         false => id(&text, bytes).ok_or_else(|| wrong.into()),
@@ -183,7 +183,7 @@ fn endpoint(parser: &mut Parser<'_>) -> Result<Endpoint> {
             "serviceName" => endpoint.service = text(parser)?.into_owned(),
             "ipv4" => endpoint.ipv4 = address(parser)?,
             "ipv6" => endpoint.ipv6 = address(parser)?,
-            // Some clients count it as a signed number.
+            // Some clients send large ports as negative numbers.
             "port" => endpoint.port = text(parser)?.parse().unwrap_or(0),
             _ => return Ok(false),
         }
@@ -196,7 +196,7 @@ fn address(parser: &mut Parser<'_>) -> Result<Option<IpAddr>> {
     Ok(text(parser)?.parse().ok())
 }
 
-/// The time and the text of an annotation, and who made it.
+/// Reads an annotation's time, value and endpoint.
 fn annotation(parser: &mut Parser<'_>) -> Result<(u64, String, Endpoint)> {
     let (mut time, mut value, mut host) = (0, String::new(), Endpoint::default());
     object(parser, |parser, key| {
@@ -253,7 +253,7 @@ fn tag(parser: &mut Parser<'_>) -> Result<(String, Value, Endpoint)> {
     Ok((name, Value::StringValue(value), host))
 }
 
-/// An object of texts, numbers and truth values; nothing of what is none.
+/// Parses an object's scalar members. Returns `None` if it is not valid JSON.
 pub(super) fn attributes(json: &str) -> Option<AttributeMap> {
     let mut parser = Parser::new(json.as_bytes()).ok()?;
     let mut pairs = Vec::new();
@@ -274,7 +274,7 @@ pub(super) fn attributes(json: &str) -> Option<AttributeMap> {
     Some(AttributeMap::new(pairs))
 }
 
-/// A number without a fraction is a whole one, however it is written.
+/// Integral numbers become integers regardless of notation.
 #[expect(clippy::cast_possible_truncation, reason = "it has no fraction")]
 fn numeric(text: &str) -> Value {
     let number: f64 = text.parse().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The second version in protobuf: `zipkin.proto3.ListOfSpans`.
+//! Reads Zipkin v2 protobuf: `zipkin.proto3.ListOfSpans`.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use crate::{
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// Reads spans, one after the other.
+/// Passes each span, or the reason why it is invalid, to `take`.
 pub(super) fn v2(
     body: &[u8],
     elements: &mut Elements,
@@ -39,7 +39,7 @@ fn span(message: &[u8], elements: &mut Elements) -> Result<ZipkinSpan> {
     for field in fields.by_ref() {
         match (field.number, field.value) {
             (1, Value::Bytes(id)) => {
-                // One of 64 bits is the lower half.
+                // A 64-bit trace ID is the lower half.
                 let missing = if id.len() == 8 { 8 } else { 0 };
                 span.trace_id = [&[0; 8][..missing], id].concat();
             }

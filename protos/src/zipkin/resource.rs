@@ -1,6 +1,6 @@
-//! Which tags say something of the service, and not of a span.
+//! The tags that become resource attributes.
 
-/// Names of OpenTelemetry's conventions for resources, sorted.
+/// Resource attribute names from the semantic conventions, sorted.
 const NAMES: &[&str] = &[
     "aws.ecs.cluster.arn",
     "aws.ecs.container.arn",
@@ -88,7 +88,7 @@ const NAMES: &[&str] = &[
     "webengine.version",
 ];
 
-/// Whether a tag is the resource's.
+/// Whether a tag is a resource attribute.
 pub(super) fn has(name: &str) -> bool {
     NAMES.binary_search(&name).is_ok()
 }

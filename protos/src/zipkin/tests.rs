@@ -15,7 +15,7 @@ fn translate(format: Format, body: &[u8], options: Options) -> Json {
     serde_json::from_str(&text).unwrap()
 }
 
-/// The attributes of an object of OTLP, by their names.
+/// Returns the attributes of an OTLP JSON object as a map.
 fn attributes(of: &Json) -> Json {
     let list = of["attributes"].as_array().into_iter().flatten();
     let pairs = list.map(|pair| {
@@ -49,7 +49,7 @@ const V2: &str = r#"[{
 }]"#;
 
 #[test]
-fn a_span_of_the_second_version_keeps_all_that_it_says() {
+fn v2_span_is_fully_translated() {
     let request = translate(Format::V2Json, V2.as_bytes(), OPTIONS);
     let resource = &request["resourceSpans"][0];
     assert_eq!(
@@ -102,7 +102,7 @@ fn a_span_of_the_second_version_keeps_all_that_it_says() {
 }
 
 #[test]
-fn a_span_with_an_error_has_failed_whatever_that_says() {
+fn any_error_tag_sets_error_status() {
     for (error, kept) in [
         ("true", json!({})),
         ("no route", json!({"error": {"stringValue": "no route"}})),
@@ -116,7 +116,7 @@ fn a_span_with_an_error_has_failed_whatever_that_says() {
 }
 
 #[test]
-fn texts_become_what_they_look_like_where_that_is_wanted() {
+fn string_tags_are_parsed_when_enabled() {
     let typed = Options {
         parse_string_tags: true,
         ..OPTIONS
@@ -140,7 +140,7 @@ fn texts_become_what_they_look_like_where_that_is_wanted() {
 }
 
 #[test]
-fn spans_of_a_service_with_other_hosts_keep_their_own() {
+fn spans_of_one_service_keep_their_hosts() {
     let one = |id: u32, host: &str| {
         format!(
             r#"{{"traceId": "1", "id": "{id}", "localEndpoint": {{"serviceName": "s"}},
@@ -164,7 +164,7 @@ fn spans_of_a_service_with_other_hosts_keep_their_own() {
 }
 
 #[test]
-fn protobuf_says_the_same_as_json() {
+fn protobuf_matches_json() {
     let mut end = Vec::new();
     write::bytes(&mut end, 1, b"frontend");
     write::bytes(&mut end, 2, &[10, 0, 0, 1]);
@@ -192,7 +192,7 @@ fn protobuf_says_the_same_as_json() {
 }
 
 #[test]
-fn a_span_of_the_first_version_is_what_its_annotations_say() {
+fn v1_span_is_derived_from_annotations() {
     let body = r#"[{
         "traceId": "0ed2e63cbe71f5a8", "id": "fe351a053fbcac1f", "name": "checkAvailability",
         "annotations": [
@@ -296,7 +296,7 @@ fn thrift_is_read() {
 }
 
 #[test]
-fn what_is_no_list_of_spans_is_refused_with_its_place() {
+fn malformed_body_is_rejected_with_offset() {
     for (body, why) in [
         ("{}", "wrong type, expected a list at byte 0"),
         (
@@ -342,7 +342,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) })]
 
     #[test]
-    fn any_bytes_are_spans_or_an_error(
+    fn arbitrary_bytes_yield_valid_request_or_error(
         start in 0_usize..60, bytes in prop::collection::vec(any::<u8>(), 0..60),
     ) {
         let broken = [&V2.as_bytes()[..start * 12], &bytes].concat();

@@ -1,4 +1,4 @@
-//! The first version, in which annotations say what a span is: `cs` and `cr` are a client's.
+//! Zipkin v1, where annotations determine a span's kind: for example, `cs` and `cr` mark a client.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -18,13 +18,13 @@ use crate::{
     thrift::{Kind, Protocol, Reader},
 };
 
-/// A span whose service nobody says.
+/// Service name for spans without one.
 const UNKNOWN_SERVICE: &str = "unknown-service";
 
-/// The tag with the name of what a span that calls nobody belongs to.
+/// Tag that names the component of a local span.
 const LOCAL_COMPONENT: &str = "lc";
 
-/// A span of the first version. Times are microseconds since 1970.
+/// A v1 span. Times are in Unix microseconds.
 #[derive(Debug, Default)]
 pub(super) struct V1Span {
     pub(super) trace_id: Vec<u8>,
@@ -106,7 +106,7 @@ impl V1Span {
         spans.add(&resource, &InstrumentationScope::default(), &span)
     }
 
-    /// Beginning and end: those of the span, or of its annotations.
+    /// Returns the start and end times, falling back to those of the annotations.
     fn times(&self) -> (u64, u64) {
         if self.timestamp > 0 {
             return (self.timestamp, self.timestamp.saturating_add(self.duration));
@@ -115,7 +115,8 @@ impl V1Span {
         (times.clone().min().unwrap_or(0), times.max().unwrap_or(0))
     }
 
-    /// Who made the span: whoever sent or received, then whoever set a tag, then the component.
+    /// Returns the span's endpoint from its core annotations, or else its tags, or else its local
+    /// component.
     fn endpoint(&self) -> Endpoint {
         let is_named = |endpoint: &Endpoint| !endpoint.service.is_empty();
         let annotations = self.annotations.iter();
@@ -161,14 +162,15 @@ fn resource(endpoint: &Endpoint) -> Resource {
     }
 }
 
-/// The status, by OpenCensus's tags before OpenTelemetry's, the error tag, and HTTP's status.
+/// Derives the status from tags, in order of precedence: OpenCensus, OpenTelemetry, `error`, the
+/// HTTP status.
 fn status(tags: &mut AttributeMap) -> Option<Status> {
     let number = |value: Option<Value>| match value? {
         Value::IntValue(number) => i32::try_from(number).ok(),
         Value::StringValue(text) => text.parse().ok(),
         _ => None,
     };
-    // Zero was OpenCensus's word for success, and nothing else is.
+    // In OpenCensus only 0 means success.
     let census = number(tags.remove("census.status_code"));
     let census = census.map(|code| if code == 0 { OK } else { ERROR });
     let census_message = tags.remove_text("census.status_description");
@@ -196,7 +198,7 @@ fn status(tags: &mut AttributeMap) -> Option<Status> {
 
 // === Thrift ===
 
-/// Reads spans in Thrift, one after the other.
+/// Passes each Thrift span to `take`.
 pub(super) fn thrift(
     body: &[u8],
     elements: &mut Elements,
@@ -267,7 +269,7 @@ fn endpoint(reader: &mut Reader<'_>) -> Result<Endpoint, FormatError> {
                 let address = Ipv4Addr::new(a, b, c, d);
                 endpoint.ipv4 = (!address.is_unspecified()).then_some(address.into());
             }
-            // A large port is a negative number.
+            // Ports above 32767 are encoded as negative numbers.
             (2, Kind::I16) => {
                 let [.., high, low] = reader.integer(kind)?.to_be_bytes();
                 endpoint.port = u16::from_be_bytes([high, low]);

@@ -1,5 +1,5 @@
-//! What it costs to count spans in 10,000 series: ten services with a hundred names each, and ten values of an
-//! attribute. The memory that the series take is printed first.
+//! Benchmarks span metrics with 10,000 series: 10 services, 100 span names and 10 values of one
+//! attribute. Prints the memory used by the series first.
 
 use std::{hint::black_box, io::Write, sync::Arc, time::Duration};
 
@@ -16,14 +16,14 @@ use protos::otlp::{
     trace::v1::{ResourceSpans, ScopeSpans, Span, Status},
 };
 
-/// The program's.
+/// The allocator that Corten uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const SERVICES: u64 = 10;
 const NAMES: u64 = 100;
 const ROUTES: u64 = 10;
-/// Spans in a request.
+/// Spans per request.
 const SPANS: u64 = 500;
 
 fn settings() -> Arc<Settings> {
@@ -85,7 +85,7 @@ fn span(number: u64) -> Span {
     }
 }
 
-/// Requests that together have each series once.
+/// Requests that together cover each series once.
 fn bodies() -> Vec<Vec<u8>> {
     let numbers = (0..SERVICES).flat_map(|service| {
         let starts = (0..NAMES * ROUTES).step_by(SPANS as usize);
@@ -115,7 +115,7 @@ fn bodies() -> Vec<Vec<u8>> {
     numbers.map(body).collect()
 }
 
-/// The process's resident memory, in kibibytes.
+/// Resident memory of the process, in KiB.
 fn resident() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
@@ -132,7 +132,7 @@ fn spanmetrics(criterion: &mut Criterion) {
     if let (Some(before), Some(after)) = (before, resident()) {
         let series = SERVICES * NAMES * ROUTES;
         let taken = after.saturating_sub(before);
-        let _ = writeln!(std::io::stdout(), "{series} series take {taken} KiB");
+        let _ = writeln!(std::io::stdout(), "{series} series use {taken} KiB");
     }
 
     let mut group = criterion.benchmark_group("spanmetrics");
@@ -145,7 +145,7 @@ fn spanmetrics(criterion: &mut Criterion) {
         });
     });
     group.throughput(Throughput::Elements(SERVICES * NAMES * ROUTES));
-    group.bench_function("hand on 10,000 series", |bencher| {
+    group.bench_function("flush 10,000 series", |bencher| {
         bencher.iter(|| black_box(metrics.flush(2)));
     });
     group.finish();

@@ -1,25 +1,26 @@
-//! Which attributes of spans, events and resources become labels of a series.
+//! Selects the span, event and resource attributes that become labels.
 
-/// Attributes that tell series apart.
+/// Attributes that become labels of a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dimension {
-    /// One attribute.
+    /// A single attribute.
     Named {
-        /// Its key.
+        /// The attribute key.
         name: String,
-        /// The value where it is missing; without one there is no label then.
+        /// The value to use if the attribute is missing. Without a default, the label is omitted.
         default: Option<String>,
     },
-    /// All attributes whose keys match: `*` stands for any characters, `?` for one.
+    /// All attributes whose keys match a glob, in which `*` matches any characters and `?` matches
+    /// one.
     Glob(String),
 }
 
-/// Whether `text` is what `pattern` says. Goes back to the last `*` only, so it takes at most the product
-/// of both lengths.
+/// Matches `text` against a glob. It backtracks only to the last `*`, so the time is bounded by the
+/// product of the two lengths.
 pub(crate) fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut at, mut from) = (0, 0);
-    // Behind the last `*`, and where in the text it ended at the last attempt.
+    // The pattern offset after the last `*`, and the text offset up to which that `*` has matched.
     let mut star = None;
     while from < text.len() {
         match pattern.get(at) {

@@ -1,4 +1,4 @@
-//! How often something took how long.
+//! Histograms with explicit or exponential buckets.
 
 mod exponential;
 
@@ -10,16 +10,15 @@ use protos::otlp::metrics::v1::{
 
 use crate::series::{Interval, Series};
 
-/// How values are told apart.
+/// The bucket layout of a histogram.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Buckets {
-    /// By these upper bounds, in ascending order.
+    /// Explicit upper bounds, in ascending order.
     Explicit(Vec<f64>),
-    /// By bounds that grow exponentially, as finely as so many buckets allow.
+    /// Exponential buckets, at the highest resolution that fits this many buckets.
     Exponential(usize),
 }
 
-/// Values that were observed.
 #[derive(Debug)]
 pub(crate) struct Histogram {
     count: u64,
@@ -46,12 +45,12 @@ impl Histogram {
         }
     }
 
-    /// How many values there were.
+    /// Number of observations.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    /// Counts a value, which is not negative, so many times.
+    /// Records `times` observations of a non-negative value.
     pub(crate) fn observe(&mut self, buckets: &Buckets, value: f64, times: u64) {
         self.count += times;
         self.sum += value * times as f64;
@@ -60,13 +59,13 @@ impl Histogram {
                 counts[bounds.partition_point(|bound| *bound < value)] += times;
             }
             (Counts::Exponential(counts), _) => counts.observe(value, times),
-            // It was made for the very buckets.
+            // Unreachable: the histogram was created with the same buckets.
             (Counts::Explicit(_), Buckets::Exponential(_)) => {}
         }
     }
 }
 
-/// The data of a metric.
+/// Builds the OTLP data of a histogram metric.
 pub(crate) fn data<'a>(
     buckets: &Buckets,
     temporality: AggregationTemporality,

@@ -1,4 +1,4 @@
-//! Which hosts there are spans from.
+//! Reports the hosts that spans were received from.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,10 +17,11 @@ use crate::{
 const METRIC: &str = "traces_host_info";
 const HOST: &str = "grafana.host.id";
 
-/// The scope under which Alloy sends it.
+/// The instrumentation scope that Alloy uses.
 const SCOPE: &str = "hostinfoconnector";
 
-/// The hosts since the last time. The settings are the attributes of resources that name them.
+/// The hosts seen since the last flush. The settings list the resource attributes that identify a
+/// host.
 #[derive(Debug)]
 pub struct HostInfo {
     identifiers: Arc<Vec<String>>,
@@ -78,7 +79,7 @@ mod tests {
     use crate::testing::{points, request, span};
 
     #[test]
-    fn each_host_is_named_once_an_interval() {
+    fn each_host_is_reported_once_per_interval() {
         let identifiers = Arc::new(vec!["host.id".to_owned()]);
         let mut hosts = HostInfo::new(identifiers, 0);
         for resource in [

@@ -1,4 +1,4 @@
-//! The labels of a series while a span is looked at.
+//! Builds the label set of a series from borrowed attributes.
 
 use std::{
     hash::{BuildHasher, RandomState},
@@ -17,13 +17,13 @@ use crate::{
     series::Key,
 };
 
-/// Nobody can find labels with the same hash who does not know it.
+/// A random seed, so that clients cannot construct hash collisions.
 static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
 
-/// The label that says who counts, where several do it for the same backend.
+/// The label that distinguishes instances writing to the same backend.
 pub(crate) const INSTANCE: &str = "collector.instance.id";
 
-/// Keys and values, each key once: the first one counts.
+/// Labels with unique names. The first value for a name wins.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Labels<'a>(Vec<(&'a str, AttributeValue<'a>)>);
 
@@ -32,7 +32,6 @@ impl<'a> Labels<'a> {
         self.0.len()
     }
 
-    /// Forgets what came after the first `length`.
     pub(crate) fn truncate(&mut self, length: usize) {
         self.0.truncate(length);
     }
@@ -43,7 +42,7 @@ impl<'a> Labels<'a> {
         }
     }
 
-    /// Adds attributes sorted by key, so that their order on the wire does not affect series identity.
+    /// Adds a label for each dimension, from the first source that has the attribute.
     pub(crate) fn add_sorted<'s>(&mut self, attributes: impl Iterator<Item = &'s Attribute<'a>>)
     where
         'a: 's,
@@ -65,7 +64,7 @@ impl<'a> Labels<'a> {
         self.add(name, AttributeValue::Text(text));
     }
 
-    /// Adds dimensions. Of several sources with an attribute the first counts.
+    /// Attribute order varies between clients and must not create separate series.
     pub(crate) fn extend(&mut self, dimensions: &'a [Dimension], sources: &[&[Attribute<'a>]]) {
         for dimension in dimensions {
             let mut attributes = sources.iter().flat_map(|source| source.iter());
@@ -84,7 +83,8 @@ impl<'a> Labels<'a> {
         }
     }
 
-    /// Writes what tells these labels from others. Values are compared as texts, as backends of metrics do.
+    /// Writes the identity of the label set. Values are compared as strings, as in metrics
+    /// backends.
     pub(crate) fn write_key(&self, key: &mut Vec<u8>) {
         key.clear();
         for (name, value) in &self.0 {
@@ -93,7 +93,7 @@ impl<'a> Labels<'a> {
         }
     }
 
-    /// The same where the number 1 is another value than the text `1`.
+    /// Like `write_key`, but distinguishes the number 1 from the string `"1"`.
     pub(crate) fn write_typed_key(&self, key: &mut Vec<u8>) {
         self.write_key(key);
         key.extend(self.0.iter().map(|(_, value)| match value {
@@ -108,7 +108,7 @@ impl<'a> Labels<'a> {
         }));
     }
 
-    /// What tells the series from others. `memory` is to write in.
+    /// Hashes the label set, using `memory` as a scratch buffer.
     pub(crate) fn key(&self, memory: &mut Vec<u8>) -> Key {
         self.write_key(memory);
         Key(xxh3_128_with_seed(memory, *SEED))
@@ -125,7 +125,7 @@ fn write_part(key: &mut Vec<u8>, text: &str) {
     key.extend_from_slice(text.as_bytes());
 }
 
-/// An attribute as it is sent on.
+/// Converts an attribute to its owned OTLP form.
 pub(crate) fn attribute(key: &str, value: &AttributeValue<'_>) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
@@ -134,7 +134,7 @@ pub(crate) fn attribute(key: &str, value: &AttributeValue<'_>) -> KeyValue {
     }
 }
 
-/// Nesting is bounded by the check that the request has passed.
+/// Request validation has already limited the recursion depth.
 fn any_value(value: &AttributeValue<'_>) -> AnyValue {
     let value = match value {
         AttributeValue::Empty => None,

@@ -1,8 +1,8 @@
-//! Metrics that are made of spans, log records and data points.
+//! Derives metrics from spans, log records and data points.
 //!
-//! Spans are read in place, as everything that [`protos`] reads, and counted in series that grow with what
-//! there is to tell apart and not with the spans. There is no clock here and no I/O: whoever has spans hands
-//! them over with the time, and asks for the metrics when they are due.
+//! Spans are read in place with [`protos`], and memory grows with the number of series, not of
+//! spans. This crate has no clock and does no I/O: the caller passes the current time and decides
+//! when to flush.
 
 #![warn(missing_docs)]
 
@@ -22,17 +22,17 @@ pub use histogram::Buckets;
 
 use std::sync::Arc;
 
-/// What becomes of spans in the course of time.
+/// Aggregates spans into metrics over time.
 pub trait Aggregate: Send + 'static {
-    /// What it is told to do. Whoever was told the same can go on with the state of another.
+    /// The configuration. State can be kept across a reload if the settings are equal.
     type Settings: PartialEq + Send + Sync + 'static;
 
-    /// Begins at `now`, in nanoseconds since 1970 as every time here.
+    /// Creates an empty aggregate. All times are Unix times in nanoseconds.
     fn new(settings: Arc<Self::Settings>, now: u64) -> Self;
 
-    /// Counts the spans of an encoded request, which has passed [`protos::check()`].
+    /// Aggregates the spans of an encoded request that has passed [`protos::check()`].
     fn take(&mut self, body: &[u8], now: u64);
 
-    /// The metrics at this moment as an encoded request; empty if there are none.
+    /// Returns the current metrics as an encoded request, which is empty if there are none.
     fn flush(&mut self, now: u64) -> Vec<u8>;
 }

@@ -1,6 +1,6 @@
-//! Metrics that are made of each request by itself: how many items there are, and what expressions say of them.
+//! Derives metrics from a single request, by counting items or evaluating OTTL expressions on them.
 //!
-//! Nothing is remembered from one request to the next, so sums are differences (delta).
+//! No state is kept between requests, so sums have delta temporality.
 
 use hashbrown::HashMap;
 use ottl::{Around, Client, ErrorMode, Failure, Item, Measure, Number, Report};
@@ -24,59 +24,59 @@ use crate::{
     series::{Interval, Series},
 };
 
-/// A metric to make.
+/// The definition of a derived metric.
 #[derive(Clone, Debug)]
 pub struct Definition {
-    /// Its name.
+    /// The metric name.
     pub name: String,
-    /// What it says.
+    /// The metric description.
     pub description: String,
-    /// Its unit.
+    /// The metric unit.
     pub unit: String,
-    /// Which items count, and the numbers that `kind` wants of them.
+    /// Selects the items, and computes the numbers that `kind` needs.
     pub measure: Measure,
-    /// What becomes of them.
+    /// How the numbers are aggregated.
     pub kind: Kind,
-    /// Attributes by which points are told apart.
+    /// Attributes of the data points.
     pub attributes: Vec<Wanted>,
-    /// Attributes that its resource keeps; all if there are none.
+    /// Resource attributes to keep. If empty, all are kept.
     pub resource: Vec<Wanted>,
 }
 
-/// What becomes of numbers.
+/// The aggregation of a derived metric.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
-    /// Items are counted.
+    /// Counts the items.
     Count,
-    /// The first number is added.
+    /// Sums the first number.
     Sum,
-    /// The first number is the value, until there is another.
+    /// Keeps the last value of the first number.
     Gauge,
-    /// The first number is a value, the second how often it was; once if there is none.
+    /// Observes the first number. The second, which defaults to 1, is the number of observations.
     Histogram(Buckets),
 }
 
-/// An attribute that is looked for.
+/// An attribute to copy to the derived metric.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wanted {
-    /// Its key.
+    /// The attribute key.
     pub key: String,
-    /// Its value where there is none.
+    /// The value to use if the attribute is missing.
     pub default: Option<Value>,
-    /// Whether items without it count, too.
+    /// Whether items without the attribute are still counted.
     pub is_optional: bool,
 }
 
-/// The value of an attribute where there is none.
+/// The default value of an attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// A text.
+    /// A string.
     Text(String),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// A number.
+    /// A floating-point number.
     Double(f64),
-    /// Yes or no.
+    /// A boolean.
     Bool(bool),
 }
 
@@ -91,31 +91,31 @@ impl Value {
     }
 }
 
-/// How metrics are made.
+/// Settings for [`derive()`].
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// What there is to make.
+    /// The metrics to derive.
     pub definitions: Vec<Definition>,
-    /// The scope of the metrics.
+    /// The instrumentation scope of the metrics.
     pub scope: &'static str,
-    /// Whether an attribute that an item does not have is looked for in its scope and its resource.
+    /// Whether attribute lookups fall back to the item's scope and resource.
     pub looks_around: bool,
-    /// Whether points have the times of the items, and not that of the request.
+    /// Whether data points use the timestamps of the items instead of the time of the request.
     pub keeps_times: bool,
-    /// Attributes that every resource gets.
+    /// Attributes added to every resource.
     pub added: Vec<(String, String)>,
-    /// What happens when an expression fails.
+    /// How expression errors are handled.
     pub mode: ErrorMode,
 }
 
-/// What was found of one series.
+/// The accumulated state of one series.
 struct Point {
     series: Series<Histogram>,
     number: Option<Number>,
     times: Option<[u64; 2]>,
 }
 
-/// Points by what tells them apart, in the order in which they came.
+/// Data points indexed by their attributes, in insertion order.
 #[derive(Default)]
 struct Points {
     places: HashMap<Vec<u8>, usize>,
@@ -128,11 +128,11 @@ struct Group {
     metrics: Vec<Points>,
 }
 
-/// Makes metrics of an encoded request, which has passed [`protos::check()`]: an encoded request, and how many points it
-/// has.
+/// Derives metrics from an encoded request that has passed [`protos::check()`]. Returns an encoded
+/// request and its number of data points.
 ///
 /// # Errors
-/// With [`ErrorMode::Propagate`], the first failure.
+/// With [`ErrorMode::Propagate`], returns the first expression error.
 pub fn derive(
     settings: &Settings,
     signal: Signal,
@@ -143,7 +143,7 @@ pub fn derive(
 ) -> Result<(Vec<u8>, u64), Failure> {
     let measures = settings.definitions.iter().map(|one| one.measure.clone());
     let measures: Vec<Measure> = measures.collect();
-    // Definitions of the same metric add to the same points.
+    // Definitions of the same metric share their data points.
     let places = settings.definitions.iter().map(|one| {
         let mut all = settings.definitions.iter();
         all.position(|other| other.is_metric_of(one))
@@ -226,7 +226,7 @@ pub fn derive(
     Ok((request.encode_to_vec(), count))
 }
 
-/// The attributes of a point; nothing if one is missing.
+/// Returns the attributes of a data point, or `None` if a required one is missing.
 fn labels<'a>(wanted: &'a [Wanted], item: Item<'a>, looks_around: bool) -> Option<Labels<'a>> {
     let mut labels = Labels::default();
     for wanted in wanted {

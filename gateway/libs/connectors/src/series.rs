@@ -1,4 +1,4 @@
-//! Series that are counted by their labels.
+//! Tables of series, keyed by label set.
 
 use hashbrown::HashMap;
 use protos::{
@@ -15,28 +15,28 @@ use protos::{
 
 use crate::labels::{Labels, attribute};
 
-/// Series at most, of all metrics of one connector and tenant together: about a kilobyte each. What comes
-/// beyond is counted as if `aggregation_cardinality_limit` were reached.
+/// Maximum number of series per connector and tenant, at about 1 KiB each. Beyond it, spans go to
+/// the overflow series, as with `aggregation_cardinality_limit`.
 pub(crate) const SERIES_MAX: usize = 1_000_000;
 
-/// The label of the series that counts for those that there is no room for.
+/// The label of the overflow series.
 const OVERFLOW: &str = "otel.metric.overflow";
 
-/// Where that series is.
+/// The key of the overflow series.
 const OVERFLOW_KEY: Key = Key(0);
 
-/// Backends of metrics have times in milliseconds.
+/// Metrics backends store timestamps in milliseconds.
 const MILLISECOND: u64 = 1_000_000;
 
-/// What tells a series from others: a hash of its labels, so long that no two are alike. To compare the labels
-/// themselves would fetch them from memory with every span.
+/// A hash of a label set, wide enough to rule out collisions. Comparing the labels themselves would
+/// cost a cache miss per span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key(pub(crate) u128);
 
-/// The time that points are about.
+/// The time range that data points cover.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Interval {
-    /// Since when all series are counted; none if each has a start of its own.
+    /// The start time of all series, or `None` if each uses its own.
     pub(crate) since: Option<u64>,
     pub(crate) now: u64,
 }
@@ -47,22 +47,20 @@ impl Interval {
     }
 }
 
-/// One series.
 #[derive(Debug)]
 pub(crate) struct Series<V> {
     pub(crate) attributes: Vec<KeyValue>,
-    /// When it began.
+    /// When the series was created.
     pub(crate) start: u64,
-    /// When something was counted the last time.
+    /// When the series was last updated.
     pub(crate) seen: u64,
-    /// Whether it was never sent.
+    /// Whether the series has never been flushed.
     is_new: bool,
     exemplars: Vec<Exemplar>,
     pub(crate) value: V,
 }
 
 impl<V> Series<V> {
-    /// A series that begins now.
     pub(crate) fn new(attributes: Vec<KeyValue>, now: u64, value: V) -> Self {
         Self {
             attributes,
@@ -74,7 +72,7 @@ impl<V> Series<V> {
         }
     }
 
-    /// Keeps a span as an example of a value, if there is room and it can be found again.
+    /// Records the span as an exemplar, unless the limit is reached or it has no trace ID.
     pub(crate) fn exemplify(&mut self, span: Span<'_>, value: f64, max: usize) {
         if self.exemplars.len() < max && span.trace_id().iter().any(|byte| *byte != 0) {
             self.exemplars.push(Exemplar {
@@ -86,7 +84,7 @@ impl<V> Series<V> {
         }
     }
 
-    /// The examples since the last time.
+    /// Removes and returns the exemplars recorded since the last flush.
     pub(crate) fn exemplars(&mut self, now: u64) -> Vec<Exemplar> {
         let mut exemplars = std::mem::take(&mut self.exemplars);
         for exemplar in &mut exemplars {
@@ -106,18 +104,18 @@ impl<V> Default for Table<V> {
     }
 }
 
-/// How many series there may still be.
+/// Cardinality limits.
 #[derive(Debug)]
 pub(crate) struct Room {
-    /// In each table; 0 is no bound.
+    /// Maximum number of series per table, or 0 for no limit.
     pub(crate) table: usize,
-    /// In all of them together.
+    /// Remaining number of series across all tables.
     pub(crate) left: usize,
 }
 
 impl<V> Table<V> {
-    /// The series with these labels, or the one for all others if there is no room for it. `key` is that
-    /// of the labels: several tables can be asked with one.
+    /// Returns the series with these labels, or the overflow series if a limit is reached. `key` is
+    /// the hash of `labels`; callers compute it once for several tables.
     pub(crate) fn series(
         &mut self,
         labels: &Labels<'_>,
@@ -150,14 +148,14 @@ impl<V> Table<V> {
         self.0.len()
     }
 
-    /// Forgets series of which nothing came since.
+    /// Removes series that were not updated after `since`.
     pub(crate) fn expire(&mut self, since: u64) {
         self.0.retain(|_, series| series.seen > since);
     }
 }
 
 impl Table<u64> {
-    /// The data of a metric that counts.
+    /// Builds the OTLP data of a counter.
     pub(crate) fn sum(&mut self, temporality: AggregationTemporality, interval: Interval) -> Data {
         let mut data_points = Vec::with_capacity(self.0.len());
         for series in self.0.values_mut() {
@@ -168,8 +166,8 @@ impl Table<u64> {
                 value: Some(number_data_point::Value::AsInt(count as i64)),
                 ..NumberDataPoint::default()
             };
-            // Prometheus sees how much a counter has risen, and not what it begins with: without a zero in
-            // front the first error of its kind would raise no alert.
+            // Prometheus only sees increases of a counter. Without an initial zero, the first error
+            // of a kind would not fire an alert.
             let is_new = std::mem::take(&mut series.is_new) && interval.since.is_none();
             if is_new && interval.now / MILLISECOND > series.start / MILLISECOND {
                 data_points.push(point(series.start, 0));
@@ -188,7 +186,7 @@ impl Table<u64> {
     }
 }
 
-/// A request with metrics that are of no resource.
+/// Encodes metrics as a request with an empty resource.
 pub(crate) fn request(scope: &str, metrics: Vec<Metric>) -> Vec<u8> {
     let scope = InstrumentationScope {
         name: scope.to_owned(),

@@ -1,7 +1,7 @@
-//! Which services call which, how often, and how long that takes.
+//! Derives request counts and latencies between services from spans.
 //!
-//! A request has two spans: that of who calls and, as its child, that of who is called. Whichever comes
-//! first waits for the other one, though not for long and not without a bound.
+//! A request consists of a client span and its child server span. Whichever arrives first waits for
+//! the other, limited in both time and number.
 
 mod edge;
 #[cfg(test)]
@@ -24,40 +24,40 @@ use crate::{
 };
 use edge::{DATABASE, Edge, Key, MESSAGING, Side, VIRTUAL, first, key};
 
-/// The attribute that a resource must have so that its spans are looked at.
+/// Spans are ignored unless their resource has this attribute.
 const SERVICE_NAME: &str = "service.name";
 
-/// The scope under which the Collector sends these metrics.
+/// The instrumentation scope that the Collector uses.
 const SCOPE: &str = "traces_service_graph";
 
-/// How long a series is sent when nothing comes for it.
+/// How long an idle series is still reported.
 const SERIES_EXPIRATION: Duration = Duration::from_secs(15 * 60);
 
-/// Who calls a service if nobody says so: mostly a browser.
+/// The client name for a root server span, which usually comes from a browser.
 const USER: &str = "user";
 
-/// Who is called if neither a span nor an attribute says so.
+/// The server name if no span or attribute identifies it.
 const UNKNOWN: &str = "unknown";
 
-/// How requests are recognised and counted.
+/// Settings of a [`ServiceGraph`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// Attributes of both spans that become labels.
+    /// Attributes of either span that become labels.
     pub dimensions: Vec<String>,
-    /// Attributes that name a database, the best first. It has no span of its own.
+    /// Attributes that name a database, in order of preference. A database emits no span.
     pub database_names: Vec<String>,
-    /// Attributes that name who is called where that has no span, the best first. Without one of these
-    /// requests with a single span are not counted.
+    /// Attributes that name an uninstrumented peer, in order of preference. If empty, requests with
+    /// only one span are not counted.
     pub peers: Vec<String>,
-    /// Whether a label says which side has no span.
+    /// Whether to add a label that identifies the side without a span.
     pub has_virtual_label: bool,
-    /// How durations in seconds are told apart.
+    /// Latency buckets, in seconds.
     pub buckets: Buckets,
-    /// Spans that may wait for their other one.
+    /// Maximum number of spans waiting to be paired.
     pub waiting_max: usize,
-    /// How long they do.
+    /// How long a span waits to be paired.
     pub wait: Duration,
-    /// Who counts, as a label; needed where several do it for the same backend.
+    /// The value of the label that distinguishes instances writing to the same backend.
     pub instance: Option<String>,
 }
 
@@ -66,9 +66,9 @@ pub struct Settings {
 pub struct ServiceGraph {
     settings: Arc<Settings>,
     edges: HashMap<Key, Edge>,
-    /// What waits, in the order in which it came.
+    /// Pending edges in arrival order.
     order: BTreeMap<u64, Key>,
-    /// How many have waited.
+    /// The last sequence number given to a pending edge.
     number: u64,
     requests: Table<u64>,
     failed: Table<u64>,
@@ -157,7 +157,7 @@ impl Aggregate for ServiceGraph {
 }
 
 impl ServiceGraph {
-    /// Looks at a span, which may complete a request.
+    /// Processes a span, which may complete an edge.
     fn span(&mut self, service: &str, resource: &[Attribute<'_>], span: Span<'_>, now: u64) {
         let (is_client, connection) = match span.kind() {
             2 => (false, ""),
@@ -204,7 +204,7 @@ impl ServiceGraph {
         }
     }
 
-    /// Keeps one side until the other comes, if there is room.
+    /// Stores an incomplete edge, or counts it as dropped if the store is full.
     fn wait(&mut self, key: Key, mut edge: Edge, now: u64) {
         if self.edges.len() >= self.settings.waiting_max {
             let instance = self.settings.instance.as_deref();
@@ -230,7 +230,7 @@ impl ServiceGraph {
         Some(edge)
     }
 
-    /// Gives up what has waited long enough.
+    /// Expires edges that have waited too long.
     fn expire(&mut self, now: u64) {
         let wait = self.settings.wait.as_nanos() as u64;
         while let Some((_, key)) = self.order.first_key_value() {
@@ -241,13 +241,13 @@ impl ServiceGraph {
             }
             match self.remove(&key) {
                 Some(edge) => self.give_up(edge, now),
-                // What is in the one is in the other.
+                // Unreachable: `order` and `edges` hold the same keys.
                 None => return,
             }
         }
     }
 
-    /// The other side has no span: it is named by what is known of it, if that is wanted.
+    /// Counts an unpaired edge and, if configured, completes it with a virtual node.
     fn give_up(&mut self, mut edge: Edge, now: u64) {
         let instance = self.settings.instance.as_deref();
         let (labels, room) = (edge.labels(instance), &mut self.room);
@@ -269,7 +269,7 @@ impl ServiceGraph {
                 edge.client = Some(Side::silent(USER.to_owned(), 0.0));
                 self.count(&edge, "client", now);
             }
-            // It has a caller, whose span went elsewhere or was lost.
+            // The client span exists, but was lost or sent elsewhere.
             _ => {}
         }
     }

@@ -1,4 +1,4 @@
-//! How many spans of which kind there are, how many of them failed, and how long they took.
+//! Derives request, error and duration (RED) metrics from spans.
 
 mod resource;
 mod sampled;
@@ -24,16 +24,16 @@ use resource::{Counted, Resource};
 use settings::SERVICE_NAME;
 pub use settings::{DEFAULT_DIMENSIONS, Settings, Unit};
 
-/// The resource of all that there is no room for. No attributes have this key.
+/// The key of the overflow resource. No attribute set encodes to it.
 const OTHERS: &[u8] = &[0];
 
-/// Counts spans.
+/// Aggregates spans into metrics.
 #[derive(Debug)]
 pub struct SpanMetrics {
     settings: Arc<Settings>,
     resources: HashMap<Vec<u8>, Resource>,
     room: Room,
-    /// When metrics were last asked for.
+    /// Time of the last flush.
     flushed: u64,
 }
 
@@ -109,7 +109,7 @@ impl Aggregate for SpanMetrics {
 }
 
 impl SpanMetrics {
-    /// Writes what tells a resource from others, or that it is one of those that there is no room for.
+    /// Writes the key of a resource, or the overflow key if the series limit is reached.
     fn write_key(&self, attributes: &[Attribute<'_>], key: &mut Vec<u8>) {
         let keys = &self.settings.resource_keys;
         let counts = |it: &&Attribute<'_>| keys.is_empty() || keys.iter().any(|key| key == it.key);
@@ -121,7 +121,8 @@ impl SpanMetrics {
         }
     }
 
-    /// Forgets what has expired, and of too many resources those that were quiet the longest.
+    /// Removes expired series and resources, then evicts the least recently seen resources over the
+    /// limit.
     fn forget(&mut self, now: u64) {
         let expiration = self.settings.series_expiration.as_nanos() as u64;
         if let Some(since) = now.checked_sub(expiration).filter(|_| expiration > 0) {

@@ -1,4 +1,4 @@
-//! For tests: requests with spans, and what is in metrics.
+//! Test helpers that build trace requests and inspect metrics.
 
 use std::collections::BTreeMap;
 
@@ -83,8 +83,8 @@ pub(crate) fn labels(attributes: &[KeyValue]) -> String {
     labels.join(" ")
 }
 
-/// The last values of all points, by resource, metric and labels: what was counted, and in a histogram the
-/// counts of the buckets behind that.
+/// The last value of each series, keyed by resource, metric and labels. A histogram's count is
+/// followed by its bucket counts.
 pub(crate) fn points(body: &[u8]) -> BTreeMap<String, Vec<u64>> {
     let mut points = BTreeMap::new();
     for of_resource in decode(body) {

@@ -1,7 +1,7 @@
-//! What statements and conditions cost: six of them on each log record, which set, rename and delete two
-//! attributes each, and a filter that drops half of the records by severity and an attribute.
+//! Benchmarks six statements that set, rename and delete two attributes each, and a filter that
+//! drops half of the records by severity and an attribute.
 //!
-//! The body is 512 log records of about 300 bytes, with the attributes that SDKs send.
+//! The request holds 512 log records of about 300 bytes, with typical SDK attributes.
 
 use std::hint::black_box;
 
@@ -14,11 +14,11 @@ use protos::otlp::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use protos::otlp::{ExportLogsServiceRequest, Message};
 use regex::Regex;
 
-/// The program's.
+/// The allocator that Corten uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Log records in the body.
+/// Log records per request.
 const RECORDS: u64 = 512;
 
 fn compile(pattern: &str) -> Result<Regex, String> {
@@ -95,14 +95,14 @@ fn statements(criterion: &mut Criterion) {
     let level = Some(Level::Log);
     let mode = ErrorMode::Propagate;
     let statements = Statements::new(Signal::Logs, level, &texts, &none, mode, compile)
-        .expect("the statements are right");
+        .expect("valid statements");
     group.bench_function("set, rename and delete two attributes", |bencher| {
         bencher.iter(|| statements.apply(black_box(&body), &client, &mut |_, _| {}));
     });
 
     let text = r#"severity_number < SEVERITY_NUMBER_WARN and attributes["env"] == "test""#;
-    let conditions = Conditions::new(Signal::Logs, Level::Log, &[text], compile)
-        .expect("the condition is right");
+    let conditions =
+        Conditions::new(Signal::Logs, Level::Log, &[text], compile).expect("valid condition");
     let filter = Filter::new(Signal::Logs, mode, vec![conditions]);
     group.bench_function("drop half by severity and an attribute", |bencher| {
         bencher.iter(|| filter.remove(black_box(&body), &client, &mut |_, _| {}));

@@ -1,14 +1,14 @@
-//! The present time.
+//! The clock that OTTL functions read.
 
 use std::sync::OnceLock;
 
 use jiff::Timestamp;
 
-/// Whom functions ask instead of the machine.
+/// Overrides the system clock.
 static CLOCK: OnceLock<fn() -> Timestamp> = OnceLock::new();
 
-/// Lets functions ask this clock for the present time, and not the machine's: for programs that try statements out
-/// at another time. The first one stays.
+/// Replaces the system clock, so that statements can be tested at a simulated time. Only the first
+/// call has an effect.
 pub fn tell_time_by(clock: fn() -> Timestamp) {
     let _ = CLOCK.set(clock);
 }

@@ -1,4 +1,4 @@
-//! Values as functions want them: of one kind, or of whatever kind can become it.
+//! Type checks and conversions for function arguments.
 
 use std::borrow::Cow;
 
@@ -66,7 +66,8 @@ pub(crate) fn list<'v>(value: Value<'v>) -> Result<Vec<Value<'v>>, Failure> {
     }
 }
 
-/// The value as a text; none if it is nothing. Bytes are in hexadecimal, what has parts is JSON.
+/// Converts a value to a string, or nil to `None`. Bytes become hexadecimal; lists and maps become
+/// JSON.
 pub(crate) fn text_like<'v>(value: Value<'v>) -> Result<Option<Cow<'v, str>>, Failure> {
     Ok(Some(match value {
         Value::Nil => return Ok(None),
@@ -79,7 +80,7 @@ pub(crate) fn text_like<'v>(value: Value<'v>) -> Result<Option<Cow<'v, str>>, Fa
             format!("[{}]", bytes.join(",")).into()
         }
         value @ (Value::List(_) | Value::Map(_)) => {
-            // As Go writes JSON that may stand in a web page.
+            // Go's JSON encoder escapes HTML characters.
             let json = value.shown()?;
             let json = json.replace('<', "\\u003c").replace('>', "\\u003e");
             json.replace('&', "\\u0026").into()
@@ -88,7 +89,7 @@ pub(crate) fn text_like<'v>(value: Value<'v>) -> Result<Option<Cow<'v, str>>, Fa
     }))
 }
 
-/// The value as a whole number; none if it is nothing, or a text that is no number.
+/// Converts a value to an integer. Returns `None` for nil and for a non-numeric string.
 pub(crate) fn int_like(value: &Value<'_>) -> Result<Option<i64>, Failure> {
     Ok(match value {
         Value::Nil => None,
@@ -107,7 +108,7 @@ pub(crate) fn double_like(value: &Value<'_>) -> Result<Option<f64>, Failure> {
         Value::Int(number) => Some(*number as f64),
         Value::Text(text) => Some(
             text.parse()
-                .map_err(|_| Failure::new(format!("{text:?} is no number")))?,
+                .map_err(|_| Failure::new(format!("{text:?} is not a number")))?,
         ),
         Value::Bool(value) => Some(u8::from(*value).into()),
         other => return Err(unsupported(other)),
@@ -123,13 +124,13 @@ pub(crate) fn boolean_like(value: &Value<'_>) -> Result<Option<bool>, Failure> {
         Value::Text(text) => match &**text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-            _ => return Err(Failure::new(format!("{text:?} is neither true nor false"))),
+            _ => return Err(Failure::new(format!("{text:?} is not a boolean"))),
         },
         other => return Err(unsupported(other)),
     })
 }
 
-/// The value as bytes, numbers with the highest byte first. Nothing is no bytes.
+/// Converts a value to bytes. Numbers are big-endian, and nil is empty.
 pub(crate) fn bytes_like<'v>(value: Value<'v>) -> Result<Cow<'v, [u8]>, Failure> {
     Ok(match value {
         Value::Nil => Cow::default(),

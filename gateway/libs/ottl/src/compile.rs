@@ -1,5 +1,5 @@
-//! From a statement as it is written to one that runs: names are looked up, and what is written down is
-//! checked, once.
+//! Compiles syntax trees to executable statements. Names are resolved and literals are checked
+//! once, at load time.
 
 mod arguments;
 mod infer;
@@ -15,7 +15,7 @@ use crate::{Error, Failure, Value, math, parser};
 
 pub(crate) use infer::{belongs, infer};
 
-/// An editor with its condition.
+/// An editor call and its `where` condition.
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
     pub(crate) text: String,
@@ -23,7 +23,7 @@ pub(crate) struct Statement {
     pub(crate) editor: Call,
 }
 
-/// What a statement or condition is read for.
+/// The environment that a statement or condition is compiled for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
     pub(crate) level: Level,
@@ -39,7 +39,7 @@ impl Target {
         let Node::Call(call) = &editor.node else {
             return Err(Error::new(
                 editor.at,
-                "expected an editor, as set(name, \"value\")",
+                "expected an editor call, such as set(name, \"value\")",
             ));
         };
         if call
@@ -66,7 +66,7 @@ impl Target {
         self.compiler().condition(&parser::expression(text)?)
     }
 
-    /// An expression by itself.
+    /// Compiles a value expression.
     pub(crate) fn value(self, text: &str) -> Result<Expr, Error> {
         self.compiler().value(&parser::expression(text)?)
     }
@@ -80,7 +80,7 @@ impl Target {
 }
 
 impl Statement {
-    /// Applies the editor to the present item, if that meets the condition.
+    /// Runs the editor on the current item if it meets the condition.
     pub(crate) fn apply(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let is_met = match &self.condition {
             Condition::Always(is_met) => *is_met,
@@ -95,11 +95,11 @@ impl Statement {
 
 struct Compiler {
     target: Target,
-    /// The parameters of the lambdas around the present expression.
+    /// Parameter names of the enclosing lambdas.
     locals: Vec<Vec<String>>,
 }
 
-/// The names that stand for numbers, by what they are about.
+/// The enum symbols available in a context.
 fn symbols(level: Level) -> Vec<(&'static str, i64)> {
     match level {
         Level::Log => SEVERITIES.iter().copied().zip(0..).collect(),
@@ -174,7 +174,7 @@ const TYPES: &[&str] = &[
 ];
 const FLAGS: &[&str] = &["FLAG_NONE", "FLAG_NO_RECORDED_VALUE"];
 
-/// A message with the name that was probably meant.
+/// Formats an error for an unknown name, with a suggestion if there is one.
 fn unknown(what: &str, name: &str, meant: Option<&str>) -> String {
     match meant {
         Some(meant) => format!("{what} {name}, did you mean {meant}?"),
@@ -192,7 +192,7 @@ impl Compiler {
         self.locals.iter().flatten().any(|local| local == name)
     }
 
-    /// What gives a value.
+    /// Compiles an expression that yields a value.
     fn value(&mut self, expression: &Expression) -> Result<Expr, Error> {
         let at = expression.at;
         let literal = match &expression.node {
@@ -252,7 +252,7 @@ impl Compiler {
                 });
             }
             Node::Lambda(..) => {
-                return Err(Error::new(at, "no function takes a lambda here"));
+                return Err(Error::new(at, "a lambda is not allowed here"));
             }
             Node::Compare(..) | Node::Not(_) | Node::All(_) | Node::Any(_) => {
                 return Err(Error::new(at, "expected a value, found a condition"));
@@ -261,7 +261,7 @@ impl Compiler {
         Ok(Expr::Literal(literal))
     }
 
-    /// A value that one can calculate with.
+    /// Compiles an operand of an arithmetic expression.
     fn number(&mut self, expression: &Expression) -> Result<Expr, Error> {
         match &expression.node {
             Node::Nil
@@ -270,7 +270,7 @@ impl Compiler {
             | Node::Bytes(_)
             | Node::List(_)
             | Node::Map(_) => {
-                let message = format!("cannot calculate with {expression}");
+                let message = format!("{expression} is not a valid arithmetic operand");
                 Err(Error::new(expression.at, message))
             }
             _ => self.value(expression),
@@ -285,14 +285,14 @@ impl Compiler {
                 .map(|path| Expr::Path(Box::new(path)));
         }
         if segments.len() > 1 {
-            let message = format!("{name} is a parameter: its parts are picked with [\"key\"]");
+            let message = format!("{name} is a lambda parameter; access its fields with [\"key\"]");
             return Err(Error::new(at, message));
         }
         let keys = self.keys(&segments[0].keys)?;
         Ok(Expr::Local(name.clone(), keys))
     }
 
-    /// A path that leads to telemetry.
+    /// Compiles a path to a telemetry field.
     fn place(&mut self, at: usize, segments: &[Segment]) -> Result<Path, Error> {
         let place = resolve(self.target.level, self.target.names, at, segments)?;
         let last = segments.last().map_or(&[][..], |segment| &segment.keys);
@@ -307,7 +307,7 @@ impl Compiler {
                 Expr::Literal(Value::Int(index)) => Key::Index(index),
                 Expr::Literal(other) => {
                     let kind = other.type_name();
-                    let message = format!("a key is a string or an int, not a {kind}");
+                    let message = format!("a key must be a string or an int, got {kind}");
                     return Err(Error::new(key.at, message));
                 }
                 value => Key::Value(value),
@@ -353,7 +353,7 @@ impl Compiler {
         })
     }
 
-    /// What is true or false.
+    /// Compiles a boolean expression.
     fn condition(&mut self, expression: &Expression) -> Result<Condition, Error> {
         let at = expression.at;
         Ok(match &expression.node {
@@ -400,7 +400,7 @@ impl Compiler {
             },
             Node::Call(call) => Condition::Call(Box::new(self.converter(at, call)?)),
             _ => {
-                let message = "expected a comparison, or a converter that gives true or false";
+                let message = "expected a comparison or a converter that returns a boolean";
                 return Err(Error::new(at, message));
             }
         })
@@ -411,7 +411,7 @@ impl Compiler {
     }
 }
 
-/// A list that is always the same is a literal.
+/// Folds a list of literals into one literal.
 fn fold_list(values: Vec<Expr>) -> Expr {
     let literals = values.iter().map(|value| value.literal().cloned());
     match literals.collect::<Option<Vec<_>>>() {

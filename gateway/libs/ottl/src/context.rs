@@ -1,4 +1,4 @@
-//! The item that statements are applied to, with what it is in.
+//! The item that statements run on, and its enclosing messages.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -10,29 +10,29 @@ use crate::Failure;
 use crate::record::Record;
 use crate::value::Map;
 
-/// What statements are about.
+/// An OTTL context: the kind of item that statements run on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
-    /// The sender of telemetry.
+    /// A resource.
     Resource,
-    /// The part of it that has made the telemetry.
+    /// An instrumentation scope.
     Scope,
     /// A log record.
     Log,
     /// A span.
     Span,
-    /// An event in a span.
+    /// A span event.
     SpanEvent,
     /// A metric.
     Metric,
     /// A data point of a metric.
     DataPoint,
-    /// An example that a data point has.
+    /// An exemplar of a data point.
     Exemplar,
 }
 
 impl Level {
-    /// Every level, from the outermost.
+    /// All contexts, outermost first.
     pub const ALL: [Self; 8] = [
         Self::Resource,
         Self::Scope,
@@ -44,7 +44,7 @@ impl Level {
         Self::Exemplar,
     ];
 
-    /// The name in statements and configurations.
+    /// The name used in statements and configurations.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Resource => "resource",
@@ -59,18 +59,18 @@ impl Level {
     }
 }
 
-/// A message that paths lead into.
+/// A message that paths can refer to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// `ResourceLogs` and its like, without the resource and the scopes.
+    /// `ResourceLogs`, `ResourceMetrics` or `ResourceSpans`, without its resource and scopes.
     ResourceEntry,
     Resource,
-    /// `ScopeLogs` and its like, without the scope and the items.
+    /// `ScopeLogs`, `ScopeMetrics` or `ScopeSpans`, without its scope and items.
     ScopeEntry,
     Scope,
     /// A log record, a span or a metric.
     Item,
-    /// The data of a metric, a `Gauge` and its like, which counts instead of that in the item.
+    /// The data of a metric, such as a `Gauge`. It supersedes the copy in the item.
     Data,
     /// A span event or a data point.
     Part,
@@ -79,33 +79,33 @@ pub(crate) enum Frame {
 
 const FRAMES: usize = 8;
 
-/// Who has sent a request, for the paths of the `otelcol` context.
+/// The sender of a request, exposed by the `otelcol` paths.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
-    /// The address.
+    /// The client's IP address.
     pub address: Option<IpAddr>,
-    /// Headers that the receiver has kept.
+    /// Request headers that the receiver retained.
     pub metadata: Vec<(String, Vec<String>)>,
-    /// What the receiver's authentication has found out.
+    /// Attributes set by the receiver's authenticator.
     pub auth: Vec<(String, String)>,
 }
 
-/// The messages around the present item.
+/// The current item and its enclosing messages.
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     frames: [Record<'a>; FRAMES],
-    /// The kind of the present metric.
+    /// The type of the current metric.
     pub(crate) kind: Option<MetricKind>,
-    /// The number of the present span event.
+    /// The index of the current span event.
     pub(crate) index: Option<i64>,
-    /// What statements remember while they are applied to one item.
+    /// The `cache` map, which is reset for each item.
     pub(crate) cache: Map<'static>,
-    /// Metrics that statements have added to the present scope.
+    /// Metrics that statements have added to the current scope.
     pub(crate) added: VecDeque<Vec<u8>>,
     /// How many more metrics may be added to the current scope.
     pub(crate) addable: usize,
     pub(crate) client: &'a Client,
-    /// To encode values in that are put somewhere else.
+    /// Scratch buffer for encoding values.
     pub(crate) memory: Vec<u8>,
 }
 
@@ -131,14 +131,14 @@ impl<'a> Context<'a> {
         &mut self.frames[frame as usize]
     }
 
-    /// The present metric, decoded.
+    /// Decodes the current metric.
     pub(crate) fn metric(&self) -> Result<Metric, Failure> {
         let mut bytes = Vec::new();
         self.write_metric(&mut bytes);
         Metric::decode(&*bytes).map_err(|error| Failure::new(format!("malformed metric: {error}")))
     }
 
-    /// Puts another metric in the place of the present one.
+    /// Replaces the current metric.
     pub(crate) fn set_metric(&mut self, metric: &Metric) {
         let bytes = Cow::Owned(metric.encode_to_vec());
         let data = data_of(&bytes);
@@ -150,7 +150,7 @@ impl<'a> Context<'a> {
         item.touch();
     }
 
-    /// Appends the present metric.
+    /// Appends the encoded current metric to `out`.
     pub(crate) fn write_metric(&self, out: &mut Vec<u8>) {
         let item = self.frame(Frame::Item);
         let is_data = |field: u32| MetricKind::from_field(field).is_some();
@@ -163,7 +163,8 @@ impl<'a> Context<'a> {
     }
 }
 
-/// The kind of an encoded metric, and the message of that kind. Of several the last one counts.
+/// Returns the type and data of an encoded metric. If there are several data fields, the last one
+/// wins.
 pub(crate) fn data_of<'a>(metric: &Cow<'a, [u8]>) -> Option<(MetricKind, Cow<'a, [u8]>)> {
     let data = Fields::new(metric).filter_map(|field| {
         let kind = MetricKind::from_field(field.number)?;
@@ -173,7 +174,7 @@ pub(crate) fn data_of<'a>(metric: &Cow<'a, [u8]>) -> Option<(MetricKind, Cow<'a,
         .map(|(kind, bytes)| (kind, crate::record::part_of(metric, bytes)))
 }
 
-/// The field of a metric with the data of a kind.
+/// The number of the `Metric` field that holds data of this type.
 pub(crate) const fn data_field(kind: MetricKind) -> u32 {
     match kind {
         MetricKind::Gauge => 5,

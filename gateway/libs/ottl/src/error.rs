@@ -1,15 +1,15 @@
-//! What can be wrong with a statement when it is read, and when it runs.
+//! Compile-time and run-time errors.
 
 use std::borrow::Cow;
 use std::fmt;
 
-/// What is wrong with a statement or condition, and where.
+/// A statement or condition is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message} at byte {offset}")]
 pub struct Error {
-    /// The byte at which the part begins that is wrong.
+    /// Byte offset of the error in the source.
     pub offset: usize,
-    /// What is wrong with it.
+    /// The error message.
     pub message: String,
 }
 
@@ -21,15 +21,15 @@ impl Error {
         }
     }
 
-    /// The column of the wrong part in `text`, which is what was read: 1 for the first character.
+    /// The 1-based column of the error in the source `text`.
     pub fn column(&self, text: &str) -> usize {
         let before = text.char_indices().take_while(|(at, _)| *at < self.offset);
         before.count() + 1
     }
 
-    /// The error with its column and what stands there.
+    /// Formats the error with its column and an excerpt of the source `text`.
     pub fn explain(&self, text: &str) -> String {
-        /// Characters of the text that are shown from the wrong part on.
+        /// Length of the excerpt, in characters.
         const SHOWN: usize = 32;
         let rest = text.get(self.offset..).unwrap_or_default();
         let mut shown: String = rest.chars().take(SHOWN).collect();
@@ -37,14 +37,14 @@ impl Error {
             shown.push('…');
         }
         let place = match shown.is_empty() {
-            true => "at its end".to_owned(),
+            true => "at the end of the input".to_owned(),
             false => format!("at column {}, `{shown}`", self.column(text)),
         };
         format!("{}, {place}", self.message)
     }
 }
 
-/// Why a statement could not be applied to an item.
+/// A statement or condition failed on an item.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Failure(Cow<'static, str>);
@@ -54,13 +54,13 @@ impl Failure {
         Self(message.into())
     }
 
-    /// The same with what was tried in front of it.
+    /// Prefixes the message with context.
     pub(crate) fn within(self, what: impl fmt::Display) -> Self {
         Self(format!("{what}: {self}").into())
     }
 }
 
-/// The name that is most like `given`, if one is so like it that it can be meant.
+/// Returns the name most similar to `given`, if it is close enough to be a typo.
 pub(crate) fn nearest<'n>(
     given: &str,
     names: impl IntoIterator<Item = &'n str>,
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_name_is_found() {
+    fn similar_names_are_suggested() {
         let names = ["IsMatch", "IsMap", "ParseJSON", "Len"];
         for (given, expected) in [
             ("IsMach", Some("IsMatch")),

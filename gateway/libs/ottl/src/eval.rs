@@ -1,4 +1,4 @@
-//! Compiled expressions, and what they give for an item.
+//! Compiled expressions and their evaluation.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use crate::tree::{Comparison, Operator};
 use crate::value::{Map, compare};
 use crate::{Failure, Value, math};
 
-/// What gives a value.
+/// An expression that yields a value.
 #[derive(Clone, Debug)]
 pub(crate) enum Expr {
     Literal(Value<'static>),
@@ -19,12 +19,12 @@ pub(crate) enum Expr {
     Map(Vec<(String, Self)>),
     Math(Operator, Box<(Self, Self)>),
     Minus(Box<Self>),
-    /// A parameter of a lambda, with what is picked of it.
+    /// A lambda parameter and the keys that index it.
     Local(String, Vec<Key>),
     Condition(Box<Condition>),
 }
 
-/// What is true or false.
+/// A boolean expression.
 #[derive(Clone, Debug)]
 pub(crate) enum Condition {
     Always(bool),
@@ -32,18 +32,18 @@ pub(crate) enum Condition {
     All(Vec<Self>),
     Any(Vec<Self>),
     Compare(Comparison, Box<(Expr, Expr)>),
-    /// A converter that gives a boolean.
+    /// A converter that returns a boolean.
     Call(Box<Call>),
 }
 
-/// What can be seen while an expression is evaluated.
+/// The environment of an evaluation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scope<'v> {
     pub(crate) context: &'v Context<'v>,
     locals: Option<&'v Locals<'v>>,
 }
 
-/// The parameters of a lambda that is being evaluated.
+/// The arguments of the lambda being evaluated.
 #[derive(Debug)]
 struct Locals<'v> {
     names: &'v [String],
@@ -59,7 +59,6 @@ pub(crate) struct Lambda {
 }
 
 impl Lambda {
-    /// What it makes of its arguments.
     pub(crate) fn call(
         &self,
         scope: Scope<'_>,
@@ -77,7 +76,7 @@ impl Lambda {
         self.body.get(scope).map(Value::into_owned)
     }
 
-    /// The same for one that has to give a boolean.
+    /// Calls a lambda that must return a boolean.
     pub(crate) fn test(&self, scope: Scope<'_>, arguments: &[Value<'_>]) -> Result<bool, Failure> {
         match self.call(scope, arguments)? {
             Value::Bool(value) => Ok(value),
@@ -147,7 +146,7 @@ impl Expr {
         })
     }
 
-    /// The value, if it is always the same.
+    /// The value, if the expression is constant.
     pub(crate) fn literal(&self) -> Option<&Value<'static>> {
         match self {
             Self::Literal(value) => Some(value),
@@ -179,7 +178,7 @@ impl Condition {
             }
             Self::Compare(how, sides) => {
                 let (left, right) = &**sides;
-                // A literal list or map need not be copied to be compared.
+                // Compare with a literal list or map by reference, to avoid copying it.
                 let (left, right) = match (left, right) {
                     (left, Expr::Literal(right)) => {
                         return Ok(compare(&left.get(scope)?, *how, right));

@@ -1,4 +1,4 @@
-//! Editors and converters: a row in a table for each, with what it takes.
+//! The tables of OTTL editors and converters, and their parameters.
 
 mod append;
 mod collections;
@@ -37,7 +37,7 @@ pub use parse::{csv_fields, split_pairs};
 pub(crate) use replace::Glob;
 pub use time::parse_duration;
 
-/// Makes a regular expression of a pattern in Go's syntax, or says why it is none.
+/// Compiles a regular expression in Go's syntax, or returns an error message.
 pub type Compile = fn(&str) -> Result<Regex, String>;
 
 /// A function that statements can call.
@@ -45,12 +45,11 @@ pub(crate) struct Function {
     pub(crate) name: &'static str,
     pub(crate) parameters: &'static [Parameter],
     pub(crate) run: Run,
-    /// What has to be right beside the kinds of the arguments. It may replace arguments by what they
-    /// stand for.
+    /// Validation beyond the argument types. It may replace arguments with precomputed forms.
     pub(crate) check: Option<Check>,
 }
 
-/// Says what is wrong with the arguments.
+/// Validates arguments at compile time.
 pub(crate) type Check = fn(&mut [Argument], Compile) -> Result<(), String>;
 pub(crate) type Convert = for<'v> fn(Inputs<'v>) -> Result<Value<'v>, Failure>;
 pub(crate) type Edit = fn(&[Argument], &mut Context<'_>) -> Result<(), Failure>;
@@ -67,7 +66,6 @@ impl fmt::Debug for Function {
     }
 }
 
-/// What a function takes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Parameter {
     pub(crate) name: &'static str,
@@ -75,8 +73,8 @@ pub(crate) struct Parameter {
     pub(crate) is_optional: bool,
 }
 
-/// The kinds of arguments. Those that a path or converter can give are checked when the statement runs,
-/// and before only if they are written down.
+/// The type of a parameter. Literals are checked at compile time, and other expressions at run
+/// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Any,
@@ -91,26 +89,26 @@ pub(crate) enum Kind {
     Duration,
     Map,
     List,
-    /// Lists that are written down, of values of one kind.
+    /// List literals whose elements have one type.
     Anys,
     Texts,
     TextLikes,
-    /// What must be written down.
+    /// Arguments that must be literals.
     WrittenText,
     WrittenInt,
     WrittenDouble,
     WrittenBool,
     WrittenTexts,
     WrittenDoubles,
-    /// Something that can be changed.
+    /// A writable path.
     Path,
-    /// A pattern in Go's syntax.
+    /// A regular expression in Go's syntax.
     Pattern,
-    /// A pattern with `*`, `?` and the like.
+    /// A glob.
     Glob,
-    /// The name of a converter of one argument.
+    /// The name of a converter that takes one argument.
     Function,
-    /// A lambda with so many parameters.
+    /// A lambda with this many parameters.
     Lambda(usize),
 }
 
@@ -169,22 +167,22 @@ impl Function {
     }
 }
 
-/// An argument, ready to be evaluated.
+/// A compiled argument.
 #[derive(Clone, Debug)]
 pub(crate) enum Argument {
     Absent,
     Value(Expr),
     List(Vec<Expr>),
     Path(Path),
-    /// A pattern that is written down.
+    /// A literal regular expression.
     Pattern(Regex),
-    /// One that is found out for each item.
+    /// A regular expression that is computed for each item.
     PatternOf(Expr, Compile),
     Glob(Glob),
     GlobOf(Expr),
     Function(&'static Function),
     Lambda(Lambda),
-    /// What the function has made of an argument that is written down, so that it need not for each item.
+    /// A value that the function precomputed from a literal argument.
     Ready(Arc<dyn Any + Send + Sync>),
 }
 
@@ -194,7 +192,7 @@ impl Argument {
     }
 }
 
-/// A call with its arguments, and with what is picked of its result.
+/// A function call, and the keys that index its result.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) function: &'static Function,
@@ -205,7 +203,7 @@ pub(crate) struct Call {
 impl Call {
     pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, Failure> {
         let Run::Convert(run) = self.function.run else {
-            return Err(Failure::new("an editor gives no value"));
+            return Err(Failure::new("an editor does not return a value"));
         };
         let value = run(Inputs::new(&self.arguments, scope))?;
         match &*self.keys {
@@ -215,7 +213,7 @@ impl Call {
     }
 }
 
-/// The text of an argument that is written down.
+/// Returns an argument if it is a string literal.
 pub(crate) fn written_text(arguments: &[Argument], index: usize) -> Option<&str> {
     match written(arguments, index)? {
         Value::Text(text) => Some(text),
@@ -223,7 +221,7 @@ pub(crate) fn written_text(arguments: &[Argument], index: usize) -> Option<&str>
     }
 }
 
-/// The value of an argument that is written down.
+/// Returns an argument if it is a literal.
 pub(crate) fn written(arguments: &[Argument], index: usize) -> Option<&Value<'static>> {
     match arguments.get(index)? {
         Argument::Value(value) => value.literal(),
@@ -231,7 +229,7 @@ pub(crate) fn written(arguments: &[Argument], index: usize) -> Option<&Value<'st
     }
 }
 
-/// What the function has made of an argument when the statement was read.
+/// Returns the value that was precomputed for an argument.
 pub(crate) fn ready<T: Any>(arguments: &[Argument], index: usize) -> Option<&T> {
     match arguments.get(index)? {
         Argument::Ready(value) => value.downcast_ref(),
@@ -239,18 +237,18 @@ pub(crate) fn ready<T: Any>(arguments: &[Argument], index: usize) -> Option<&T> 
     }
 }
 
-/// Which functions there are.
+/// A set of available functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Functions {
-    /// Those of the transform processor.
+    /// The functions of the transform processor.
     Transform,
-    /// Those of conditions alone: no editors.
+    /// Converters only, for conditions.
     Conditions,
-    /// Those of conditions, and some that count.
+    /// Converters, plus those for deriving metrics.
     Measures,
 }
 
-/// What every context has.
+/// Functions available in every context.
 const COMMON: &[&[Function]] = &[
     editors::TABLE,
     append::TABLE,
@@ -270,7 +268,7 @@ const COMMON: &[&[Function]] = &[
     xml::TABLE,
 ];
 
-/// The functions that statements or conditions about `level` have.
+/// The functions available in the context `level`.
 pub(crate) fn known(
     functions: Functions,
     level: Level,

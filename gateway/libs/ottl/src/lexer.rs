@@ -1,10 +1,10 @@
-//! The words and signs of a statement.
+//! The OTTL lexer.
 
 use std::fmt;
 
 use crate::Error;
 
-/// A word or sign, and where it begins.
+/// A token and its byte offset.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Token<'t> {
     pub(crate) at: usize,
@@ -37,13 +37,13 @@ impl fmt::Display for Kind<'_> {
     }
 }
 
-/// Longer ones first.
+/// Longer operators precede their prefixes.
 const SIGNS: [&str; 22] = [
     "==", "!=", ">=", "<=", "=>", ">", "<", "=", "+", "-", "/", "*", "(", ")", "{", "}", "[", "]",
     ":", ",", ".", "_",
 ];
 
-/// The tokens of `text`. The last one is the end.
+/// Splits `text` into tokens. The last token is `End`.
 pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, Error> {
     let mut tokens = Vec::new();
     let mut at = 0;
@@ -85,7 +85,12 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
         let digits = &digits[..length_of(digits, |byte| byte.is_ascii_hexdigit())];
         if !digits.is_empty() {
             let bytes = unhex(digits.as_bytes());
-            let bytes = bytes.ok_or_else(|| Error::new(at, "bytes need two digits each"))?;
+            let bytes = bytes.ok_or_else(|| {
+                Error::new(
+                    at,
+                    "a bytes literal needs an even number of hexadecimal digits",
+                )
+            })?;
             return Ok((Kind::Bytes(bytes), digits.len() + 2));
         }
     }
@@ -111,7 +116,7 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
     }
 }
 
-/// The bytes that hexadecimal digits stand for.
+/// Decodes hexadecimal digits.
 pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     let pairs = digits.chunks(2).map(|pair| match pair {
@@ -121,7 +126,7 @@ pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
     pairs.collect()
 }
 
-/// A text in quotes, with the escapes of Go.
+/// Parses a string literal with Go's escape sequences.
 fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
     let mut bytes = Vec::new();
     let mut letters = rest.char_indices().skip(1);
@@ -129,13 +134,21 @@ fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
         match letter {
             '"' => {
                 let text = String::from_utf8(bytes);
-                let text = text.map_err(|_| Error::new(at, "the text is not UTF-8"))?;
+                let text = text.map_err(|_| Error::new(at, "the string is not valid UTF-8"))?;
                 return Ok((Kind::Text(text), index + 1));
             }
-            '\n' => return Err(Error::new(at + index, "a text ends in its line")),
+            '\n' => {
+                return Err(Error::new(
+                    at + index,
+                    "a string must not contain a line break",
+                ));
+            }
             '\\' => {
                 let (escaped, taken) = escape(&rest[index + 1..]).ok_or_else(|| {
-                    Error::new(at + index, "unknown escape, a \\ is written \\\\")
+                    Error::new(
+                        at + index,
+                        "unknown escape sequence; write a backslash as \\\\",
+                    )
                 })?;
                 bytes.extend_from_slice(&escaped);
                 for _ in 0..taken {
@@ -145,10 +158,10 @@ fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
             _ => bytes.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    Err(Error::new(at, "the text has no end"))
+    Err(Error::new(at, "unterminated string"))
 }
 
-/// What stands behind a backslash, and how many letters it takes.
+/// Decodes the escape sequence after a backslash. Returns its bytes and its length in characters.
 fn escape(rest: &str) -> Option<(Vec<u8>, usize)> {
     let code = |from: usize, digits: usize, radix: u32| {
         let digits = rest.get(from..from + digits)?;
@@ -189,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_is_read() {
+    fn all_token_kinds_are_recognized() {
         assert_eq!(
             kinds(r#"x1 0x0aF1 12 1. .5 1.5e-3 => "a\"\\\n\x41\u00e9\101""#),
             [
@@ -206,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_has_a_place() {
+    fn errors_report_their_offset() {
         for (text, offset) in [
             ("a #", 2),
             ("0x123", 0),

@@ -1,18 +1,14 @@
-//! The OpenTelemetry Transformation Language, run on encoded OTLP requests.
+//! Runs the OpenTelemetry Transformation Language (OTTL) on encoded OTLP requests.
 //!
 //! ```text
-//!   set(attributes["env"], "prod") where severity_number >= SEVERITY_NUMBER_WARN
-//!   │                                    │
-//!   │ parser: one pass, no way back      │
-//!   ▼                                    ▼
-//!   tree ── compile: names, kinds, patterns ──▶ Statements, Filter      once, when a configuration loads
-//!                                                   │
-//!   request ── walk: each item in place ────────────┴──▶ the same bytes, or others where something changed
+//!   source ── parse ──▶ tree ── compile ──▶ Statements, Filter     once, when the configuration loads
+//!                                               │
+//!   request ── walk each item in place ─────────┴──▶ the same bytes, re-encoded where something changed
 //! ```
 //!
-//! Values have the kinds and the rules of Go, for statements are written for the Collector. An item is
-//! decoded only where a statement looks, and encoded only where one has changed it; what is unknown to
-//! this program stays in it.
+//! Values follow Go's types and rules, because statements are written for the Collector. Only the
+//! fields that a statement reads are decoded, and only changed items are re-encoded. Unknown fields
+//! are preserved.
 #![warn(missing_docs)]
 
 mod clock;

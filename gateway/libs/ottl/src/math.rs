@@ -1,10 +1,10 @@
-//! Sums and products of numbers, moments and durations.
+//! Arithmetic on numbers, times and durations.
 
 use crate::tree::Operator;
 use crate::value::Time;
 use crate::{Failure, Value};
 
-/// Whole numbers stay whole, and begin anew where they are too large, as in Go.
+/// As in Go, integer arithmetic yields integers and wraps on overflow.
 pub(crate) fn calculate<'v>(
     left: Value<'_>,
     operator: Operator,
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_are_mixed_as_in_go() {
+    fn mixed_types_follow_go() {
         use Operator::{Add, Divide, Multiply, Subtract};
         let time = |at| Value::Time(Time::utc(at).unwrap());
         let table = [

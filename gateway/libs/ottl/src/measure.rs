@@ -1,4 +1,4 @@
-//! Numbers that expressions give for each item of a request.
+//! Evaluates numeric expressions for each item of a request.
 
 use protos::{Attribute, AttributeValue, MetricKind, Signal};
 
@@ -11,26 +11,26 @@ use crate::program::{ErrorMode, Report, Wrong, keep, meets_one, read};
 use crate::walk::{Visitor, walk};
 use crate::{Error, Failure, Value};
 
-/// Expressions about items of one kind that meet one of some conditions.
+/// Numeric expressions, evaluated for the items of one context that meet any of the conditions.
 #[derive(Clone, Debug)]
 pub struct Measure {
     level: Level,
-    /// All items are meant if there are none.
+    /// If empty, every item matches.
     conditions: Vec<(String, Condition)>,
     values: Vec<(String, Expr)>,
 }
 
-/// What an expression gives.
+/// The result of an expression.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Number {
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// A number.
+    /// A floating-point number.
     Double(f64),
 }
 
 impl Number {
-    /// The number with a fraction.
+    /// Converts the number to a float.
     #[must_use]
     pub fn to_f64(self) -> f64 {
         match self {
@@ -40,14 +40,14 @@ impl Number {
     }
 }
 
-/// Where attributes stand that belong to an item.
+/// The owner of a set of attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Around {
-    /// In itself.
+    /// The item itself.
     Item,
-    /// In its scope.
+    /// The item's scope.
     Scope,
-    /// In its resource.
+    /// The item's resource.
     Resource,
 }
 
@@ -66,7 +66,7 @@ impl<'v> Item<'v> {
         }
     }
 
-    /// Its attributes, or those of what it is in.
+    /// The attributes of the item, its scope or its resource.
     pub fn attributes(self, around: Around) -> impl Iterator<Item = Attribute<'v>> {
         let (frame, number) = match around {
             Around::Resource => (Frame::Resource, 1),
@@ -79,7 +79,7 @@ impl<'v> Item<'v> {
                     (Level::DataPoint, Some(MetricKind::Histogram)) => 9,
                     (Level::DataPoint, Some(MetricKind::ExponentialHistogram)) => 1,
                     (Level::DataPoint, _) => 7,
-                    // A metric has none.
+                    // A metric has no attributes.
                     _ => u32::MAX,
                 };
                 (self.frame(), number)
@@ -88,14 +88,14 @@ impl<'v> Item<'v> {
         self.context.frame(frame).all(number).map(Attribute::new)
     }
 
-    /// One of these attributes.
+    /// Looks up an attribute of the item, its scope or its resource.
     #[must_use]
     pub fn attribute(self, around: Around, name: &str) -> Option<AttributeValue<'v>> {
         let found = self.attributes(around).find(|found| found.key == name);
         found.map(|found| found.value)
     }
 
-    /// When it began and when it ended, in nanoseconds since 1970; zeros if it does not say so.
+    /// The start and end as Unix times in nanoseconds, or zeros if the item has no time.
     #[must_use]
     pub fn times(self) -> [u64; 2] {
         let record = self.context.frame(self.frame());
@@ -109,10 +109,10 @@ impl<'v> Item<'v> {
 }
 
 impl Measure {
-    /// Reads expressions about `level`. Each has to give a number.
+    /// Compiles conditions and numeric expressions for the context `level`.
     ///
     /// # Errors
-    /// All that are wrong.
+    /// Returns every invalid condition and expression.
     pub fn new(
         signal: Signal,
         level: Level,
@@ -154,7 +154,7 @@ impl Measure {
         }
     }
 
-    /// What the expressions give; nothing if the item is not meant.
+    /// Evaluates the expressions. Returns `None` if the item is to be skipped.
     fn numbers(&self, context: &Context<'_>) -> Result<Option<Vec<Number>>, (String, Failure)> {
         let mut numbers = Vec::with_capacity(self.values.len());
         for (text, value) in &self.values {
@@ -162,7 +162,7 @@ impl Measure {
             numbers.push(match value.get(Scope::of(context)).map_err(fail)? {
                 Value::Int(number) => Number::Int(number),
                 Value::Double(number) => Number::Double(number),
-                // What is not there is not measured.
+                // A missing value skips the item.
                 Value::Nil => return Ok(None),
                 other => {
                     let kind = other.type_name();
@@ -175,11 +175,11 @@ impl Measure {
     }
 }
 
-/// Measures all items of a request, which must have passed [`protos::check`]. `take` gets the place of the measure, the
-/// item, and what the expressions gave.
+/// Measures all items of a request that has passed [`protos::check`]. `take` receives the index of
+/// the measure, the item, and the results of the expressions.
 ///
 /// # Errors
-/// With [`ErrorMode::Propagate`], the first failure.
+/// With [`ErrorMode::Propagate`], returns the first evaluation error.
 pub fn measure(
     signal: Signal,
     body: &[u8],
@@ -237,7 +237,7 @@ impl Visitor for All<'_, '_> {
     }
 }
 
-/// How many spans one stands for that was left by a sampler, as its `tracestate` says.
+/// The number of spans that a sampled span represents, according to its `tracestate`.
 pub(crate) fn adjusted_count(trace_state: &str) -> f64 {
     const RANDOM_BITS: u32 = 56;
     let mut members = trace_state.split(',');
@@ -276,7 +276,8 @@ mod tests {
         }
     }
 
-    /// What is measured of records with an attribute `n`, and the failures.
+    /// Measures log records with an attribute `n`. Returns the results, the number of errors, and
+    /// whether it succeeded.
     fn logs(
         conditions: &[&str],
         values: &[&str],
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_found_for_items_that_are_meant() {
+    fn matching_items_are_measured() {
         let int = |numbers: &[i64]| -> Vec<Vec<Number>> {
             numbers
                 .iter()
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_stands_for_others_that_were_not_kept() {
+    fn adjusted_count_follows_threshold() {
         for (trace_state, expected) in [
             ("", 1.0),
             ("ot=th:8", 2.0),

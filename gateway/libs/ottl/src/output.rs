@@ -1,8 +1,8 @@
-//! A request that is put together from pieces of an old one and new ones.
+//! Builds a request from slices of the original and new bytes.
 //!
-//! What stays waits until something new comes behind it, so that nothing is copied where nothing changes, and
-//! everything else once. The length in front of a message is written when the message is closed: until then there is
-//! room for as many digits as the old one took.
+//! Unchanged slices are copied only when new bytes follow them, so an unchanged request is never
+//! copied and any other is copied once. A message's length prefix is written when the message is
+//! closed; until then, it occupies as many bytes as the original prefix.
 
 use std::ops::Range;
 
@@ -11,9 +11,9 @@ use protos::write;
 #[derive(Debug)]
 pub(crate) struct Output<'a> {
     body: &'a [u8],
-    /// What comes next, and is not written yet.
+    /// Pieces that have not been written yet.
     waiting: Vec<Piece>,
-    /// The messages that are being put together, from the outermost.
+    /// The open messages, outermost first.
     open: Vec<Message>,
     out: Vec<u8>,
 }
@@ -21,7 +21,7 @@ pub(crate) struct Output<'a> {
 #[derive(Clone, Debug)]
 enum Piece {
     Old(Range<usize>),
-    /// The key and length of a message. One that is still open has no length.
+    /// The tag and length of a message. An open message has no length yet.
     Header {
         number: u32,
         length: Option<usize>,
@@ -31,13 +31,13 @@ enum Piece {
 #[derive(Clone, Copy, Debug)]
 struct Message {
     number: u32,
-    /// How long it was.
+    /// The original length.
     length: usize,
-    /// Its place among what waits.
+    /// Index of its header among the pending pieces.
     waiting: usize,
-    /// Where its content begins, once that is written.
+    /// Offset of its content in the output, once written.
     content: Option<usize>,
-    /// How much of it [`close`](Output::close) can replace.
+    /// Length of the prefix that [`close`](Output::close) can replace.
     first: usize,
 }
 
@@ -64,7 +64,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Appends a part of the old request.
+    /// Appends a slice of the original request.
     pub(crate) fn keep(&mut self, part: &[u8]) {
         let start = part.as_ptr() as usize - self.body.as_ptr() as usize;
         let range = start..start + part.len();
@@ -77,14 +77,15 @@ impl<'a> Output<'a> {
     /// Appends new bytes.
     pub(crate) fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if self.out.capacity() == 0 {
-            // Where one item changes, most do, and get longer. What is not written to takes no memory.
+            // If one item changes, most do, and they grow. Untouched capacity uses no resident
+            // memory.
             self.out.reserve(self.body.len() + self.body.len() / 4);
         }
         self.flush();
         write(&mut self.out);
     }
 
-    /// Begins a message in the place of one that was so long. It ends with [`close`](Self::close) or
+    /// Opens a message that replaces one of `length` bytes. It ends with [`close`](Self::close) or
     /// [`abandon`](Self::abandon).
     pub(crate) fn open(&mut self, number: u32, length: usize) {
         self.open.push(Message {
@@ -98,7 +99,7 @@ impl<'a> Output<'a> {
         self.waiting.push(Piece::Header { number, length });
     }
 
-    /// What the present message holds so far can be replaced when it is closed.
+    /// Marks the content so far as the prefix that `close` can replace.
     pub(crate) fn end_first(&mut self) {
         if let Some(message) = self.open.last_mut() {
             let written = message
@@ -112,7 +113,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Forgets the present message.
+    /// Discards the current message.
     pub(crate) fn abandon(&mut self) {
         let Some(message) = self.open.pop() else {
             return;
@@ -127,7 +128,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Ends the present message. With `first` it begins with that instead.
+    /// Closes the current message, replacing its marked prefix with `first` if given.
     pub(crate) fn close(&mut self, first: Option<&[u8]>) {
         if first.is_some() {
             self.flush();
@@ -157,7 +158,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Writes what waits.
+    /// Writes the pending pieces.
     fn flush(&mut self) {
         for piece in self.waiting.drain(..) {
             match piece {
@@ -179,7 +180,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// The new request.
+    /// Returns the new request.
     pub(crate) fn finish(mut self) -> Vec<u8> {
         let waiting = self.waiting.iter().map(Piece::length).sum();
         self.out.reserve_exact(waiting);

@@ -1,16 +1,16 @@
-//! The grammar. One pass, without going back: operators are read by how tightly they bind, and what may
-//! stand where is judged when the statement is compiled.
+//! A single-pass precedence-climbing parser. The compiler checks which expressions are allowed
+//! where.
 
 use crate::Error;
 use crate::lexer::{Kind, Token, tokens};
 use crate::tree::{Call, Comparison, Expression, Node, Operator, Segment, Statement, binding};
 
-/// The longest statement or condition.
+/// Maximum length of a statement or condition.
 pub const STATEMENT_BYTES_MAX: usize = 64 << 10;
-/// How deep its parts may be nested. The operators of a sum count as levels, too.
+/// Maximum nesting depth. Each arithmetic operator counts as a level.
 pub const NESTING_MAX: usize = 64;
 
-/// Reads `editor(arguments) where condition`.
+/// Parses `editor(arguments) where condition`.
 pub(crate) fn statement(text: &str) -> Result<Statement, Error> {
     let mut parser = Parser::new(text)?;
     let editor = parser.expression(binding::ANY)?;
@@ -22,7 +22,7 @@ pub(crate) fn statement(text: &str) -> Result<Statement, Error> {
     Ok(Statement { editor, condition })
 }
 
-/// Reads a condition, or a value.
+/// Parses a condition or a value.
 pub(crate) fn expression(text: &str) -> Result<Expression, Error> {
     let mut parser = Parser::new(text)?;
     let expression = parser.expression(binding::ANY)?;
@@ -50,7 +50,7 @@ impl<'t> Parser<'t> {
     }
 
     fn peek(&self) -> &Token<'t> {
-        // The end is never taken.
+        // The `End` token is never consumed.
         &self.tokens[self.next]
     }
 
@@ -98,7 +98,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// Reads operators that bind at least as tightly as `floor`, and what they stand between.
+    /// Parses an expression whose operators have a precedence of at least `floor`.
     fn expression(&mut self, floor: u8) -> Result<Expression, Error> {
         let depth = self.depth;
         self.deeper()?;
@@ -117,7 +117,7 @@ impl<'t> Parser<'t> {
             let at = left.at;
             let right = self.expression(infix.binding() + 1)?;
             let node = match (infix, left.node) {
-                // A chain is one list, so that its length is no depth.
+                // Flatten a chain into one list, so that its length does not count as depth.
                 (Infix::All, Node::All(mut parts)) => {
                     self.depth -= 1;
                     parts.push(right);
@@ -136,7 +136,7 @@ impl<'t> Parser<'t> {
         Ok(left)
     }
 
-    /// The operator that comes next, if it binds tightly enough.
+    /// Peeks at the next operator if its precedence is at least `floor`.
     fn infix(&self, floor: u8) -> Option<Infix> {
         use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
         let infix = match self.peek().kind {
@@ -216,7 +216,7 @@ impl<'t> Parser<'t> {
         self.expression(binding::ANY)
     }
 
-    /// What follows a name: a call, the rest of a path, or nothing.
+    /// Parses the call, path or symbol that starts with `name`.
     fn named(&mut self, name: &str) -> Result<Node, Error> {
         if self.take_sign("(") {
             let arguments = self.list(")", Self::argument)?;
@@ -268,7 +268,7 @@ impl<'t> Parser<'t> {
         Ok(keys)
     }
 
-    /// What stands between commas up to `end`.
+    /// Parses comma-separated items up to `end`.
     fn list<T>(
         &mut self,
         end: &'static str,
@@ -289,12 +289,12 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// The entries of a map. The commas between them may be missing.
+    /// Parses map entries. The commas between them are optional.
     fn map(&mut self) -> Result<Vec<(String, Expression)>, Error> {
         let mut entries = Vec::new();
         while !self.take_sign("}") {
             let Kind::Text(key) = self.peek().kind.clone() else {
-                return Err(self.unexpected("a key in quotes, or `}`"));
+                return Err(self.unexpected("a quoted key or `}`"));
             };
             self.next += 1;
             self.need(":")?;
@@ -304,7 +304,7 @@ impl<'t> Parser<'t> {
         Ok(entries)
     }
 
-    /// Takes `(names) =>`, if that is what comes next.
+    /// Consumes `(names) =>` if it comes next.
     fn lambda(&mut self) -> Option<Vec<String>> {
         let mut names = Vec::new();
         let mut rest = self.tokens[self.next + 1..].iter().map(|token| &token.kind);

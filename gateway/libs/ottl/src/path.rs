@@ -1,4 +1,4 @@
-//! What statements read and change, by its name.
+//! Paths: the telemetry fields that statements read and write.
 
 mod keys;
 mod read;
@@ -18,23 +18,24 @@ pub(crate) use keys::pick;
 pub(crate) use read::hex;
 pub(crate) use resolve::{Names, level_of, reach, resolve};
 
-/// A path of a statement, found in the tables.
+/// A resolved path.
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
     pub(crate) place: Place,
     pub(crate) keys: Vec<Key>,
 }
 
-/// A field, and what it is to statements.
+/// The location and type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     frame: Frame,
-    /// The field's number. For data points, whose kinds have their own numbers, see [`Form::Point`].
+    /// The protobuf field number. For data points it depends on the metric type; see
+    /// [`Form::Point`].
     number: u32,
     form: Form,
 }
 
-/// What stands in brackets.
+/// An index in brackets.
 #[derive(Clone, Debug)]
 pub(crate) enum Key {
     Text(String),
@@ -42,19 +43,19 @@ pub(crate) enum Key {
     Value(Expr),
 }
 
-/// How a field is read and changed.
+/// How a field is read and written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     Text,
-    /// A number that is 32 bits wide and has no sign.
+    /// An unsigned 32-bit integer.
     Count,
-    /// The number of an enum.
+    /// An enum value.
     Enum,
-    /// Flags that take four bytes.
+    /// Flags encoded as `fixed32`.
     Flags,
-    /// A moment, as nanoseconds since 1970.
+    /// A Unix time in nanoseconds, exposed as an integer.
     Nanoseconds,
-    /// A moment.
+    /// A Unix time in nanoseconds, exposed as a time.
     Time,
     TraceId,
     SpanId,
@@ -65,14 +66,14 @@ pub(crate) enum Form {
     Body,
     BodyText,
     TraceState,
-    /// The kind of a span, as `Server`.
+    /// A span kind, such as `Server`.
     KindText,
-    /// The kind of a span, as `SPAN_KIND_SERVER`.
+    /// A span kind, such as `SPAN_KIND_SERVER`.
     KindSymbol,
     Status,
     StatusCode,
     StatusMessage,
-    /// Messages that are counted and handed on: Go's name for them.
+    /// Opaque messages that can only be counted and assigned, with their Go type name.
     Messages(&'static str),
     MetricType,
     Temporality,
@@ -88,7 +89,7 @@ pub(crate) enum Form {
     ClientAuth,
 }
 
-/// What data points of one kind or another have.
+/// A field that exists in data points of some metric types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PointField {
     Attributes,
@@ -112,7 +113,7 @@ pub(crate) enum PointField {
 }
 
 impl Place {
-    /// Whether statements can only read it.
+    /// Whether the field is read-only.
     pub(crate) const fn is_fixed(self) -> bool {
         matches!(
             self.form,
@@ -122,7 +123,7 @@ impl Place {
 }
 
 impl Form {
-    /// Whether something may stand in brackets behind the path.
+    /// Whether the path can be indexed.
     pub(crate) const fn takes_keys(self) -> bool {
         matches!(
             self,
@@ -138,7 +139,7 @@ impl Form {
 }
 
 impl Path {
-    /// The field of attributes that the whole path stands for, if it is one.
+    /// The location of the attributes, if the path refers to a whole attribute map.
     fn attributes(&self, context: &Context<'_>) -> Option<(Frame, u32)> {
         match self.place.form {
             _ if !self.keys.is_empty() => None,
@@ -150,12 +151,12 @@ impl Path {
         }
     }
 
-    /// The map that it leads to.
+    /// Reads the path as a map.
     pub(crate) fn map(&self, context: &Context<'_>) -> Result<Map<'static>, Failure> {
         coerce::map(self.get(Scope::of(context))?).map(Map::into_owned)
     }
 
-    /// Removes an entry of the map that it leads to.
+    /// Removes a key from the map at this path.
     pub(crate) fn remove(&self, context: &mut Context<'_>, key: &str) -> Result<(), Failure> {
         if let Some((frame, number)) = self.attributes(context) {
             context.frame_mut(frame).remove_attribute(number, key);
@@ -167,7 +168,7 @@ impl Path {
         })
     }
 
-    /// Removes what `keep` refuses from the map that it leads to.
+    /// Keeps only the keys of the map at this path for which `keep` returns true.
     pub(crate) fn retain(
         &self,
         context: &mut Context<'_>,
@@ -182,7 +183,7 @@ impl Path {
         self.set(context, &Value::Map(map))
     }
 
-    /// Sets entries of the map that it leads to, if `is_wanted` says so of one that is there or not.
+    /// Sets each entry for which `is_wanted`, given whether the key exists, returns true.
     pub(crate) fn merge(
         &self,
         context: &mut Context<'_>,
@@ -203,7 +204,7 @@ impl Path {
         self.set(context, &map.into())
     }
 
-    /// Gives those values of the map that it leads to another value for which `change` has one.
+    /// Replaces each value of the map at this path for which `change` returns one.
     pub(crate) fn update(
         &self,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Statements and conditions that belong together, applied to whole requests.
+//! Groups of statements and conditions that are applied to whole requests.
 
 use protos::Signal;
 
@@ -10,27 +10,27 @@ use crate::path::Names;
 use crate::walk::{Visitor, walk};
 use crate::{Error, Failure};
 
-/// What happens when a statement or condition fails for an item.
+/// How an error in a statement or condition is handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ErrorMode {
-    /// The request is refused.
+    /// The request fails.
     Propagate,
-    /// The next statement is applied, and the failure is reported.
+    /// The error is reported, and the next statement runs.
     #[default]
     Ignore,
-    /// The next statement is applied.
+    /// The next statement runs.
     Silent,
 }
 
-/// Takes failures that are passed over: the statement or condition, and why it failed.
+/// Receives each ignored error, with the source of the statement or condition.
 pub type Report<'r> = &'r mut dyn FnMut(&str, &Failure);
 
-/// A statement or condition that cannot be used.
+/// An invalid statement or condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wrong {
-    /// The text as it was given.
+    /// Its source.
     pub text: String,
-    /// What is wrong with it.
+    /// The error.
     pub error: Error,
 }
 
@@ -42,23 +42,23 @@ impl std::fmt::Display for Wrong {
 
 impl std::error::Error for Wrong {}
 
-/// Statements about one kind of item, in their order.
+/// Statements that run in order in one context.
 #[derive(Clone, Debug)]
 pub struct Statements {
     signal: Signal,
     level: Level,
     mode: ErrorMode,
-    /// An item must meet one of them. All do if there are none.
+    /// An item must meet one of these. If empty, every item matches.
     conditions: Vec<(String, Condition)>,
     statements: Vec<Statement>,
 }
 
 impl Statements {
-    /// Reads statements about `level`, or about what their paths begin with. With `conditions` they apply
-    /// only to items that meet one of these.
+    /// Compiles statements for the context `level`, or for the context that their paths imply. If
+    /// there are `conditions`, the statements run only on items that meet one of them.
     ///
     /// # Errors
-    /// All that are wrong.
+    /// Returns every invalid statement and condition.
     pub fn new(
         signal: Signal,
         level: Option<Level>,
@@ -103,15 +103,16 @@ impl Statements {
         }
     }
 
-    /// What they are about.
+    /// The context that the statements run in.
     pub fn level(&self) -> Level {
         self.level
     }
 
-    /// Applies them to a request, which must have passed [`protos::check`]. None if it stays as it is.
+    /// Applies the statements to a request that has passed [`protos::check`]. Returns `None` if
+    /// nothing changed.
     ///
     /// # Errors
-    /// With [`ErrorMode::Propagate`], the first failure.
+    /// With [`ErrorMode::Propagate`], returns the first error.
     pub fn apply(
         &self,
         body: &[u8],
@@ -126,7 +127,7 @@ impl Statements {
     }
 }
 
-/// The context of statements, and how their paths are written.
+/// Determines the context, and whether paths need a context prefix.
 fn find_level(
     signal: Signal,
     level: Option<Level>,
@@ -165,7 +166,7 @@ pub(crate) fn read<T>(text: &str, read: impl Fn(&str) -> Result<T, Error>) -> Re
     })
 }
 
-/// What could be read. What could not goes to `wrong`.
+/// Returns the successes and appends the errors to `wrong`.
 pub(crate) fn keep<T>(
     read: impl Iterator<Item = Result<T, Wrong>>,
     wrong: &mut Vec<Wrong>,
@@ -174,7 +175,7 @@ pub(crate) fn keep<T>(
         .collect()
 }
 
-/// Whether an item meets one of several conditions.
+/// Whether the current item meets any of the conditions.
 pub(crate) fn meets_one(
     conditions: &[(String, Condition)],
     mode: ErrorMode,
@@ -237,7 +238,7 @@ impl Visitor for Applied<'_, '_> {
     }
 }
 
-/// Conditions about one kind of item, of which one is enough.
+/// Conditions in one context, combined with OR.
 #[derive(Clone, Debug)]
 pub struct Conditions {
     level: Level,
@@ -245,10 +246,10 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Reads conditions about `level`.
+    /// Compiles conditions for the context `level`.
     ///
     /// # Errors
-    /// All that are wrong.
+    /// Returns every invalid condition.
     pub fn new(
         signal: Signal,
         level: Level,
@@ -260,10 +261,10 @@ impl Conditions {
         Self::read(level, names, conditions, compile)
     }
 
-    /// Reads conditions that say with their paths what they are about. They come by what that is.
+    /// Compiles conditions, inferring the context of each from its paths.
     ///
     /// # Errors
-    /// All that are wrong.
+    /// Returns every invalid condition.
     pub fn infer(
         signal: Signal,
         conditions: &[impl AsRef<str>],
@@ -309,7 +310,7 @@ impl Conditions {
     }
 }
 
-/// Conditions about items of several kinds.
+/// Conditions in any number of contexts.
 #[derive(Clone, Debug)]
 pub struct Filter {
     signal: Signal,
@@ -318,7 +319,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Puts conditions together.
+    /// Combines conditions into a filter.
     pub fn new(signal: Signal, mode: ErrorMode, conditions: Vec<Conditions>) -> Self {
         Self {
             signal,
@@ -327,10 +328,11 @@ impl Filter {
         }
     }
 
-    /// Removes what meets a condition, and what then holds nothing. None if everything stays.
+    /// Removes matching items, and any metric, scope or resource that becomes empty. Returns `None`
+    /// if nothing was removed.
     ///
     /// # Errors
-    /// With [`ErrorMode::Propagate`], the first failure.
+    /// With [`ErrorMode::Propagate`], returns the first error.
     pub fn remove(
         &self,
         body: &[u8],
@@ -344,11 +346,11 @@ impl Filter {
         walk(self.signal, body, client, &mut removal)
     }
 
-    /// Which log records, metrics or spans meet a condition, by themselves, with a part of them or with
-    /// what they are in.
+    /// Returns whether each log record, metric or span matches. An item also matches if its
+    /// resource, its scope, or one of its events or data points does.
     ///
     /// # Errors
-    /// With [`ErrorMode::Propagate`], the first failure.
+    /// With [`ErrorMode::Propagate`], returns the first error.
     pub fn find(
         &self,
         body: &[u8],
@@ -409,7 +411,7 @@ impl Visitor for Removal<'_, '_> {
 struct Search<'s, 'r> {
     filter: &'s Filter,
     report: Report<'r>,
-    /// Whether the present resource and the present scope do.
+    /// Whether the current resource and the current scope match.
     around: [bool; 2],
     found: Vec<bool>,
 }
@@ -440,7 +442,7 @@ impl Visitor for Search<'_, '_> {
     }
 }
 
-/// Whether it is what requests consist of.
+/// Whether the context is that of a log record, span or metric.
 fn is_item(level: Level) -> bool {
     matches!(level, Level::Log | Level::Span | Level::Metric)
 }

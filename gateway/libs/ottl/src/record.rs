@@ -1,6 +1,6 @@
-//! A message that is read in place, and becomes a list of its fields when something in it changes.
+//! A protobuf message that is read in place, and is indexed by field when it is first modified.
 //!
-//! What nobody changes keeps its bytes, known to this program or not.
+//! Unmodified fields, including unknown ones, keep their original bytes.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -14,11 +14,11 @@ use crate::value::{KEY, LINEAR_SEARCH_MAX, VALUE, Value, write_attribute, write_
 #[derive(Debug, Default)]
 pub(crate) struct Record<'a> {
     source: Cow<'a, [u8]>,
-    /// Fields that were written since.
+    /// Buffer of the fields that were written.
     new: Vec<u8>,
-    /// Its fields, once they are apart.
+    /// The field index, if `is_apart`.
     parts: Vec<Part>,
-    /// The attributes among them, once somebody has asked for one.
+    /// The range of attributes in `parts`, computed on first use.
     attributes: Option<Attributes>,
     /// A repeated field whose parts are adjacent, so that lookups of other fields can skip them.
     children: Option<u32>,
@@ -26,26 +26,26 @@ pub(crate) struct Record<'a> {
     is_changed: bool,
 }
 
-/// A field, in the source or among the new ones.
+/// The location of a field in the source or in the buffer of written fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Part {
     number: u32,
     is_new: bool,
-    /// 0 until somebody has asked for attributes: then they have a [`mark`] of their keys.
+    /// The [`mark`] of an attribute's key, or 0 if the attributes have not been indexed.
     mark: u16,
-    /// All of it, with key and length.
+    /// The whole field, including its tag and length.
     raw: Extent,
     /// The key and the value of an attribute.
     key: Extent,
     value: Extent,
 }
 
-/// What keys have in common that may be the same. Most that differ have another length.
+/// A cheap fingerprint of a key: most different keys have different lengths.
 fn mark(key: &[u8]) -> u16 {
     key.len().min(usize::from(u16::MAX) - 1) as u16 + 1
 }
 
-/// The parts that are attributes, and know their keys: those with this number between two places.
+/// The range of parts that contains the indexed attributes, and their field number.
 #[derive(Clone, Copy, Debug)]
 struct Attributes {
     number: u32,
@@ -53,7 +53,7 @@ struct Attributes {
     end: usize,
 }
 
-/// An attribute that is encoded once, to be put into many messages.
+/// An attribute that is encoded once and inserted into many messages.
 #[derive(Debug)]
 pub(crate) struct Entry {
     raw: Vec<u8>,
@@ -70,7 +70,7 @@ impl Entry {
     }
 }
 
-/// Where bytes are. No message of protobuf has more than 2 GiB.
+/// A byte range. Protobuf messages are limited to 2 GiB.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Extent {
     start: u32,
@@ -95,7 +95,7 @@ impl Extent {
         &bytes[self.start as usize..self.end as usize]
     }
 
-    /// The same bytes when `start` others stand before them.
+    /// Shifts the range by `start` bytes.
     fn behind(self, start: usize) -> Self {
         Self {
             start: self.start + start as u32,
@@ -103,7 +103,7 @@ impl Extent {
         }
     }
 
-    /// Where `part` is in `whole`.
+    /// The range of the subslice `part` in `whole`.
     fn within(whole: &[u8], part: &[u8]) -> Self {
         match part.is_empty() {
             true => Self::default(),
@@ -131,7 +131,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// A message without the fields for which `leave` is true: they are gone through by themselves.
+    /// Creates a record without the fields for which `leave` returns true; the caller processes
+    /// those itself.
     pub(crate) fn frame(source: &'a [u8], mut leave: impl FnMut(Field<'a>) -> bool) -> Self {
         let mut parts = Vec::new();
         for field in Fields::new(source) {
@@ -148,7 +149,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Becomes another message, and keeps the memory.
+    /// Replaces the message, reusing the buffers.
     pub(crate) fn reset(&mut self, source: Cow<'a, [u8]>) {
         self.source = source;
         self.new.clear();
@@ -158,7 +159,7 @@ impl<'a> Record<'a> {
         (self.is_apart, self.is_changed) = (false, false);
     }
 
-    /// Counts as changed from now on.
+    /// Marks the record as changed.
     pub(crate) fn touch(&mut self) {
         self.is_changed = true;
     }
@@ -167,7 +168,7 @@ impl<'a> Record<'a> {
         self.is_changed
     }
 
-    /// Its fields as they are now.
+    /// The current fields.
     pub(crate) fn fields(&self) -> RecordFields<'_, 'a> {
         match self.is_apart {
             true => RecordFields::Apart(self, self.parts.iter()),
@@ -175,13 +176,13 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The value of field `number`. Of several the last one counts.
+    /// The value of field `number`. If it is repeated, the last one wins.
     pub(crate) fn get(&self, number: u32) -> Option<Wire<'_>> {
         let last = self.named(number).last()?;
         Fields::new(last.raw).next().map(|field| field.value)
     }
 
-    /// The fields with one number.
+    /// All occurrences of a field.
     fn named(&self, number: u32) -> impl Iterator<Item = Measured<'_>> {
         let mut rest = if self.is_apart {
             &[][..]
@@ -242,7 +243,7 @@ impl<'a> Record<'a> {
         str::from_utf8(self.bytes(number)).unwrap_or_default()
     }
 
-    /// A number of whatever width; 0 when absent.
+    /// A numeric field of any width, or 0 if it is absent.
     pub(crate) fn number(&self, number: u32) -> u64 {
         match self.get(number) {
             Some(Wire::Varint(value) | Wire::Fixed64(value)) => value,
@@ -255,7 +256,7 @@ impl<'a> Record<'a> {
         self.set_bytes(number, text.as_bytes());
     }
 
-    /// Sets a text or byte string, of which an empty one is none.
+    /// Sets a string or bytes field. An empty value removes it.
     pub(crate) fn set_bytes(&mut self, number: u32, bytes: &[u8]) {
         self.set(number, |out| {
             if !bytes.is_empty() {
@@ -264,7 +265,7 @@ impl<'a> Record<'a> {
         });
     }
 
-    /// Sets an integer, of which 0 is none.
+    /// Sets an integer field. Zero removes it.
     pub(crate) fn set_varint(&mut self, number: u32, value: u64) {
         self.set(number, |out| {
             if value != 0 {
@@ -281,7 +282,7 @@ impl<'a> Record<'a> {
         });
     }
 
-    /// The contents of a repeated field, which can outlive changes of the record.
+    /// The contents of a repeated field, without borrowing the record.
     pub(crate) fn taken(&self, number: u32) -> Vec<Cow<'a, [u8]>> {
         let content = |raw| Fields::new(raw).next()?.value.bytes();
         match self.is_apart {
@@ -303,8 +304,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Replaces some messages of a repeated field by others, or by nothing. The changes are in the order
-    /// of their places.
+    /// Replaces or removes elements of a repeated field. `changes` is sorted by index.
     pub(crate) fn revise(&mut self, number: u32, changes: Vec<(usize, Option<Vec<u8>>)>) {
         if changes.is_empty() {
             return;
@@ -330,7 +330,7 @@ impl<'a> Record<'a> {
         self.attributes = None;
     }
 
-    /// How many bytes it takes.
+    /// The encoded length.
     pub(crate) fn length(&self) -> usize {
         match self.is_apart {
             true => {
@@ -341,7 +341,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Puts other messages in the place of those in a repeated field.
+    /// Replaces all elements of a repeated field.
     pub(crate) fn set_all(&mut self, number: u32, messages: &[Cow<'_, [u8]>]) {
         if self
             .all(number)
@@ -362,7 +362,7 @@ impl<'a> Record<'a> {
         self.attributes = None;
     }
 
-    /// Puts what `write` appends, the whole field or nothing, in the place of field `number`.
+    /// Replaces field `number` with what `write` appends: a whole field, or nothing.
     pub(crate) fn set(&mut self, number: u32, write: impl FnOnce(&mut Vec<u8>)) {
         let part = append(&mut self.new, number, write);
         let raw = self.raw(&part);
@@ -392,8 +392,8 @@ impl<'a> Record<'a> {
         self.locate();
     }
 
-    /// The encoded value of an attribute in field `number`. Of a key that is there twice the first is
-    /// meant.
+    /// The encoded value of an attribute in field `number`. If the key is duplicated, the first one
+    /// wins.
     pub(crate) fn attribute(&self, number: u32, key: &str) -> Option<&[u8]> {
         let key = key.as_bytes();
         match self.attributes {
@@ -409,7 +409,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Which part is the attribute with this key.
+    /// The index in `parts` of the attribute with this key.
     fn position(&self, attributes: Attributes, key: &[u8]) -> Option<usize> {
         let Attributes { start, end, .. } = attributes;
         let mark = mark(key);
@@ -425,7 +425,7 @@ impl<'a> Record<'a> {
         attributes.map(|(key, value)| (text(key), value))
     }
 
-    /// Gives an attribute a value, whether it was there or not.
+    /// Inserts or replaces an attribute.
     pub(crate) fn set_attribute(&mut self, number: u32, key: &str, value: &[u8]) {
         let attributes = self.find_attributes(number);
         self.set_attribute_at(
@@ -484,7 +484,8 @@ impl<'a> Record<'a> {
         self.put(found, part);
     }
 
-    /// The same with an attribute that is encoded. Its number must take one byte, as those of all attributes do.
+    /// Inserts or replaces a pre-encoded attribute. The field's tag must fit in one byte, as it
+    /// does for all OTLP attributes.
     pub(crate) fn set_entry(&mut self, number: u32, entry: &Entry) {
         let attributes = self.find_attributes(number);
         let key = entry.key.of(&entry.raw);
@@ -502,7 +503,7 @@ impl<'a> Record<'a> {
         self.put(found, part);
     }
 
-    /// Gives an attribute the value of another one. Whether that has one.
+    /// Copies the value of one attribute to another. Returns false if `from` has no value.
     pub(crate) fn copy_attribute(&mut self, number: u32, from: &str, to: &str) -> bool {
         let attributes = self.find_attributes(number);
         let Some(source) = self.position(attributes, from.as_bytes()) else {
@@ -529,7 +530,7 @@ impl<'a> Record<'a> {
         true
     }
 
-    /// Puts an attribute in the place of another one, or behind all.
+    /// Replaces the attribute at index `found`, or appends a new one.
     fn put(&mut self, found: Option<usize>, part: Part) {
         self.is_changed = true;
         match (found, &mut self.attributes) {
@@ -542,7 +543,6 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Removes an attribute.
     pub(crate) fn remove_attribute(&mut self, number: u32, key: &str) {
         let attributes = self.find_attributes(number);
         if let Some(at) = self.position(attributes, key.as_bytes()) {
@@ -566,11 +566,11 @@ impl<'a> Record<'a> {
         self.locate();
     }
 
-    /// Its fields with numbers in `range`, appended to `out`.
+    /// Appends the fields whose numbers satisfy `range` to `out`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>, range: impl Fn(u32) -> bool) {
         match self.is_apart {
             true => {
-                // What lies side by side is copied at once.
+                // Copy adjacent fields in one operation.
                 let mut run = (false, Extent::default());
                 for part in self.parts.iter().filter(|part| range(part.number)) {
                     if part.is_new == run.0 && part.raw.start == run.1.end {
@@ -590,7 +590,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The message as it is now.
+    /// The current encoding of the message.
     pub(crate) fn encoded(&self) -> Cow<'_, [u8]> {
         match self.is_apart {
             true => {
@@ -602,13 +602,13 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// One of its fields is changed.
+    /// Prepares for modifying a field.
     fn change(&mut self) {
         self.is_changed = true;
         self.take_apart(None);
     }
 
-    /// Makes a list of its fields. Those with the number `attributes` get their keys at once.
+    /// Builds the field index. Fields with the number `attributes` also get their keys indexed.
     fn take_apart(&mut self, attributes: Option<u32>) {
         if self.is_apart {
             return;
@@ -633,7 +633,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Finds the keys of the attributes in field `number`, so that nobody has to read them again.
+    /// Indexes the keys of the attributes in field `number`, unless that was already done.
     #[inline]
     fn find_attributes(&mut self, number: u32) -> Attributes {
         match self.attributes {
@@ -660,7 +660,8 @@ impl<'a> Record<'a> {
         attributes
     }
 
-    /// Between which places the attributes in field `number` are, or the first one would be.
+    /// The range of the attributes in field `number`, or the empty range where they would be
+    /// inserted.
     fn bounds(&self, number: u32) -> Attributes {
         let is_attribute = |part: &Part| part.number == number;
         let last = self.parts.iter().rposition(is_attribute);
@@ -671,12 +672,12 @@ impl<'a> Record<'a> {
         Attributes { number, start, end }
     }
 
-    /// Finds the attributes again after other fields have come or gone.
+    /// Updates the range of attributes after other fields were added or removed.
     fn locate(&mut self) {
         self.attributes = self.attributes.map(|known| self.bounds(known.number));
     }
 
-    /// In what parts lie that are new or not.
+    /// The buffer that holds new or original parts.
     #[inline]
     fn home(&self, is_new: bool) -> &[u8] {
         match is_new {
@@ -708,13 +709,13 @@ impl Part {
         }
     }
 
-    /// Notes where the key and the value of an attribute are.
+    /// Records the locations of an attribute's key and value.
     #[inline]
     fn name(&mut self, key: &[u8], (key_at, value_at): (Extent, Extent)) {
         (self.mark, self.key, self.value) = (mark(key), key_at, value_at);
     }
 
-    /// Finds the key and the value of an attribute whose content ends at `end`.
+    /// Indexes the key and value of an attribute whose content ends at `end`.
     #[inline]
     fn read(&mut self, content: &[u8], end: usize) {
         let start = end - content.len();
@@ -724,14 +725,15 @@ impl Part {
     }
 }
 
-/// Appends a field to the new ones.
+/// Appends a field to the buffer of written fields.
 fn append(new: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut Vec<u8>)) -> Part {
     let start = new.len();
     write(new);
     Part::new(number, true, Extent::new(start..new.len()))
 }
 
-/// The key and the value of an attribute that ends at `end`: both stand there behind their lengths.
+/// Computes the ranges of the key and value of an attribute that ends at `end`, given their
+/// lengths.
 fn ends(end: usize, key: usize, value: usize) -> (Extent, Extent) {
     let value_at = end - value;
     let key_end = value_at - 1 - write::number_len(value as u64);
@@ -741,25 +743,25 @@ fn ends(end: usize, key: usize, value: usize) -> (Extent, Extent) {
     )
 }
 
-/// A field of a message.
+/// A field whose boundaries have been determined.
 struct Measured<'m> {
     number: u32,
     raw: &'m [u8],
-    /// What is in it, if it has a length.
+    /// The payload, if the field is length-delimited.
     content: &'m [u8],
 }
 
 impl Measured<'_> {
-    /// Whether it is a text, bytes or a message.
+    /// Whether the field is length-delimited.
     fn has_length(&self) -> bool {
         self.raw.first().is_some_and(|key| key & 7 == 2)
     }
 }
 
-/// The field that a message begins with.
+/// Reads the first field of a message.
 #[inline(always)]
 fn measure(message: &[u8]) -> Option<Measured<'_>> {
-    // Nearly always its number takes a byte, and so does its length if it has one.
+    // Fast path: the tag and the length almost always take one byte each.
     let [key, second] = *message.first_chunk()?;
     let (header, length) = match key & 0x87 {
         2 if second < 0x80 => (2, usize::from(second)),
@@ -785,10 +787,10 @@ fn measure_long(message: &[u8]) -> Option<Measured<'_>> {
     })
 }
 
-/// What is in a field that has a length.
+/// The payload of a length-delimited field.
 #[inline]
 fn content(raw: &[u8]) -> &[u8] {
-    // Nearly always its number and its length take a byte each.
+    // Fast path: the tag and the length almost always take one byte each.
     if let [key @ 0..=0x7f, length @ 0..=0x7f, content @ ..] = raw
         && key & 7 == 2
         && usize::from(*length) == content.len()
@@ -818,7 +820,7 @@ fn long_attribute(message: &[u8]) -> (&[u8], &[u8]) {
     (key, value)
 }
 
-/// The same of one that is as most are: a short key, and a short value behind it.
+/// Fast path for the common layout: a short key followed by a short value.
 #[inline]
 fn short_attribute(message: &[u8]) -> Option<(&[u8], &[u8])> {
     let [KEY, length @ ..=0x7f, rest @ ..] = message else {
@@ -868,7 +870,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_to_what_it_was_stays() {
+    fn setting_the_same_value_changes_nothing() {
         let bytes = message();
         let mut record = Record::new(Cow::Borrowed(&bytes));
         record.set_text(1, "name");
@@ -881,7 +883,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_keep_their_places() {
+    fn fields_keep_their_order() {
         let bytes = message();
         let mut record = Record::new(Cow::Borrowed(&bytes));
         record.set_text(1, "other");

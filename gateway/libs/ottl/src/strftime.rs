@@ -1,7 +1,8 @@
-//! Times as texts, by the directives that the Collector has: `%Y-%m-%dT%H:%M:%S%z`.
+//! Parses and formats times with the Collector's `strftime` directives, such as
+//! `%Y-%m-%dT%H:%M:%S%z`.
 //!
-//! It reads them as forgivingly as the Collector: numbers need no leading zeros, blanks may be more than
-//! one, and a fraction may follow the seconds without being asked for.
+//! Parsing is as lenient as the Collector's: leading zeros are optional, a space matches several,
+//! and seconds may have a fraction that the format does not mention.
 
 mod locale;
 
@@ -40,7 +41,7 @@ const DAYS: [&str; 7] = [
     "Saturday",
 ];
 
-/// A format of times, split into its parts.
+/// A compiled time format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Format(Vec<Part>);
 
@@ -64,12 +65,12 @@ enum Part {
     },
     Minute,
     Second,
-    /// So many digits at most, with the point or comma before them.
+    /// Fractional seconds: the separator and the maximum number of digits.
     Fraction(char, usize),
     ZoneName,
-    /// An offset, with Z for none.
+    /// A UTC offset, written as `Z` if it is zero.
     Offset,
-    /// An offset with a sign: its hours, `parts` more with two digits, and what stands between them.
+    /// A signed UTC offset: hours, then `parts` more two-digit components separated by `between`.
     Signed {
         parts: usize,
         between: &'static str,
@@ -83,7 +84,7 @@ enum Pad {
     None,
 }
 
-/// What the directives that stand for several others mean.
+/// Expansions of composite directives.
 const WHOLE: [(char, &str); 9] = [
     ('D', "%m/%d/%Y"),
     ('x', "%m/%d/%Y"),
@@ -96,7 +97,7 @@ const WHOLE: [(char, &str); 9] = [
     ('h', "%b"),
 ];
 
-/// What stands for what in a layout of Go; longer signs before their beginnings.
+/// The elements of a Go layout. Longer elements precede their prefixes.
 const GO: [(&str, Part); 32] = [
     ("January", Part::MonthName { is_short: false }),
     ("Jan", Part::MonthName { is_short: true }),
@@ -133,7 +134,7 @@ const GO: [(&str, Part); 32] = [
 ];
 
 impl Format {
-    /// The format that a layout of Go means: `2006-01-02T15:04:05.000Z07:00`.
+    /// Compiles a Go layout, such as `2006-01-02T15:04:05.000Z07:00`.
     #[must_use]
     pub fn of_go(layout: &str) -> Self {
         let mut parts = Vec::new();
@@ -161,10 +162,10 @@ impl Format {
         Self(parts)
     }
 
-    /// Reads a time, which is told in `zone` if it does not say where: nanoseconds since 1970.
+    /// Parses a time into Unix nanoseconds. `zone` applies if `text` specifies none.
     ///
     /// # Errors
-    /// What does not fit.
+    /// Fails if `text` does not match the format.
     pub fn nanoseconds(&self, text: &str, zone: &TimeZone) -> Result<i64, String> {
         let time = self.read(text, zone.clone())?;
         Ok(time.unix_nanoseconds())
@@ -178,10 +179,10 @@ impl Format {
         Ok(self.read(text, zone.clone())?.zoned())
     }
 
-    /// A format of `strftime`'s directives.
+    /// Compiles a `strftime` format.
     ///
     /// # Errors
-    /// Which directive is not known.
+    /// Fails if the format contains digits or an unsupported directive.
     pub fn new(format: &str) -> Result<Self, String> {
         if format.contains(|letter: char| letter.is_ascii_digit()) {
             return Err("format string should not contain decimals".to_owned());
@@ -249,7 +250,7 @@ impl Format {
         Ok(Self(parts))
     }
 
-    /// The time in this format.
+    /// Formats a time.
     pub(crate) fn write(&self, time: &Time) -> String {
         let mut out = String::new();
         let zoned = time.zoned();
@@ -259,25 +260,25 @@ impl Format {
         out
     }
 
-    /// Reads a time, which is told in `zone` if it does not say where.
+    /// Parses a time. `zone` applies if `text` specifies none.
     ///
     /// # Errors
-    /// What does not fit.
+    /// Fails if `text` does not match the format.
     pub(crate) fn read(&self, text: &str, zone: TimeZone) -> Result<Time, String> {
         self.read_in(text, zone, None)
     }
 
-    /// The same with the names of a locale. Without one they are English.
+    /// Like `read`, with the month and day names of `locale` instead of English ones.
     ///
     /// # Errors
-    /// What does not fit.
+    /// Fails if `text` does not match the format.
     pub(crate) fn read_in(
         &self,
         text: &str,
         zone: TimeZone,
         locale: Option<Locale>,
     ) -> Result<Time, String> {
-        let wrong = || format!("parsing time {text:?}: it does not fit the format");
+        let wrong = || format!("parsing time {text:?}: it does not match the format");
         let mut reader = Reader {
             rest: text,
             locale,
@@ -335,7 +336,7 @@ impl Part {
             }),
             Self::Minute => padded(out, time.minute().into(), Pad::Zero),
             Self::Second => padded(out, time.second().into(), Pad::Zero),
-            // Without the zeros at its end, and without the point if that is all.
+            // Omit trailing zeros, and the separator if no digits remain.
             Self::Fraction(point, digits) => {
                 let fraction = format!("{:09}", time.subsec_nanosecond());
                 let fraction = fraction[..digits].trim_end_matches('0');
@@ -373,7 +374,7 @@ fn write_offset(out: &mut String, seconds: i32, parts: usize, between: &str) {
     }
 }
 
-/// The moment as RFC 3339 writes it, with as many digits as it needs.
+/// Formats a time as RFC 3339, with as many fractional digits as needed.
 pub(crate) fn rfc3339(time: &Time) -> String {
     let zoned = time.zoned();
     let mut out = String::new();
@@ -392,7 +393,7 @@ struct Reader<'t> {
     found: Found,
 }
 
-/// What has been read so far.
+/// The components parsed so far.
 #[derive(Default)]
 struct Found {
     year: Option<i16>,
@@ -408,7 +409,7 @@ struct Found {
 }
 
 impl Reader<'_> {
-    /// Takes what one part of the format stands for; `next` is the part behind it.
+    /// Consumes the input for one part of the format. `next` is the following part.
     fn take(&mut self, part: Part, next: Option<&Part>) -> Option<()> {
         if let Some(locale) = self.locale
             && let Some((place, length)) = locale.find(part, self.rest)?
@@ -423,7 +424,7 @@ impl Reader<'_> {
         }
         match part {
             Part::Letter(' ') => {
-                // Blanks fit any number of them, and the end.
+                // A space matches any number of spaces, or the end of the input.
                 if !self.rest.is_empty() && !self.rest.starts_with(' ') {
                     return None;
                 }
@@ -490,7 +491,7 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// A number of one or two digits, with blanks before it.
+    /// Parses a number of one or two digits, after optional spaces.
     fn number(&mut self) -> Option<i8> {
         let text = self.rest.trim_start_matches(' ');
         let length = text.bytes().take(2).take_while(u8::is_ascii_digit).count();
@@ -499,7 +500,7 @@ impl Reader<'_> {
         Some(number)
     }
 
-    /// The place of a name in a list.
+    /// Consumes one of `names` and returns its index.
     fn name(&mut self, names: &[&str], is_short: bool) -> Option<usize> {
         let length = |name: &str| if is_short { 3 } else { name.len() };
         let begins = |name: &&str| {
@@ -512,7 +513,7 @@ impl Reader<'_> {
         Some(at)
     }
 
-    /// A fraction of a second with as many digits as there are, if there is one.
+    /// Consumes optional fractional seconds of any length.
     fn fraction(&mut self) {
         let Some(fraction) = self.rest.strip_prefix(['.', ',']) else {
             return;
@@ -525,7 +526,7 @@ impl Reader<'_> {
         }
     }
 
-    /// An abbreviation of three to five capitals.
+    /// Consumes a time zone abbreviation of three to five capital letters.
     fn zone_name(&mut self) -> Option<()> {
         if self.rest.starts_with(['+', '-']) {
             return self.offset(0, "");
@@ -566,7 +567,7 @@ fn digits<N: std::str::FromStr>(text: &str) -> Option<N> {
 }
 
 impl Found {
-    /// The moment. A time without a year is in the last twelve months, or in the next few days.
+    /// Builds the time. A missing year is chosen so that the time is at most a week in the future.
     fn time(self, zone: TimeZone) -> Option<Result<Time, String>> {
         let hour = match (self.is_afternoon, self.hour) {
             (Some(true), hour) if hour < 12 => hour + 12,
@@ -575,7 +576,7 @@ impl Found {
         };
         let now = crate::clock::now().to_zoned(zone.clone());
         let date = match (self.year, self.month, self.day) {
-            // A clock alone tells the time of today.
+            // A time without a date refers to today.
             (None, None, None) => now.date(),
             (year, month, day) => {
                 let year = year.unwrap_or_else(|| now.year());
@@ -596,7 +597,7 @@ impl Found {
             (Some(seconds), _) => TimeZone::fixed(Offset::from_seconds(seconds).ok()?),
             (None, Some(name)) if name == "UTC" => TimeZone::UTC,
             (None, Some(name)) => {
-                // An abbreviation of the place's own is meant before one of the world's.
+                // Prefer the local zone's abbreviation to a zone of the same name.
                 let own = zone.to_ambiguous_timestamp(told).compatible().ok()?;
                 if zone.to_offset_info(own).abbreviation() == name {
                     zone
@@ -624,7 +625,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read() {
+    fn times_are_parsed() {
         for (text, format, expected) in [
             (
                 "2023-05-26 12:34:56",
@@ -677,7 +678,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_tells_the_time_of_today() {
+    fn time_without_date_is_today() {
         let today = || crate::clock::now().to_zoned(TimeZone::UTC).date();
         let (before, read, after) = (today(), read("12:34:56", "%T").unwrap(), today());
         let expected = [before, after].map(|day| format!("{day}T12:34:56Z"));
@@ -685,7 +686,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_a_locale() {
+    fn localized_names_are_parsed() {
         for (locale, text, format, expected) in [
             (
                 "de",
@@ -715,7 +716,7 @@ mod tests {
     }
 
     #[test]
-    fn layouts_of_go_are_formats() {
+    fn go_layouts_are_parsed() {
         for (layout, text, expected) in [
             (
                 "2006-01-02T15:04:05.999999999Z07:00",
@@ -740,7 +741,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_written() {
+    fn times_are_formatted() {
         let time = Time::utc(1_700_000_000_120_000_000).unwrap();
         for (format, expected) in [
             ("%Y-%m-%dT%H:%M:%S.%L%z", "2023-11-14T22:13:20.12Z"),

@@ -1,4 +1,4 @@
-//! A statement as it was written, and the way back to text.
+//! The OTTL syntax tree, and its conversion back to source text.
 
 use std::fmt::{self, Write};
 
@@ -9,14 +9,14 @@ pub(crate) struct Statement {
     pub(crate) condition: Option<Expression>,
 }
 
-/// A part of a statement, and where it begins.
+/// A syntax node and its byte offset.
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {
     pub(crate) at: usize,
     pub(crate) node: Node,
 }
 
-/// Where it stands does not make it another one.
+/// Equality ignores the offset.
 impl PartialEq for Expression {
     fn eq(&self, other: &Self) -> bool {
         self.node == other.node
@@ -31,14 +31,14 @@ pub(crate) enum Node {
     Double(f64),
     Text(String),
     Bytes(Vec<u8>),
-    /// An enum symbol, or a function that is handed over.
+    /// An enum symbol, or a function passed as an argument.
     Name(String),
     Path(Vec<Segment>),
     Call(Call),
     List(Vec<Expression>),
     Map(Vec<(String, Expression)>),
     Lambda(Vec<String>, Box<Expression>),
-    /// A sign before a value; true for minus.
+    /// A unary sign; true means minus.
     Signed(bool, Box<Expression>),
     Math(Operator, Box<Expression>, Box<Expression>),
     Compare(Comparison, Box<Expression>, Box<Expression>),
@@ -47,7 +47,7 @@ pub(crate) enum Node {
     Any(Vec<Expression>),
 }
 
-/// A name in a path, with what stands in brackets behind it.
+/// A path segment and its indexes.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Segment {
     pub(crate) name: String,
@@ -80,7 +80,7 @@ pub(crate) enum Comparison {
     Greater,
 }
 
-/// How tightly operators bind.
+/// Operator precedence.
 pub(crate) mod binding {
     pub(crate) const ANY: u8 = 1;
     pub(crate) const ALL: u8 = 2;
@@ -132,7 +132,7 @@ impl Node {
             Self::Compare(..) => binding::COMPARISON,
             Self::Math(operator, ..) => operator.binding(),
             Self::Signed(..) => binding::SIGNED,
-            // Its body takes all that follows.
+            // The body of a lambda extends as far as possible.
             Self::Lambda(..) => binding::ANY,
             _ => binding::VALUE,
         }
@@ -221,7 +221,7 @@ impl fmt::Display for Expression {
     }
 }
 
-/// Writes a part, in parentheses if it binds less than is needed where it stands.
+/// Writes an expression, in parentheses if its precedence is below `needed`.
 fn write_within(out: &mut fmt::Formatter<'_>, part: &Expression, needed: u8) -> fmt::Result {
     match part.node.binding() < needed {
         true => write!(out, "({part})"),
@@ -237,7 +237,7 @@ fn write_joined(
 ) -> fmt::Result {
     for (index, part) in parts.iter().enumerate() {
         out.write_str(if index > 0 { between } else { "" })?;
-        // A chain is read from the left, so that one at its beginning needs no parentheses.
+        // Chains are left-associative, so a chain in the first position needs no parentheses.
         write_within(out, part, needed - u8::from(index == 0))?;
     }
     Ok(())
@@ -250,7 +250,7 @@ fn write_keys(out: &mut fmt::Formatter<'_>, keys: &[Expression]) -> fmt::Result 
 fn write_double(out: &mut fmt::Formatter<'_>, number: f64) -> fmt::Result {
     let text = format!("{number:?}");
     match text.split_once('e') {
-        // An exponent stands behind a number with a point only.
+        // OTTL allows an exponent only after a decimal point.
         Some((digits, exponent)) if !digits.contains('.') => write!(out, "{digits}.0e{exponent}"),
         _ => out.write_str(&text),
     }

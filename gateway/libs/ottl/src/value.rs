@@ -1,4 +1,4 @@
-//! Values, with the kinds and the rules that they have in the Collector.
+//! OTTL values, with the Collector's types and rules.
 
 mod builder;
 mod compare;
@@ -12,54 +12,41 @@ pub(crate) use builder::{LINEAR_SEARCH_MAX, MapBuilder};
 pub(crate) use compare::compare;
 pub(crate) use wire::{KEY, VALUE, write_attribute, write_key};
 
-/// What a path or function gives, borrowed where it can be.
+/// The value of a path or function, borrowed where possible.
 #[derive(Clone, Debug)]
 pub(crate) enum Value<'v> {
-    /// Nothing.
     Nil,
-    /// Yes or no.
     Bool(bool),
-    /// A whole number.
     Int(i64),
-    /// A number.
     Double(f64),
-    /// A text.
     Text(Cow<'v, str>),
-    /// Bytes.
     Bytes(Cow<'v, [u8]>),
-    /// Values in their order.
     List(Vec<Self>),
-    /// Values by their keys.
     Map(Map<'v>),
-    /// A moment.
     Time(Time),
-    /// Nanoseconds between two moments.
+    /// A duration in nanoseconds.
     Duration(i64),
-    /// The id of a trace, span or profile.
+    /// A trace, span or profile ID.
     Id(Id),
-    /// Encoded messages of a kind that can only be counted and handed on.
+    /// Opaque encoded messages that can only be counted and assigned.
     Messages(&'static str, Vec<Cow<'v, [u8]>>),
 }
 
-/// Values by their keys, in the order in which they came.
+/// A map in insertion order. Lookups are linear; use [`MapBuilder`] for many of them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Map<'v>(pub(crate) Vec<(Cow<'v, str>, Value<'v>)>);
 
-/// A moment, and where it is told.
+/// A point in time and its time zone.
 #[derive(Clone, Debug)]
 pub(crate) struct Time {
     pub(crate) at: Timestamp,
     pub(crate) zone: TimeZone,
 }
 
-/// An id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Id {
-    /// Of a trace.
     Trace([u8; 16]),
-    /// Of a span.
     Span([u8; 8]),
-    /// Of a profile.
     Profile([u8; 16]),
 }
 
@@ -73,21 +60,20 @@ impl Id {
 }
 
 impl Time {
-    /// The moment so many nanoseconds after the beginning of 1970, told in UTC.
+    /// Converts a Unix time in nanoseconds, in UTC.
     pub(crate) fn utc(nanoseconds: i128) -> Option<Self> {
         let at = Timestamp::from_nanosecond(nanoseconds).ok()?;
         let zone = TimeZone::UTC;
         Some(Self { at, zone })
     }
 
-    /// As Go counts them: beyond the year 2262 they begin anew.
+    /// As in Go, the result wraps after the year 2262.
     pub(crate) fn unix_nanoseconds(&self) -> i64 {
         self.at.as_nanosecond() as i64
     }
 }
 
 impl<'v> Map<'v> {
-    /// The value of a key.
     pub(crate) fn get(&self, key: &str) -> Option<&Value<'v>> {
         self.0
             .iter()
@@ -102,7 +88,7 @@ impl<'v> Map<'v> {
             .map(|(_, value)| value)
     }
 
-    /// Gives a key a value, whether it was there or not.
+    /// Inserts or replaces an entry.
     pub(crate) fn set(&mut self, key: impl Into<Cow<'v, str>>, value: Value<'v>) {
         let key = key.into();
         match self.get_mut(&key) {
@@ -137,7 +123,7 @@ impl<'v, K: Into<Cow<'v, str>>, V: Into<Value<'v>>> FromIterator<(K, V)> for Map
 }
 
 impl<'v> Value<'v> {
-    /// The name that Go has for its type.
+    /// The name of the type in Go.
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::Nil => "nil",
@@ -178,7 +164,7 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The same value, without a copy of its texts.
+    /// Clones the value, borrowing its strings.
     pub(crate) fn lend(&self) -> Value<'_> {
         match self {
             Self::Nil => Value::Nil,

@@ -1,5 +1,4 @@
-//! Goes through a request, shows each item to a visitor, and puts the request together anew where
-//! something has changed.
+//! Visits each item of a request, and re-encodes the parts that changed.
 
 use std::borrow::Cow;
 
@@ -11,23 +10,21 @@ use crate::output::Output;
 use crate::record::Record;
 use crate::value::{LINEAR_SEARCH_MAX, Map};
 
-/// Who looks at the items.
 pub(crate) trait Visitor {
-    /// Whether it looks at such items.
+    /// Whether to visit items of this context.
     fn wants(&self, level: Level) -> bool;
 
-    /// Whether what holds nothing goes. Otherwise nothing goes.
+    /// Whether the visitor drops items. If so, parents that become empty are dropped too.
     fn drops(&self) -> bool;
 
-    /// Looks at the present item, and says whether it stays.
+    /// Visits the current item and returns whether to keep it.
     fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, Failure>;
 }
 
-/// The field of a request that holds resources, and that of a resource and a scope that say what they
-/// are.
+/// Field numbers of a request's resource entries, and of the resource or scope within an entry.
 const RESOURCES: u32 = 1;
 const IDENTITY: u32 = 1;
-/// The field of a resource that holds scopes, and that of a scope that holds items.
+/// Field number of a resource's scopes and of a scope's items.
 const INNER: u32 = 2;
 const EVENTS: u32 = 11;
 const POINTS: u32 = 1;
@@ -37,7 +34,7 @@ const POINTS: u32 = 1;
 const ADDABLE_PER_SCOPE: usize = 10_000;
 const ADDABLE_PER_METRIC: usize = 16;
 
-/// What became of a message.
+/// The result of visiting a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Same,
@@ -45,13 +42,13 @@ enum Outcome {
     Gone,
 }
 
-/// How a resource or a scope says what it is.
+/// How the resource or scope message of an entry is encoded.
 #[derive(Clone, Copy, Debug)]
 enum Identity<'a> {
     Absent,
-    /// In this field.
+    /// As this single field.
     Whole(&'a [u8]),
-    /// In several fields.
+    /// As several fields, which are merged.
     Parts,
 }
 
@@ -62,8 +59,8 @@ struct Walk<'a, 'v> {
     visitor: &'v mut dyn Visitor,
 }
 
-/// Shows the items of a request to `visitor`, and gives back the request if it has become another one.
-/// The body must have passed [`protos::check`].
+/// Passes the items of a request to `visitor`, and returns the new request if anything changed. The
+/// body must have passed [`protos::check`].
 pub(crate) fn walk<'a>(
     signal: Signal,
     body: &'a [u8],
@@ -98,7 +95,7 @@ impl<'a> Walk<'a, '_> {
         self.visitor.visit(level, &mut self.context)
     }
 
-    /// Goes through a resource with its scopes, or through a scope with its items.
+    /// Visits a resource and its scopes, or a scope and its items.
     fn group(&mut self, level: Level, raw: &[u8], content: &'a [u8]) -> Result<Outcome, Failure> {
         let is_resource = level == Level::Resource;
         let (number, entry, inner) = match is_resource {
@@ -154,7 +151,7 @@ impl<'a> Walk<'a, '_> {
             true => self.output.add(|out| entry.encode(out, |_| true)),
             false => entry.fields().for_each(|field| self.output.keep(field.raw)),
         }
-        // Items may have changed what they are in.
+        // Statements on items may have modified the resource or scope.
         let first = inner.is_changed().then(|| {
             let mut first = Vec::new();
             write::bytes(&mut first, IDENTITY, &inner.encoded());
@@ -164,7 +161,7 @@ impl<'a> Walk<'a, '_> {
         Ok(Outcome::Changed)
     }
 
-    /// Shows paths what a group is, and says how it says so itself.
+    /// Loads a resource or scope entry into the context.
     fn enter(&mut self, content: &'a [u8], entry: Frame, inner: Frame) -> Identity<'a> {
         let mut found = Identity::Absent;
         let mut identity = Cow::default();
@@ -172,7 +169,7 @@ impl<'a> Walk<'a, '_> {
             if field.number == IDENTITY
                 && let Some(bytes) = field.value.bytes()
             {
-                // Several are one, as for a decoder.
+                // Protobuf merges repeated occurrences of a message field.
                 found = match found {
                     Identity::Absent => Identity::Whole(field.raw),
                     _ => Identity::Parts,
@@ -189,7 +186,7 @@ impl<'a> Walk<'a, '_> {
         found
     }
 
-    /// Goes through a log record, a span or a metric. One without a field in the old request is new.
+    /// Visits a log record, span or metric. `raw` is `None` for a metric that a statement added.
     fn item(&mut self, raw: Option<&[u8]>, content: Cow<'a, [u8]>) -> Result<Outcome, Failure> {
         let level = match self.signal {
             Signal::Logs => Level::Log,
@@ -236,7 +233,7 @@ impl<'a> Walk<'a, '_> {
         Ok(Outcome::Changed)
     }
 
-    /// Goes through the events of the present span, which stays without them, too.
+    /// Visits the events of the current span. The span is kept even if all events are dropped.
     fn events(&mut self) -> Result<bool, Failure> {
         if self.visitor.wants(Level::SpanEvent) {
             self.parts(Frame::Item, EVENTS, Frame::Part, Level::SpanEvent)?;
@@ -244,7 +241,7 @@ impl<'a> Walk<'a, '_> {
         Ok(true)
     }
 
-    /// Goes through the data points of the present metric.
+    /// Visits the data points of the current metric.
     fn points(&mut self) -> Result<bool, Failure> {
         let wants = |level| self.visitor.wants(level);
         if self.context.kind.is_none() || !wants(Level::DataPoint) && !wants(Level::Exemplar) {
@@ -254,7 +251,7 @@ impl<'a> Walk<'a, '_> {
         Ok(left > 0 || !self.visitor.drops())
     }
 
-    /// Goes through the messages in a field of a frame, and says how many are left.
+    /// Visits the elements of a repeated field and returns how many remain.
     fn parts(
         &mut self,
         whole: Frame,
@@ -294,7 +291,7 @@ impl<'a> Walk<'a, '_> {
     }
 }
 
-/// The field of a data point with its exemplars.
+/// The field number of a data point's exemplars.
 const fn exemplars_of(kind: MetricKind) -> Option<u32> {
     match kind {
         MetricKind::Gauge | MetricKind::Sum => Some(5),

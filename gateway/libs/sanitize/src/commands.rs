@@ -1,19 +1,19 @@
-//! Commands of Redis, Valkey and memcached.
+//! Sanitizes Redis, Valkey and memcached commands.
 
-/// What of a command's arguments holds values, counted from zero.
+/// The zero-based positions of the arguments that hold values.
 enum Values {
     None,
-    /// Everything from an argument on.
+    /// All arguments from this position on.
     From(usize),
     One(usize),
-    /// Every so many arguments, from one on.
+    /// Every `step` arguments, starting at `first`.
     Every {
         first: usize,
         step: usize,
     },
 }
 
-/// Commands of Redis, one a line, with a `?` for each value. Keys stay.
+/// Replaces each value in Redis commands, one per line, with `?`. Keys are kept.
 pub fn redis(commands: &str) -> String {
     let commands = words(commands.trim());
     let commands = commands.into_iter().map(|mut command| {
@@ -25,13 +25,13 @@ pub fn redis(commands: &str) -> String {
     commands.collect::<Vec<_>>().join("\n")
 }
 
-/// A command of memcached without the value behind it.
+/// Removes the value from a memcached command.
 pub fn memcached(command: &str) -> String {
     let line = command.split("\r\n").next().unwrap_or_default();
     line.trim().to_owned()
 }
 
-/// The words of each line. In quotes a space and the end of a line are part of a word.
+/// Splits each line into words. Whitespace and newlines inside quotes belong to the word.
 fn words(text: &str) -> Vec<Vec<String>> {
     let (mut lines, mut word) = (vec![Vec::new()], String::new());
     let (mut is_quoted, mut is_escaped) = (false, false);
@@ -50,7 +50,7 @@ fn words(text: &str) -> Vec<Vec<String>> {
         is_quoted ^= char == '"' && !is_escaped;
         is_escaped = char == '\\' && !is_escaped;
     }
-    // A quote that is not closed.
+    // Handle an unclosed quote.
     if let Some(line) = lines.last_mut().filter(|_| !word.is_empty()) {
         line.push(word.trim_end().to_owned());
     }
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_stay_and_values_go() {
+    fn values_are_masked_and_keys_kept() {
         for (before, after) in [
             ("AUTH my-secret", "AUTH ?"),
             ("AUTH", "AUTH"),

@@ -1,8 +1,9 @@
-//! Queries in JSON: MongoDB's, and those of Elasticsearch and OpenSearch.
+//! Sanitizes the JSON queries of MongoDB, Elasticsearch and OpenSearch.
 
 use serde::de::IgnoredAny;
 
-/// A query with a `"?"` for each value. One that was cut off ends with `...`; what is no JSON stays as it is.
+/// Replaces each value with `"?"`. A truncated query ends with `...`, and input that is not JSON is
+/// returned unchanged.
 pub fn json(query: &str) -> String {
     let is_query = query.trim_start().starts_with(['{', '[']);
     let read = serde_json::from_str::<IgnoredAny>(query);
@@ -24,7 +25,7 @@ pub fn json(query: &str) -> String {
             }
             '"' => {
                 let end = text_end(rest);
-                // A text in front of a colon is a name.
+                // A string before a colon is a key.
                 match rest[end..].trim_start().starts_with(':') {
                     true => sanitized.push_str(&rest[..end]),
                     false => sanitized.push_str("\"?\""),
@@ -45,7 +46,7 @@ pub fn json(query: &str) -> String {
     sanitized
 }
 
-/// The length of a text with its quotes.
+/// The length of a string literal, including its quotes.
 fn text_end(text: &str) -> usize {
     let mut is_escaped = false;
     let end = text.bytes().skip(1).position(|byte| {
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_and_values_go() {
+    fn values_are_masked_and_keys_kept() {
         for (before, after) in [
             (
                 r#"{"find": "users", "filter": {"a\"b": [1, true, null, "x:"], "c": -1.5}}"#,

@@ -1,24 +1,25 @@
-//! SQL as words, texts, numbers and signs: as much as it takes to find the names of tables and what nobody else is to
-//! read. A statement need not be right, or whole.
+//! A SQL lexer, just precise enough to find table names and sensitive literals. It accepts invalid
+//! and truncated statements.
 
-/// What differs between databases in how a text is written.
+/// The quoting rules of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// A backslash in a text belongs to what follows it.
+    /// A backslash in a string escapes the next character.
     #[default]
     Other,
-    /// Texts can have double quotes, too, and `#` begins a comment.
+    /// Strings may also use double quotes, and `#` starts a comment.
     MySql,
-    /// A backslash is one like any other, unless an `E` stands before the text.
+    /// A backslash is literal, except in strings prefixed with `E`.
     PostgreSql,
-    /// A backslash is one like any other.
+    /// A backslash is literal.
     Standard,
-    /// So it is here, and names stand in brackets.
+    /// A backslash is literal, and identifiers may be quoted with brackets.
     SqlServer,
 }
 
 impl Dialect {
-    /// That of a database, by the name that OpenTelemetry's conventions or a library give it; none if it has no SQL.
+    /// Looks up a database by its name in the semantic conventions or in instrumentation libraries.
+    /// Returns `None` if it does not use SQL.
     pub fn of(system: &str) -> Option<Self> {
         Some(match system {
             "mysql" | "mariadb" => Self::MySql,
@@ -31,57 +32,57 @@ impl Dialect {
     }
 }
 
-/// What a part of a statement is.
+/// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Spaces and line feeds.
+    /// Whitespace.
     Space,
-    /// A comment with its marks.
+    /// A comment, including its delimiters.
     Comment,
-    /// A keyword or a name.
+    /// A keyword or identifier.
     Word,
-    /// A name in quotes.
+    /// A quoted identifier.
     Quoted,
-    /// A literal that is a text.
+    /// A string literal.
     Text,
     /// A number without its sign.
     Number,
-    /// A place for a value: `$1`, `?`, `@name`.
+    /// A placeholder: `$1`, `?` or `@name`.
     Parameter,
-    /// Anything else: an operator, a bracket.
+    /// An operator or punctuation.
     Sign,
-    /// A comment that does not end.
+    /// An unterminated comment.
     Rest,
 }
 
-/// A part of a statement. All parts together are the statement.
+/// A token. Concatenating all tokens reproduces the statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token<'s> {
-    /// What it is.
+    /// The token's type.
     pub kind: Kind,
-    /// What is written.
+    /// The source text.
     pub text: &'s str,
 }
 
 impl Token<'_> {
-    /// Whether it is this keyword or sign.
+    /// Whether the token is this keyword or operator.
     pub fn is(&self, text: &str) -> bool {
         matches!(self.kind, Kind::Word | Kind::Sign) && self.text.eq_ignore_ascii_case(text)
     }
 
-    /// Whether it can be a name.
+    /// Whether the token can be an identifier.
     pub fn is_name(&self) -> bool {
         matches!(self.kind, Kind::Word | Kind::Quoted)
     }
 }
 
-/// Signs of several letters, the longest first.
+/// Multi-character operators, longest first.
 const SIGNS: [&str; 18] = [
     "<=>", "->>", "#>>", "<=", ">=", "<>", "!=", "||", "&&", ":=", "::", "->", "#>", "@>", "<@",
     "<<", ">>", "=>",
 ];
 
-/// Takes a statement apart.
+/// Splits a statement into tokens.
 pub fn tokens(statement: &str, dialect: Dialect) -> impl Iterator<Item = Token<'_>> {
     let mut rest = statement;
     std::iter::from_fn(move || {
@@ -93,7 +94,7 @@ pub fn tokens(statement: &str, dialect: Dialect) -> impl Iterator<Item = Token<'
     })
 }
 
-/// What a text begins with, and how many bytes that is: always one letter at least.
+/// Returns the type and byte length of the first token, which has at least one character.
 fn next(text: &str, first: char, dialect: Dialect) -> (Kind, usize) {
     let second = text[first.len_utf8()..].chars().next();
     let is_mysql = dialect == Dialect::MySql;
@@ -107,7 +108,7 @@ fn next(text: &str, first: char, dialect: Dialect) -> (Kind, usize) {
             None => (Kind::Rest, text.len()),
         },
         ('\'', _) => (Kind::Text, quoted(text, '\'', escapes)),
-        // Only such a text has letters there that mean others.
+        // PostgreSQL recognizes backslash escapes only in such strings.
         ('e' | 'E', Some('\'')) if dialect == Dialect::PostgreSql => {
             (Kind::Text, 1 + quoted(&text[1..], '\'', true))
         }
@@ -139,12 +140,12 @@ fn is_word(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '_' | '$')
 }
 
-/// Bytes at the beginning that are all so.
+/// Byte length of the prefix whose characters satisfy the predicate.
 fn span(text: &str, is_so: impl Fn(char) -> bool) -> usize {
     text.find(|letter| !is_so(letter)).unwrap_or(text.len())
 }
 
-/// Bytes up to the closing quote, or all. Two quotes are one that is meant.
+/// Byte length up to the closing quote or the end of the input. A doubled quote is a literal one.
 fn quoted(text: &str, quote: char, escapes: bool) -> usize {
     let mut letters = text.char_indices().skip(1).peekable();
     while let Some((at, letter)) = letters.next() {
@@ -157,7 +158,7 @@ fn quoted(text: &str, quote: char, escapes: bool) -> usize {
     text.len()
 }
 
-/// A text between `$$`, or between `$tag$`.
+/// A dollar-quoted string, delimited by `$$` or `$tag$`.
 fn dollars(text: &str) -> (Kind, usize) {
     let tag = 1 + span(&text[1..], |letter| is_word(letter) && letter != '$');
     if !text[tag..].starts_with('$') {
@@ -169,7 +170,7 @@ fn dollars(text: &str) -> (Kind, usize) {
     (Kind::Text, length)
 }
 
-/// Digits, letters as in `0x1f`, `1e5` and `1_000`, and the sign of an exponent.
+/// Byte length of a number such as `0x1f`, `1e-5` or `1_000`.
 fn number(text: &str) -> usize {
     let length = span(text, |letter| {
         letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_')
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_taken_apart() {
+    fn statements_are_tokenized() {
         assert_eq!(
             shown(
                 r#"a."B c"<=-1.5e-3 E'it''s \' me' 'C:\' $1 $x$ ' $x$ /* * */ b--c"#,
@@ -233,7 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_lost(statement in any::<String>(), mixed in "[-a1'\"`$/*#@?. é;(]{0,40}") {
+        fn tokens_cover_the_input(statement in any::<String>(), mixed in "[-a1'\"`$/*#@?. é;(]{0,40}") {
             for text in [&statement, &mixed] {
                 for dialect in [Dialect::MySql, Dialect::PostgreSql, Dialect::SqlServer] {
                     let parts: Vec<&str> = tokens(text, dialect).map(|token| token.text).collect();

@@ -1,5 +1,5 @@
-//! URLs and statements of databases without what differs from request to request, or must not be seen: ids, literals,
-//! values. They are recognised as the Collector's redaction processor does it.
+//! Removes IDs, literals and other sensitive or high-cardinality values from URLs and database
+//! statements, using the rules of the Collector's redaction processor.
 
 #![warn(missing_docs)]
 

@@ -1,8 +1,8 @@
-//! Statements in SQL.
+//! Sanitizes SQL statements.
 
 use crate::lexer::{Dialect, Kind, Token, tokens};
 
-/// A statement with a `?` for each literal, and for the digits in names. Its comments stay.
+/// Replaces each literal, and each run of digits in an identifier, with `?`. Comments are kept.
 pub fn sql(statement: &str, dialect: Dialect) -> String {
     let mut sanitized = String::with_capacity(statement.len());
     let mut parts = tokens(statement, dialect).peekable();
@@ -12,12 +12,12 @@ pub fn sql(statement: &str, dialect: Dialect) -> String {
         match part.kind {
             Kind::Space | Kind::Comment | Kind::Rest => sanitized.push_str(part.text),
             Kind::Text => {
-                // What stands before a quote says what is in it.
+                // Keep a type prefix such as `N` or `E`.
                 let mark = part.text.chars().next().filter(char::is_ascii_alphabetic);
                 sanitized.extend(mark);
                 sanitized.push('?');
             }
-            // The name of a table can begin with a digit.
+            // A table name can start with a digit.
             Kind::Number if part.text.starts_with('.') && before.is_some_and(|it| it.is_name()) => {
                 add_name(part.text, &mut sanitized);
             }
@@ -25,7 +25,7 @@ pub fn sql(statement: &str, dialect: Dialect) -> String {
             Kind::Number | Kind::Parameter => sanitized.push('?'),
             Kind::Word if !is_in_name && is_value(part.text) => sanitized.push('?'),
             Kind::Word | Kind::Quoted => add_name(part.text, &mut sanitized),
-            // The sign of a number goes with it.
+            // The sign is part of the number.
             Kind::Sign if matches!(part.text, "+" | "-") => {
                 let next = parts.next_if(|next| next.kind == Kind::Number);
                 sanitized.push_str(next.map_or(part.text, |_| "?"));
@@ -42,7 +42,8 @@ fn is_value(word: &str) -> bool {
     values.iter().any(|value| word.eq_ignore_ascii_case(value))
 }
 
-/// Adds a name with a `?` for digits: tables can have a day or a customer in theirs.
+/// Appends an identifier with its digits masked, because table names can contain a date or customer
+/// ID.
 fn add_name(name: &str, out: &mut String) {
     let mut is_digit = false;
     for char in name.chars() {
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn literals_go_and_the_rest_stays() {
+    fn literals_are_masked() {
         for (before, after) in [
             (
                 "SELECT * FROM users WHERE id = 1",
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_ends_where_its_database_says() {
+    fn string_boundaries_follow_the_dialect() {
         let statement = "a = 'x\\' and b = 'y' and c = \"z\"";
         for (system, expected) in [
             ("mysql", "a = ?y?"),
@@ -127,7 +128,7 @@ mod tests {
             sql("[t 1].[b] = N'x'", Dialect::SqlServer),
             "[t ?].[b] = N?"
         );
-        // The last letter of a word is no mark of the text behind it.
+        // The last letter of a keyword is not a string prefix.
         assert_eq!(
             sql("a LIKE'x\\' and b = 'y'", Dialect::PostgreSql),
             "a LIKE? and b = ?"
@@ -137,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_is_seen(before in "[a-z =(]{0,9}", text in "[^'\\\\]{0,20}", statement: String) {
+        fn string_contents_never_leak(before in "[a-z =(]{0,9}", text in "[^'\\\\]{0,20}", statement: String) {
             let shown = sql(&format!("{before}= '\u{1}{text}'"), Dialect::Other);
             prop_assert!(!shown.contains('\u{1}'), "{shown}");
             for dialect in [Dialect::Other, Dialect::MySql, Dialect::SqlServer] {

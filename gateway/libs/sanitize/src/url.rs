@@ -1,12 +1,12 @@
-//! Paths of URLs, in which a `*` stands for each part that is an id.
+//! Replaces IDs in URL paths with `*`.
 
 use crate::words::is_word;
 
-/// Parts of a path that are kept; what is behind them is left out.
+/// Maximum number of path segments. The rest are removed.
 const PARTS_MAX: usize = 10;
 
-/// A URL without its query, and with a `*` for each part of its path that is no word. What stands before a path, such
-/// as the method in the name of a span, stays.
+/// Removes the query and replaces each path segment that is not a word with `*`. A prefix such as
+/// the method in a span name is kept.
 pub fn url(url: &str) -> String {
     let end = url.find(['?', '&', '#']).unwrap_or(url.len());
     let (origin, path) = split(&url[..end]);
@@ -23,7 +23,7 @@ pub fn url(url: &str) -> String {
     sanitized
 }
 
-/// The scheme and the host, without a name and a password, and the path behind them.
+/// Splits a URL into its origin, without credentials, and its path.
 fn split(url: &str) -> (String, &str) {
     let is_scheme = |scheme: &str| {
         !scheme.is_empty() && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric())
@@ -39,7 +39,7 @@ fn split(url: &str) -> (String, &str) {
     (format!("{scheme}://{host}"), path)
 }
 
-/// Whether a part of a path names something. It may have one digit, as its second character: `v1`, `k6-runs`.
+/// Whether a path segment is a name. Its second character may be a digit, as in `v1` or `k6-runs`.
 fn is_name(part: &str) -> bool {
     let is_usual = |byte: u8| byte.is_ascii_alphabetic() || b"-_. ".contains(&byte);
     let mut bytes = part.bytes().enumerate();
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_become_stars() {
+    fn ids_are_masked() {
         for (before, after) in [
             ("", ""),
             ("/users/fdklsd/j4elk/23993/job/2", "/users/*/j4elk/*/job/*"),

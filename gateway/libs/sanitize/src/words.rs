@@ -1,7 +1,7 @@
-//! Tells words from random letters by the letters that follow each other.
+//! Distinguishes words from random strings by their letter pair frequencies.
 
-/// How seldom a letter follows another in prose, or a space: a row for each first one, `a` to `z` and the space. A
-/// digit, or a letter for those above nine, is four times the negative logarithm of how often that happens.
+/// The rarity of each letter pair in prose, indexed by `a` to `z` and space. Each base-36 digit is
+/// four times the negative logarithm of the pair's frequency.
 const SELDOM: [[u8; 27]; 27] = [
     *b"xfcdulfwfzfbb8zgzaa7giopds9",
     *b"atoq4uvvgiuaqr9mvfjsavvv8uf",
@@ -32,10 +32,10 @@ const SELDOM: [[u8; 27]; 27] = [
     *b"9ddgfdifaqjeecafoeb8jlbxpsa",
 ];
 
-/// What pairs of letters in a word come to on the average, at most.
+/// Maximum average rarity of the letter pairs in a word.
 const MOST: u32 = 16;
 
-/// Whether a text could be a word, or several. Only its letters and spaces count.
+/// Whether `text` looks like one or more words. Only letters and spaces are considered.
 pub(crate) fn is_word(text: &str) -> bool {
     let letters = text.bytes().filter_map(|byte| match byte {
         b' ' => Some(26),
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn random_letters_are_no_word() {
+    fn random_letters_are_not_words() {
         for word in [
             "",
             "a",

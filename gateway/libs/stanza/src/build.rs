@@ -1,4 +1,4 @@
-//! From settings to operators.
+//! Builds a pipeline from operator settings.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -16,17 +16,17 @@ use crate::{
     settings::Settings,
 };
 
-/// Bytes of a line that a container runtime has cut, where nothing else is said.
+/// Default size limit for a container log line that is reassembled from parts.
 const CONTAINER_BYTES_MAX: usize = 10 << 20;
 
-/// An operator, before it is known where others are.
+/// An operator whose outputs have not been resolved yet.
 struct Draft {
     operator: Operator,
-    /// The ids of those behind it; the next one if there are none.
+    /// IDs of the output operators. If empty, the output is the next operator.
     outputs: Vec<String>,
-    /// The same for the routes of a router.
+    /// The outputs of each route of a router.
     routes: Vec<Vec<String>>,
-    /// The place among the settings.
+    /// Index in the list of settings.
     place: usize,
 }
 
@@ -43,7 +43,7 @@ fn connect(mut drafts: Vec<Draft>, unknown: Vec<String>) -> Result<Pipeline, (us
     let mut places = HashMap::new();
     for (at, draft) in drafts.iter_mut().enumerate() {
         let id = draft.operator.id.clone();
-        // Those without an id of their own are counted.
+        // Duplicate IDs get a numeric suffix.
         let ids = std::iter::once(id.clone()).chain((1..).map(|count| format!("{id}{count}")));
         let id = ids.into_iter().find(|id| !places.contains_key(id));
         draft.operator.id = id.unwrap_or_default();
@@ -71,7 +71,7 @@ fn connect(mut drafts: Vec<Draft>, unknown: Vec<String>) -> Result<Pipeline, (us
     let place_of: Vec<usize> = drafts.iter().map(|draft| draft.place).collect();
     let operators: Arc<[Operator]> = drafts.into_iter().map(|draft| draft.operator).collect();
     if let Some(at) = (0..last).find(|at| comes_back(&operators, *at)) {
-        let why = format!("operator '{}' gets back what it hands on", operators[at].id);
+        let why = format!("operator '{}' is part of a cycle", operators[at].id);
         return Err((place_of[at], why));
     }
     Ok(Pipeline {
@@ -80,7 +80,7 @@ fn connect(mut drafts: Vec<Draft>, unknown: Vec<String>) -> Result<Pipeline, (us
     })
 }
 
-/// Whether what an operator hands on comes to it again.
+/// Whether an operator's output leads back to itself.
 fn comes_back(operators: &[Operator], start: usize) -> bool {
     let mut seen = vec![false; operators.len()];
     let mut next = vec![start];
@@ -209,7 +209,7 @@ fn kind(
         "remove" => transform::remove(settings),
         "retain" => transform::retain(settings),
         "router" => return router(settings, compile, routes),
-        // Texts are UTF-8 here, whatever came in.
+        // Strings in entries are always valid UTF-8.
         "sanitize_utf8" => {
             settings.value("field");
             Ok(Box::new(|_: &mut crate::Entry| Ok(())) as _)
@@ -221,10 +221,11 @@ fn kind(
         "trace_parser" => parse::trace(settings),
         "unquote" => transform::unquote(settings),
         "uri_parser" => parse::uri(settings),
-        "file_output" | "stdout" => {
-            Err("entries can only go to other components: see otelcol.exporter.debug".to_owned())
-        }
-        _ => Err("there is no operator of this type".to_owned()),
+        "file_output" | "stdout" => Err(
+            "output operators are not supported; forward to otelcol.exporter.debug instead"
+                .to_owned(),
+        ),
+        _ => Err("unsupported operator type".to_owned()),
     };
     change.map(Kind::Change)
 }

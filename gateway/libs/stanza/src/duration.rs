@@ -1,4 +1,4 @@
-//! Durations and sizes as settings write them: `1m30s`, `10MiB`.
+//! Parses durations and sizes in settings, such as `1m30s` and `10MiB`.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ const SIZES: [(&str, u64); 12] = [
     ("m", 1_000_000),
 ];
 
-/// The number in front of a text, its unit, and what stands behind both.
+/// Splits off a leading number and its unit.
 fn part(text: &str) -> Option<(f64, &str, &str)> {
     let is_digit = |letter: char| letter.is_ascii_digit() || letter == '.';
     let (number, rest) = text.split_at(text.find(|letter| !is_digit(letter)).unwrap_or(text.len()));
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_and_sizes_are_read() {
+    fn durations_and_sizes_are_parsed() {
         for (text, milliseconds) in [
             ("5s", Some(5000)),
             ("1m30s", Some(90_000)),

@@ -1,4 +1,4 @@
-//! Entries as a request of OTLP.
+//! Encodes entries as an OTLP request.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use protos::otlp::{
 
 use crate::{Entry, Map, Value};
 
-/// Entries as an encoded `ExportLogsServiceRequest`, those of one resource and scope together.
+/// Encodes entries as an `ExportLogsServiceRequest`, grouped by resource and scope.
 #[must_use]
 pub fn encode(entries: Vec<Entry>) -> Vec<u8> {
     let mut resources: Vec<ResourceLogs> = Vec::new();
@@ -60,7 +60,7 @@ fn record(entry: Entry) -> LogRecord {
         true => entry.severity.name().to_uppercase(),
         false => entry.severity_text,
     };
-    // Ids of another length are none, and backends refuse them.
+    // Backends reject IDs of the wrong length.
     let id = |mut bytes: Vec<u8>, length: usize| {
         if !bytes.is_empty() {
             bytes.resize(length, 0);
@@ -97,7 +97,7 @@ fn record(entry: Entry) -> LogRecord {
     }
 }
 
-/// The bytes that a text stands for.
+/// Recovers the bytes of a raw body; see [`Entry::is_raw`].
 fn bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     for letter in text.chars() {

@@ -1,53 +1,55 @@
-//! A line on its way to become a log record.
+//! The entry that operators work on.
 
 use std::sync::Arc;
 
 use crate::{Map, Value};
 
-/// What is known of a line.
+/// A log entry, before it is encoded as a log record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// When it was written, in nanoseconds since 1970, if it says so.
+    /// The parsed timestamp, in Unix nanoseconds.
     pub timestamp: Option<i64>,
-    /// When it was read, in nanoseconds since 1970.
+    /// When the entry was read, in Unix nanoseconds.
     pub observed: i64,
-    /// How bad it is.
+    /// The severity number.
     pub severity: Severity,
-    /// The same in its own words.
+    /// The severity as the source spelled it.
     pub severity_text: String,
-    /// The trace that it belongs to.
+    /// The trace ID.
     pub trace_id: Vec<u8>,
-    /// The span that it belongs to.
+    /// The span ID.
     pub span_id: Vec<u8>,
-    /// The flags of that trace.
+    /// The trace flags.
     pub trace_flags: Vec<u8>,
-    /// What wrote it.
+    /// The name of the instrumentation scope.
     pub scope_name: String,
-    /// What it says.
+    /// The body.
     pub body: Value,
-    /// Whether a text in the body stands for bytes: those from 128 on are the letters from U+F780 on.
+    /// Whether a string body represents raw bytes. Bytes from 0x80 are stored as the characters
+    /// from U+F780.
     pub is_raw: bool,
-    /// Its attributes: always an object.
+    /// The attributes. Always an object.
     pub attributes: Value,
-    /// Attributes of where it comes from: always an object.
+    /// The resource attributes. Always an object.
     pub resource: Value,
-    /// Whether more of its text follows; nothing if no runtime of containers says so.
+    /// Whether the container runtime marked the line as partial, or `None` if it is not a container
+    /// log.
     pub goes_on: Option<bool>,
-    /// The path of its file, whether it is an attribute or not.
+    /// The path of the source file, even if it is not included as an attribute.
     pub path: Option<Arc<str>>,
-    /// The first and the last line that it was made of, counted by whoever reads them.
+    /// The numbers of the entry's first and last line, as assigned by the reader.
     pub lines: (u64, u64),
 }
 
-/// `SeverityNumber` of OpenTelemetry: 1 to 24, 0 if it is not known.
+/// An OpenTelemetry `SeverityNumber`: 1 to 24, or 0 if unspecified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Severity(pub u8);
 
-/// The names of severities; each has four degrees.
+/// Severity names. Each has four levels.
 const SEVERITIES: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 
 impl Severity {
-    /// Its name in small letters, as in `error2`; empty if it is not known.
+    /// The lower-case name, such as `error2`, or an empty string if unspecified.
     #[must_use]
     pub fn name(self) -> String {
         let Some(above) = self.0.checked_sub(1) else {
@@ -60,14 +62,14 @@ impl Severity {
         }
     }
 
-    /// The severity with this name.
+    /// Looks up a severity by name.
     pub(crate) fn named(name: &str) -> Option<Self> {
         (1..=24).map(Self).find(|severity| severity.name() == name)
     }
 }
 
 impl Entry {
-    /// A line that says nothing but its text.
+    /// Creates an entry that has only a body.
     #[must_use]
     pub fn new(body: impl Into<Value>, observed: i64, lines: (u64, u64)) -> Self {
         Self {
@@ -89,7 +91,7 @@ impl Entry {
         }
     }
 
-    /// Gives it an attribute.
+    /// Sets an attribute.
     pub fn set_attribute(&mut self, name: &str, value: impl Into<Value>) {
         if let Value::Object(attributes) = &mut self.attributes {
             attributes.insert(name.to_owned(), value.into());

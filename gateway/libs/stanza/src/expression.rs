@@ -1,6 +1,6 @@
-//! Expressions about entries: `attributes.level == "debug" and body matches "^GET"`.
+//! Operator expressions, such as `attributes.level == "debug" and body matches "^GET"`.
 //!
-//! The language is that of `expr`, which the Collector uses, as far as it is of use for log lines.
+//! The language is expr-lang, which the Collector uses.
 
 mod collections;
 mod functions;
@@ -18,20 +18,20 @@ use crate::{Entry, Value, field::Root};
 use collections::Predicate;
 use functions::Function;
 
-/// An expression that was read.
+/// A compiled expression.
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {
     source: String,
     root: Arc<Node>,
 }
 
-/// A part of an expression.
+/// A node of the syntax tree.
 #[derive(Debug)]
 enum Node {
     Literal(Value),
-    /// A part of the entry.
+    /// The entry's body, attributes or resource.
     Root(Root),
-    /// What a predicate is asked about.
+    /// `#`, the current element in a predicate.
     Element,
     /// `#index` in a predicate.
     Index,
@@ -50,7 +50,7 @@ enum Node {
     Method(time::Method, Vec<Self>),
     Array(Vec<Self>),
     Object(Vec<(Self, Self)>),
-    /// A value in another. It is nothing where there is none if `is_optional`.
+    /// Member access. With `is_optional`, a nil receiver yields nil.
     Member {
         of: Box<Self>,
         name: Box<Self>,
@@ -64,9 +64,9 @@ enum Node {
     Not(Box<Self>),
     Minus(Box<Self>),
     Binary(Operator, Box<Self>, Box<Self>),
-    /// A match with a pattern that is written down.
+    /// A match against a literal regular expression.
     Matches(Box<Self>, Regex),
-    /// A match with one that is not.
+    /// A match against a computed regular expression.
     MatchesSome(Box<Self>, Box<Self>, Compile),
     Choice(Box<Self>, Box<Self>, Box<Self>),
     Call(&'static Function, Vec<Self>),
@@ -95,45 +95,45 @@ enum Operator {
     Divided,
     Modulo,
     Power,
-    /// The first unless it is nothing.
+    /// `??`: the left operand, unless it is nil.
     Coalesce,
 }
 
 impl Expression {
-    /// Reads an expression.
+    /// Compiles an expression.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the expression is invalid.
     pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, String> {
         let root = parser::parse(source, compile)
-            .map_err(|why| format!("the expression {source:?} cannot be used: {why}"))?;
+            .map_err(|why| format!("invalid expression {source:?}: {why}"))?;
         Ok(Self {
             source: source.to_owned(),
             root: Arc::new(root),
         })
     }
 
-    /// What it says of an entry.
+    /// Evaluates the expression for an entry.
     ///
     /// # Errors
-    /// If a value is of a kind with which it can do nothing.
+    /// Fails if an operand has the wrong type.
     pub(crate) fn value<'e>(&'e self, entry: &'e Entry) -> Result<Cow<'e, Value>, String> {
         let mut value = self.root.value(&run::Scope::of(entry));
         if let Ok(Cow::Owned(value)) = &mut value {
             time::stringify(value);
         }
-        value.map_err(|why| format!("the expression {:?} fails: {why}", self.source))
+        value.map_err(|why| format!("failed to evaluate the expression {:?}: {why}", self.source))
     }
 
-    /// Whether it is true of an entry.
+    /// Evaluates a boolean expression.
     ///
     /// # Errors
-    /// As [`Expression::value`].
+    /// Fails if evaluation fails or the result is not a boolean.
     pub(crate) fn is_true(&self, entry: &Entry) -> Result<bool, String> {
         match &*self.value(entry)? {
             Value::Bool(value) => Ok(*value),
             other => Err(format!(
-                "the expression {:?} is {other}, and neither true nor false",
+                "the expression {:?} returned {other}, which is not a boolean",
                 self.source
             )),
         }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_are_worth_what_the_collector_says() {
+    fn results_match_the_collector() {
         let entry = entry();
         for (source, expected) in [
             (
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_named() {
+    fn invalid_expressions_report_the_cause() {
         for (source, words) in [
             ("", "is missing"),
             ("body ==", "is missing"),

@@ -1,17 +1,17 @@
-//! Places in an entry: `body.message`, `attributes["log.file.path"]`, `resource`.
+//! References to fields of an entry, such as `body.message` and `attributes["log.file.path"]`.
 
 use std::fmt;
 
 use crate::{Entry, Map, Value};
 
-/// A place in an entry.
+/// A reference to a field of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Field {
     pub(crate) root: Root,
     pub(crate) keys: Vec<String>,
 }
 
-/// The part of an entry that a place is in.
+/// The top-level part of an entry that contains a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Root {
     Body,
@@ -47,7 +47,7 @@ impl Root {
 }
 
 impl Field {
-    /// All of the body.
+    /// The whole body.
     pub(crate) const BODY: Self = Self {
         root: Root::Body,
         keys: Vec::new(),
@@ -59,7 +59,7 @@ impl Field {
         keys: Vec::new(),
     };
 
-    /// An attribute.
+    /// Refers to an attribute.
     #[must_use]
     pub fn attribute(name: &str) -> Self {
         Self {
@@ -68,10 +68,10 @@ impl Field {
         }
     }
 
-    /// Reads a place. `may_be_root` is whether it can be all attributes, or all of the resource.
+    /// Parses a field reference. `may_be_root` allows a bare `attributes` or `resource`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the reference is invalid.
     pub fn new(text: &str, may_be_root: bool) -> Result<Self, String> {
         let mut keys = split(text)?.into_iter();
         let first = keys.next().unwrap_or_default();
@@ -85,14 +85,15 @@ impl Field {
         Ok(Self { root, keys })
     }
 
-    /// What is there.
+    /// Returns the field's value.
     #[must_use]
     pub fn get<'e>(&self, entry: &'e Entry) -> Option<&'e Value> {
         let root = self.root.of(entry);
         self.keys.iter().try_fold(root, |value, key| value.get(key))
     }
 
-    /// Puts something there. An object is added to one that is there; what is in the way is replaced.
+    /// Sets the field. An object is merged into an existing one, and any other value on the path is
+    /// replaced.
     pub fn set(&self, entry: &mut Entry, value: Value) {
         let mut place = self.root.of_mut(entry);
         for key in &self.keys {
@@ -100,13 +101,13 @@ impl Field {
         }
         match value {
             Value::Object(entries) => object(place).extend(entries),
-            // All attributes are always an object.
+            // The attributes and the resource must remain objects.
             _ if self.keys.is_empty() && self.root != Root::Body => {}
             value => *place = value,
         }
     }
 
-    /// Takes out what is there.
+    /// Removes and returns the field's value.
     pub fn take(&self, entry: &mut Entry) -> Option<Value> {
         let mut place = self.root.of_mut(entry);
         let Some((last, before)) = self.keys.split_last() else {
@@ -122,7 +123,7 @@ impl Field {
         place.as_object_mut()?.shift_remove(last)
     }
 
-    /// The place that this one is in, and the place of a name there.
+    /// The sibling field called `name`.
     pub(crate) fn beside(&self, name: &str) -> Self {
         let mut keys = self.keys.clone();
         keys.pop();
@@ -134,14 +135,14 @@ impl Field {
     }
 }
 
-/// The object at a place, which is one from now on.
+/// Returns the value as an object, replacing it with an empty one if necessary.
 fn object(place: &mut Value) -> &mut Map<String, Value> {
     if !place.is_object() {
         *place = Value::Object(Map::new());
     }
     match place {
         Value::Object(object) => object,
-        _ => unreachable!("it was made an object"),
+        _ => unreachable!("the value was replaced with an object"),
     }
 }
 
@@ -160,7 +161,7 @@ impl fmt::Display for Field {
     }
 }
 
-/// The names in `a.b["c.d"]`.
+/// Splits `a.b["c.d"]` into its names.
 fn split(text: &str) -> Result<Vec<String>, &'static str> {
     let mut names = Vec::new();
     let mut rest = text;
@@ -177,9 +178,9 @@ fn split(text: &str) -> Result<Vec<String>, &'static str> {
             names.push(name.to_owned());
             rest = behind
                 .strip_prefix(']')
-                .ok_or("found no closing bracket behind a closed quote")?;
+                .ok_or("expected a closing bracket after the closing quote")?;
             rest = match rest.strip_prefix('.') {
-                Some("") => return Err("a name is missing behind a dot"),
+                Some("") => return Err("expected a name after the dot"),
                 Some(behind) => behind,
                 None if rest.is_empty() || rest.starts_with('[') => rest,
                 None => {
@@ -195,11 +196,11 @@ fn split(text: &str) -> Result<Vec<String>, &'static str> {
         names.push(name.to_owned());
         rest = behind.strip_prefix('.').unwrap_or(behind);
         if rest.is_empty() && !behind.is_empty() {
-            return Err("a name is missing behind a dot");
+            return Err("expected a name after the dot");
         }
     }
     if names.is_empty() {
-        return Err("a field is missing");
+        return Err("the field is empty");
     }
     Ok(names)
 }
@@ -211,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read_as_the_collector_reads_them() {
+    fn field_syntax_matches_the_collector() {
         for (text, expected) in [
             ("body", Some("body")),
             ("body.a.b", Some("body.a.b")),
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_merged_and_everything_else_is_replaced() {
+    fn objects_are_merged_and_other_values_replaced() {
         let mut entry = Entry::new("text", 0, (0, 0));
         let set = |entry: &mut Entry, field, value| {
             Field::new(field, true).unwrap().set(entry, value);

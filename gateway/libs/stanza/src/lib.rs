@@ -1,12 +1,13 @@
-//! What the Collector's operators make of log lines, before these are records.
+//! The Collector's stanza operators, which turn log lines into log records.
 //!
 //! ```text
 //! line ── Splitter ──▶ Entry ── operator ──▶ operator ──▶ … ──▶ record
-//!                                  └ some hold an entry until the rest of it has come
+//!                                  └ some buffer an entry until it is complete
 //! ```
 //!
-//! Each entry knows the lines that it was made of. So whoever reads them can tell up to which one all is done
-//! ([`State::ready`]), and after a crash goes on with the first that is not. There is no clock here and no I/O.
+//! Each entry records the lines that it came from. [`State::ready`] uses this to tell the reader
+//! which lines are fully processed, so that it can resume at the right line after a crash. This
+//! crate does no I/O.
 
 #![warn(missing_docs)]
 
@@ -30,10 +31,10 @@ pub use pipeline::{Failure, Pipeline, State};
 pub use splitter::{Boundary, Piece, Split, Splitter};
 pub use template::Labels;
 
-/// The values of entries and of their operators' settings.
+/// Entries and operator settings hold JSON values.
 pub use serde_json::{Map, Value};
 
-/// The attribute with the path of a file.
+/// The attribute that holds the path of the source file.
 pub const FILE_PATH: &str = "log.file.path";
 
 /// Parses JSON as Go does, which accepts escapes of lone surrogates.

@@ -1,4 +1,4 @@
-//! What operators do.
+//! Operator implementations.
 
 pub(crate) mod container;
 pub(crate) mod parse;

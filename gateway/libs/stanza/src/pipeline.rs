@@ -1,4 +1,4 @@
-//! Operators one behind the other, and the entries on their way through them.
+//! A pipeline of operators, and the state of the entries in it.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -10,63 +10,63 @@ use crate::{
     operators::recombine::{Batch, Recombine},
 };
 
-/// Failures that are remembered until somebody asks: a bad operator fails for each line.
+/// Maximum number of errors retained until they are collected. A misconfigured operator fails on
+/// every line.
 const FAILURES_MAX: usize = 16;
 
-/// Operators, as they were configured.
+/// A configured sequence of operators.
 #[derive(Clone)]
 pub struct Pipeline {
     pub(crate) operators: Arc<[Operator]>,
     pub(crate) unknown: Arc<[String]>,
 }
 
-/// An operator, and who is behind it.
+/// An operator and its outputs.
 pub(crate) struct Operator {
     pub(crate) id: String,
     pub(crate) kind: Kind,
-    /// Entries of which this is not true pass it by.
+    /// Entries that do not match this skip the operator.
     pub(crate) condition: Option<Expression>,
     pub(crate) drops_on_error: bool,
     pub(crate) is_quiet: bool,
-    /// Their places. The one behind the last is the way out.
+    /// Indexes of the output operators. The index after the last operator is the pipeline's output.
     pub(crate) outputs: Vec<usize>,
 }
 
-/// Changes an entry.
+/// Modifies an entry.
 pub(crate) type Change = Box<dyn Fn(&mut Entry) -> Result<(), String> + Send + Sync>;
 
 pub(crate) enum Kind {
     Change(Change),
-    /// Drops a share of the entries of which something is true.
+    /// Drops a fraction of the matching entries.
     Filter(Expression, f64),
-    /// Sends each entry the first way that is meant for it.
+    /// Sends each entry along the first matching route.
     Router(Vec<Route>),
     Recombine(Recombine),
 }
 
-/// A way for the entries of which something is true.
 pub(crate) struct Route {
     pub(crate) condition: Option<Expression>,
     pub(crate) labels: crate::Labels,
     pub(crate) outputs: Vec<usize>,
 }
 
-/// Entries of one source on their way.
+/// The entries of one source that are in the pipeline.
 #[derive(Debug, Default)]
 pub struct State {
-    /// Parts of entries, by the place of the operator that holds them and by where they come from.
+    /// Incomplete entries, by the index of the operator that holds them and by source.
     pub(crate) held: BTreeMap<(usize, String), Batch>,
     done: Vec<Entry>,
     dropped: BTreeMap<&'static str, u64>,
     failures: Vec<Failure>,
 }
 
-/// What has gone wrong with an entry.
+/// An operator failed on an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The operator.
+    /// The operator's ID.
     pub operator: String,
-    /// Why.
+    /// The error message.
     pub why: String,
 }
 
@@ -78,15 +78,15 @@ impl fmt::Debug for Pipeline {
 }
 
 impl Pipeline {
-    /// The operators that these settings mean, each an object with a `type`.
+    /// Builds a pipeline from operator settings, each of which is an object with a `type`.
     ///
     /// # Errors
-    /// Which of them cannot be used, by its place, and why.
+    /// Returns the index of the first invalid operator, and the reason.
     pub fn new(settings: &[Value], compile: Compile) -> Result<Self, (usize, String)> {
         build::pipeline(settings, compile)
     }
 
-    /// Settings that no operator knows, as `type.name`. They have no effect.
+    /// Unrecognized settings, as `type.name`. They have no effect.
     #[must_use]
     pub fn unknown(&self) -> &[String] {
         &self.unknown
@@ -97,7 +97,7 @@ impl Pipeline {
         self.send(0, entry, state);
     }
 
-    /// Whether operators hold something long enough to let it go.
+    /// Whether [`flush`](Self::flush) would release any entry.
     #[must_use]
     pub fn has_late(&self, now: i64, state: &State) -> bool {
         let mut held = state.held.iter();
@@ -108,14 +108,14 @@ impl Pipeline {
         })
     }
 
-    /// Sends on what operators have held long enough. The time is in nanoseconds since 1970.
+    /// Releases incomplete entries whose flush period has elapsed. `now` is in Unix nanoseconds.
     pub fn flush(&self, now: i64, state: &mut State) {
         self.release(state, |recombine, batch| recombine.is_late(batch, now));
     }
 
-    /// Sends on all that operators hold, for no more will come.
+    /// Releases all incomplete entries, at the end of the input.
     pub fn finish(&self, state: &mut State) {
-        // What one lets go another may hold.
+        // A later operator may buffer an entry that an earlier one releases.
         while !state.held.is_empty() {
             self.release(state, |_, _| true);
         }
@@ -136,7 +136,7 @@ impl Pipeline {
         }
     }
 
-    /// Sends an entry to all who are behind an operator.
+    /// Sends an entry to the outputs of an operator.
     pub(crate) fn send_on(&self, from: usize, entry: Entry, state: &mut State) {
         if let Some(operator) = self.operators.get(from) {
             self.send_all(&operator.outputs, entry, state);
@@ -224,30 +224,31 @@ impl State {
         *self.dropped.entry(reason).or_default() += 1;
     }
 
-    /// Whether there is nothing on its way.
+    /// Whether there are no entries in the pipeline.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.held.is_empty() && self.done.is_empty()
     }
 
-    /// How many entries are through.
+    /// Number of fully processed entries.
     #[must_use]
     pub fn done(&self) -> usize {
         self.done.len()
     }
 
-    /// What has gone wrong since this was last asked.
+    /// Removes and returns the errors since the last call.
     pub fn take_failures(&mut self) -> Vec<Failure> {
         std::mem::take(&mut self.failures)
     }
 
-    /// How many entries were dropped for which reason since this was last asked.
+    /// Returns and resets the number of dropped entries by reason.
     pub fn take_dropped(&mut self) -> BTreeMap<&'static str, u64> {
         std::mem::take(&mut self.dropped)
     }
 
-    /// Entries that are through, and the first line that is still to come: `next`, or an earlier one of which a part
-    /// is on its way. An entry with that line or a later one has to wait, or it would come again after a crash.
+    /// Returns the entries that can be delivered, and the first line that is not yet complete:
+    /// `next`, or an earlier line that is still in the pipeline. Entries that include that line or
+    /// a later one are held back, because they would be read again after a crash.
     pub fn ready(&mut self, next: u64) -> (Vec<Entry>, u64) {
         let held = self.held.values().map(Batch::first_line);
         let mut bound = held.min().unwrap_or(next).min(next);

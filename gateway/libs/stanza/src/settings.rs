@@ -1,10 +1,10 @@
-//! The settings of an operator: names and values, some of which may be missing.
+//! Typed access to an operator's settings.
 
 use std::{cell::RefCell, time::Duration};
 
 use crate::{Field, Map, Value, duration};
 
-/// Settings, and which of them were asked for.
+/// An operator's settings. Tracks which of them were read.
 pub(crate) struct Settings<'s> {
     values: &'s Map<String, Value>,
     asked: RefCell<Vec<&'s str>>,
@@ -12,7 +12,7 @@ pub(crate) struct Settings<'s> {
 
 impl<'s> Settings<'s> {
     /// # Errors
-    /// If it is no object.
+    /// Fails if `value` is not an object.
     pub(crate) fn new(value: &'s Value) -> Result<Self, String> {
         let values = value
             .as_object()
@@ -23,7 +23,7 @@ impl<'s> Settings<'s> {
         })
     }
 
-    /// Those that nobody has asked for.
+    /// The names of settings that were never read.
     pub(crate) fn unknown(&self) -> impl Iterator<Item = &'s str> {
         let asked = self.asked.borrow().clone();
         let names = self.values.keys().map(String::as_str);
@@ -47,7 +47,7 @@ impl<'s> Settings<'s> {
         };
         match read(value) {
             Some(read) => Ok(Some(read)),
-            None => Err(format!("'{name}' must be {kind}, and not {value}")),
+            None => Err(format!("'{name}' must be {kind}, got {value}")),
         }
     }
 
@@ -60,9 +60,9 @@ impl<'s> Settings<'s> {
         Ok(flag.unwrap_or(default))
     }
 
-    /// A whole number that is not below zero.
+    /// Reads a non-negative integer.
     pub(crate) fn count(&self, name: &str, default: usize) -> Result<usize, String> {
-        let count = self.read(name, "a whole number that is not below 0", |value| {
+        let count = self.read(name, "a non-negative integer", |value| {
             let whole = value.as_u64().or_else(|| {
                 let number = value.as_f64().filter(|number| number.fract() == 0.0)?;
                 (number >= 0.0).then_some(number as u64)
@@ -72,7 +72,7 @@ impl<'s> Settings<'s> {
         Ok(count.unwrap_or(default))
     }
 
-    /// A share between 0 and 1.
+    /// Reads a ratio between 0 and 1.
     pub(crate) fn share(&self, name: &str) -> Result<Option<f64>, String> {
         self.read(name, "a number between 0 and 1", |value| {
             value.as_f64().filter(|number| (0.0..=1.0).contains(number))
@@ -81,19 +81,19 @@ impl<'s> Settings<'s> {
 
     pub(crate) fn duration(&self, name: &str, default: Duration) -> Result<Duration, String> {
         let read = |value: &Value| duration::duration(value.as_str()?);
-        let found = self.read(name, "a duration as in \"5s\"", read)?;
+        let found = self.read(name, "a duration such as \"5s\"", read)?;
         Ok(found.unwrap_or(default))
     }
 
     pub(crate) fn bytes(&self, name: &str, default: usize) -> Result<usize, String> {
-        let found = self.read(name, "a size as in \"1MiB\"", |value| match value {
+        let found = self.read(name, "a size such as \"1MiB\"", |value| match value {
             Value::String(text) => usize::try_from(duration::bytes(text)?).ok(),
             value => usize::try_from(value.as_u64()?).ok(),
         })?;
         Ok(found.unwrap_or(default))
     }
 
-    /// A place in entries.
+    /// Reads a field reference.
     pub(crate) fn field(&self, name: &str, may_be_root: bool) -> Result<Option<Field>, String> {
         let text = self.text(name)?;
         let field = text.map(|text| Field::new(text, may_be_root));
@@ -104,13 +104,13 @@ impl<'s> Settings<'s> {
         found.ok_or_else(|| format!("missing required field '{name}'"))
     }
 
-    /// Settings in these.
+    /// Reads a nested object.
     pub(crate) fn inside(&self, name: &str) -> Result<Option<Self>, String> {
         let inside = self.value(name).map(Self::new).transpose();
         inside.map_err(|why| format!("'{name}': {why}"))
     }
 
-    /// A list of texts, or one alone.
+    /// Reads a list of strings, or a single string.
     pub(crate) fn texts(&self, name: &str) -> Result<Vec<&'s str>, String> {
         let found = self.read(name, "a list of strings", |value| match value {
             Value::Array(values) => values.iter().map(Value::as_str).collect(),

@@ -1,40 +1,40 @@
-//! From the lines of a source to entries, each of which may have several of them.
+//! Groups the lines of a source into entries.
 
 use std::collections::VecDeque;
 
 use regex::Regex;
 
-/// What is one entry.
+/// Settings of a [`Splitter`].
 #[derive(Clone, Debug)]
 pub struct Split {
-    /// Where entries begin and end; without it with each line.
+    /// How entries are delimited.
     pub boundary: Boundary,
-    /// Whether what the pattern has found is left out.
+    /// Whether the text that matches the pattern is removed.
     pub omits_pattern: bool,
-    /// Whether blanks at the beginning stay.
+    /// Whether leading whitespace is preserved.
     pub keeps_leading: bool,
-    /// Whether blanks at the end stay.
+    /// Whether trailing whitespace is preserved.
     pub keeps_trailing: bool,
-    /// Bytes above which an entry is cut in two.
+    /// Maximum size of an entry. A longer one is split.
     pub bytes_max: usize,
 }
 
-/// What tells where an entry ends.
+/// The delimiter of entries.
 #[derive(Clone, Debug, Default)]
 pub enum Boundary {
-    /// The end of a line.
+    /// Each line is an entry.
     #[default]
     Line,
-    /// The beginning of the next one.
+    /// A pattern that matches the start of an entry.
     Start(Regex),
-    /// What it ends with.
+    /// A pattern that matches the end of an entry.
     End(Regex),
 }
 
-/// A text, and its first and last line.
+/// The text of an entry, and the numbers of its first and last line.
 pub type Piece = (String, (u64, u64));
 
-/// Lines of one source that are no entries yet.
+/// Buffers the lines of one source until they form an entry.
 #[derive(Debug, Default)]
 pub struct Splitter {
     text: String,
@@ -62,7 +62,7 @@ impl Split {
         }
     }
 
-    /// Where the first entry in a text is: its text, and where the next begins.
+    /// Returns the range of the first entry in `text`, and the offset of the next one.
     fn first(&self, text: &str, is_all: bool) -> Option<((usize, usize), usize)> {
         match &self.boundary {
             Boundary::Line => {
@@ -76,7 +76,7 @@ impl Split {
                 let Some(first) = pattern.find(text) else {
                     return rest.map(|end| ((0, end), end));
                 };
-                // What stands before the first beginning is an entry, too, if it says something.
+                // Text before the first match is an entry too, unless it is only whitespace.
                 if !text[..first.start()].trim().is_empty() {
                     return Some(((0, first.start()), first.start()));
                 }
@@ -90,7 +90,7 @@ impl Split {
                 next.or(rest).map(|next| ((start, next), next))
             }
             Boundary::End(pattern) => match pattern.find(text).filter(|found| found.end() > 0) {
-                // More of it may come.
+                // The match may grow with more input.
                 Some(found) if found.end() == text.len() && !is_all && !text.ends_with('\n') => {
                     None
                 }
@@ -108,7 +108,7 @@ impl Split {
 }
 
 impl Splitter {
-    /// Adds a line, which has a number that is greater than that of the one before.
+    /// Appends a line. Line numbers must not decrease.
     pub fn push(&mut self, line: &str, number: u64) {
         if self.consumed > 0 {
             let consumed = std::mem::take(&mut self.consumed);
@@ -120,13 +120,13 @@ impl Splitter {
         self.ends.push_back((self.text.len(), number));
     }
 
-    /// The number of the first line that is no entry yet.
+    /// The number of the first line that is still buffered.
     #[must_use]
     pub fn first_line(&self) -> Option<u64> {
         self.ends.front().map(|(_, number)| *number)
     }
 
-    /// The next entry; the rest is one if `is_all`.
+    /// Returns the next complete entry. With `is_all`, the remaining text counts as complete.
     pub fn next(&mut self, split: &Split, is_all: bool) -> Option<Piece> {
         if !is_all && !self.may_have_entry(split) {
             return None;
@@ -223,7 +223,7 @@ mod tests {
         Boundary::End(Regex::new(&format!("(?m){pattern}")).unwrap())
     }
 
-    /// The entries of some lines, and those that come when nothing more does.
+    /// Returns the entries completed by `lines`, and those returned by the final flush.
     fn pieces(split: &Split, lines: &[&str]) -> (Vec<Piece>, Vec<Piece>) {
         let mut splitter = Splitter::default();
         let mut found = Vec::new();
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_entries_without_the_blanks_around_them() {
+    fn lines_are_trimmed() {
         let (found, rest) = pieces(&split(Boundary::Line), &["a", "", "  b\t", "c d"]);
         assert_eq!(found, made(&[("a", 1, 1), ("b", 3, 3), ("c d", 4, 4)]));
         assert!(rest.is_empty());
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_goes_up_to_where_the_next_begins() {
+    fn start_pattern_delimits_entries() {
         let lines = ["x", "LOG 1", " at a", "LOG 2 LOG 3", "LOG 4"];
         let (found, rest) = pieces(&split(start("LOG")), &lines);
         let expected = [
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_ends_with_what_it_ends_with() {
+    fn end_pattern_delimits_entries() {
         let lines = ["a", "b;c;", "d"];
         let (found, rest) = pieces(&split(end(";")), &lines);
         assert_eq!(
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_is_cut_between_letters() {
+    fn long_entries_are_split_at_character_boundaries() {
         let long = "0123456789012345678ä-end";
         let (found, _) = pieces(&split(Boundary::Line), &[long]);
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Messages of syslog, for operators and for listeners.
+//! Syslog framing and parsing, shared by operators and listeners.
 
 mod frames;
 mod message;

@@ -1,4 +1,4 @@
-//! Texts with expressions in them: `host-EXPR(env("HOSTNAME"))`.
+//! Strings with embedded expressions, such as `host-EXPR(env("HOSTNAME"))`.
 
 use ottl::Compile;
 
@@ -6,21 +6,21 @@ use crate::{Entry, Field, Value, expression::Expression, field::Root};
 
 const BEGIN: &str = "EXPR(";
 
-/// A text with expressions in it.
 #[derive(Clone, Debug)]
 pub(crate) struct Template {
-    /// Texts, each with the expression behind it.
+    /// Literal text, each followed by an expression.
     parts: Vec<(String, Expression)>,
     end: String,
 }
 
 impl Template {
     /// # Errors
-    /// If an expression is none.
+    /// Fails if an expression is invalid.
     pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, String> {
         let (mut parts, mut rest) = (Vec::new(), source);
         while let Some((before, behind)) = rest.split_once(BEGIN) {
-            // An expression may have brackets: it ends with the last one before the next expression.
+            // An expression may contain parentheses, so it ends at the last one before the next
+            // expression.
             let range = behind.find(BEGIN).unwrap_or(behind.len());
             let Some(end) = behind[..range].rfind(')') else {
                 break;
@@ -35,14 +35,18 @@ impl Template {
     }
 
     /// # Errors
-    /// If an expression fails, or is no text.
+    /// Fails if an expression fails or does not return a string.
     pub(crate) fn text(&self, entry: &Entry) -> Result<String, String> {
         let mut text = String::new();
         for (before, expression) in &self.parts {
             text.push_str(before);
             match &*expression.value(entry)? {
                 Value::String(value) => text.push_str(value),
-                other => return Err(format!("an embedded expression is {other}, and no text")),
+                other => {
+                    return Err(format!(
+                        "an embedded expression returned {other}, which is not a string"
+                    ));
+                }
             }
         }
         text.push_str(&self.end);
@@ -50,15 +54,15 @@ impl Template {
     }
 }
 
-/// Attributes that each entry gets.
+/// Attributes that are added to every entry.
 #[derive(Clone, Debug, Default)]
 pub struct Labels(Vec<(Field, Template)>);
 
 impl Labels {
-    /// Attributes of the entry, and of its resource. Their values may have expressions in them.
+    /// Compiles entry and resource attributes, whose values may contain expressions.
     ///
     /// # Errors
-    /// Which of them has an expression that is none.
+    /// Fails if an expression is invalid.
     pub fn new<'t>(
         attributes: impl IntoIterator<Item = (&'t str, &'t str)>,
         resource: impl IntoIterator<Item = (&'t str, &'t str)>,
@@ -77,10 +81,10 @@ impl Labels {
         labels.collect::<Result<_, String>>().map(Self)
     }
 
-    /// Gives them to an entry.
+    /// Adds the attributes to an entry.
     ///
     /// # Errors
-    /// If an expression fails. The others are given all the same.
+    /// Fails if an expression fails. The other attributes are still added.
     pub fn give(&self, entry: &mut Entry) -> Result<(), String> {
         let mut failed = Ok(());
         for (field, template) in &self.0 {
@@ -100,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_are_found_in_texts() {
+    fn embedded_expressions_are_evaluated() {
         let compile: Compile =
             |source| regex::Regex::new(source).map_err(|error| error.to_string());
         let mut entry = Entry::new("hello", 0, (0, 0));

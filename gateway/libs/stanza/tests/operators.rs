@@ -1,4 +1,4 @@
-//! Operators, with the values that the Collector's own tests expect.
+//! Tests operators against the results that the Collector's tests expect.
 
 #![cfg(test)]
 
@@ -13,7 +13,7 @@ fn pipeline(operators: Value) -> Result<Pipeline, (usize, String)> {
     })
 }
 
-/// What comes of an entry, and whether something has gone wrong.
+/// Runs one operator on an entry. Returns the output and whether it failed.
 fn run(operator: Value, entry: Entry) -> (Option<Entry>, bool) {
     let pipeline = pipeline(json!([operator])).unwrap_or_else(|(_, why)| panic!("{why}"));
     let mut state = State::default();
@@ -29,7 +29,7 @@ fn entry(body: Value, attributes: Value) -> Entry {
     entry
 }
 
-/// An operator, body and attributes before it, and the same behind it.
+/// An operator, the input body and attributes, and the expected body and attributes.
 type Case = (Value, Value, Value, Value, Value);
 
 fn check(cases: impl IntoIterator<Item = Case>) {
@@ -47,7 +47,7 @@ fn check(cases: impl IntoIterator<Item = Case>) {
 }
 
 #[test]
-fn parsers_find_fields() {
+fn parsers_extract_fields() {
     check([
         (
             json!({"type": "json_parser"}),
@@ -129,7 +129,7 @@ fn parsers_find_fields() {
 }
 
 #[test]
-fn transformers_change_one_thing() {
+fn transformers_edit_entries() {
     let body = json!({"key": "val", "nested": {"nestedkey": "nestedval"}});
     let case = |operator: Value, new_body: Value, new_attributes: Value| {
         (
@@ -223,7 +223,7 @@ fn transformers_change_one_thing() {
 }
 
 #[test]
-fn severities_have_many_names() {
+fn severities_are_mapped() {
     let find = |settings: Value, value: Value| {
         let mut operator = json!({"type": "severity_parser", "parse_from": "attributes.s"});
         operator
@@ -274,7 +274,7 @@ fn severities_have_many_names() {
 }
 
 #[test]
-fn times_are_written_in_many_ways() {
+fn time_layouts_are_parsed() {
     for (kind, layout, value, expected) in [
         (
             "strptime",
@@ -334,7 +334,7 @@ fn times_are_written_in_many_ways() {
 }
 
 #[test]
-fn traces_and_scopes_are_found() {
+fn trace_context_and_scope_are_parsed() {
     let operator = json!({
         "type": "json_parser",
         "trace": {"trace_id": {"parse_from": "attributes.t"}, "span_id": {"parse_from": "attributes.s"}},
@@ -354,7 +354,7 @@ fn traces_and_scopes_are_found() {
 const POD: &str = "/var/log/pods/some_kube-scheduler-kind_49cc7c1fd3702c40b2686ea7486091d3/kube-scheduler44/1.log";
 
 #[test]
-fn lines_of_containers_are_put_together() {
+fn partial_container_lines_are_joined() {
     let lines = [
         (
             r#"{"log":"INFO: log line here\n","stream":"stdout","time":"2029-03-30T08:31:20.545192187Z"}"#,
@@ -412,7 +412,7 @@ fn lines_of_containers_are_put_together() {
 }
 
 #[test]
-fn a_line_of_one_stream_does_not_go_on_in_the_other() {
+fn container_streams_are_joined_separately() {
     let cri = |stream: &str, tag: &str, text: &str| {
         format!("2026-01-07T10:00:00.5Z {stream} {tag} {text}")
     };
@@ -448,7 +448,7 @@ fn a_line_of_one_stream_does_not_go_on_in_the_other() {
 }
 
 #[test]
-fn a_line_that_is_no_containers_goes_on_as_it_is() {
+fn non_container_line_passes_through() {
     let operator = json!({"type": "container", "format": "containerd"});
     let (made, failed) = run(operator, entry(json!("no such line"), json!({})));
     assert_eq!((made.unwrap().body, failed), (json!("no such line"), true));
@@ -457,7 +457,7 @@ fn a_line_that_is_no_containers_goes_on_as_it_is() {
         run(drops, entry(json!("no such line"), json!({}))),
         (None, false)
     );
-    // The path is known although it is no attribute.
+    // The path is available even if it is not an attribute.
     let mut line = entry(json!("2023-06-22T10:27:25.8Z stderr F x"), json!({}));
     line.path = Some("/var/log/pods/a_b_c1-d2/e/0.log.20250219-233547".into());
     let (made, failed) = run(json!({"type": "container"}), line);
@@ -467,7 +467,8 @@ fn a_line_that_is_no_containers_goes_on_as_it_is() {
     );
 }
 
-/// Bodies with the lines that they were made of, and how many came before the end.
+/// Returns the combined bodies with their line ranges, and how many were emitted before the final
+/// flush.
 fn recombine(settings: Value, bodies: &[&str]) -> (Vec<(String, u64, u64)>, usize) {
     let mut operator = json!({"type": "recombine", "combine_field": "body"});
     operator
@@ -534,7 +535,7 @@ fn parts_are_recombined() {
 }
 
 #[test]
-fn what_waits_too_long_goes_on() {
+fn incomplete_entry_is_flushed_after_period() {
     let operator = json!({
         "type": "recombine", "combine_field": "body", "is_last_entry": "false", "force_flush_period": "1s"
     });
@@ -550,7 +551,7 @@ fn what_waits_too_long_goes_on() {
 }
 
 #[test]
-fn entries_have_ways_of_their_own() {
+fn router_selects_outputs() {
     let operators = json!([
         {"type": "router", "routes": [
             {"expr": "body startsWith '{'", "output": "json", "attributes": {"kind": "EXPR('js' + 'on')"}},
@@ -582,7 +583,7 @@ fn entries_have_ways_of_their_own() {
 }
 
 #[test]
-fn messages_of_syslog_are_taken_apart() {
+fn syslog_messages_are_parsed() {
     let operator = json!({"type": "syslog_parser", "protocol": "rfc5424"});
     let text = "<86>1 2015-08-05T21:58:59.693Z 192.168.1.132 SecureAuth0 23108 ID52020 \
                 [SecureAuth@27389 UserHostAddress=\"192.168.2.132\" Realm=\"SecureAuth0\"] Found the user";
@@ -599,7 +600,7 @@ fn messages_of_syslog_are_taken_apart() {
         (Severity(9), "info")
     );
     assert_eq!(found.timestamp, Some(1_438_811_939_693_000_000));
-    // A time without a zone is told in the one that is given.
+    // A time without a zone uses the configured location.
     let operator =
         json!({"type": "syslog_parser", "protocol": "rfc3164", "location": "America/Detroit"});
     let (found, _) = run(
@@ -620,7 +621,7 @@ fn messages_of_syslog_are_taken_apart() {
 }
 
 #[test]
-fn what_cannot_be_an_operator_is_named() {
+fn invalid_operators_report_the_cause() {
     for (operators, place, words) in [
         (json!(["x"]), 0, "object"),
         (json!([{"id": "x"}]), 0, "'type'"),
@@ -658,7 +659,7 @@ fn what_cannot_be_an_operator_is_named() {
         (
             json!([{"id": "a", "type": "noop", "output": "b"}, {"id": "b", "type": "noop", "output": "a"}]),
             0,
-            "gets back",
+            "cycle",
         ),
         (
             json!([{"type": "recombine", "combine_field": "body"}]),

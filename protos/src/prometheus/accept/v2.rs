@@ -1,4 +1,4 @@
-//! Requests of 2.0: brought into the form of 1.0, series by series.
+//! Converts remote write 2.0 requests to the internal format.
 
 use std::collections::HashSet;
 
@@ -9,9 +9,9 @@ use crate::prometheus::labels::write_label;
 use crate::prometheus::translate::family_name;
 use crate::prometheus::{LabelSet, Metadata, MetricKind, NAME, SeriesWriter};
 
-/// A request of 2.0 on its way into the form of 1.0.
+/// Conversion state for one request.
 struct FromV2<'a> {
-    /// None stands for one that is not UTF-8.
+    /// `None` marks a symbol that is not valid UTF-8.
     symbols: Vec<Option<&'a str>>,
     set: LabelSet,
     series: Vec<u8>,
@@ -19,7 +19,7 @@ struct FromV2<'a> {
     writer: SeriesWriter,
 }
 
-/// Takes a checked request of so many series.
+/// Accepts a validated request with `series_count` series.
 pub(super) fn accept(body: &[u8], series_count: usize) -> Accepted {
     let symbols = field::all(body, 4)
         .map(|symbol| std::str::from_utf8(symbol).ok())
@@ -58,7 +58,7 @@ fn count(series: &[u8]) -> Written {
 }
 
 impl<'a> FromV2<'a> {
-    /// Takes a series over. `self.series` has its labels then, also if it is refused.
+    /// Converts a series. Its labels remain in `self.series`, even on error.
     fn series(&mut self, series: &'a [u8], written: &Written) -> Result<(), Fault> {
         self.series.clear();
         let mut labels = std::mem::take(&mut self.series);
@@ -68,7 +68,7 @@ impl<'a> FromV2<'a> {
         if self.set.get(NAME).is_empty() {
             return Err(Fault::NoName);
         }
-        // Prometheus sends exemplars in series of their own.
+        // Prometheus sends exemplars as separate series.
         if written.items() == 0 && written.exemplars == 0 {
             return Err(Fault::Empty);
         }
@@ -90,7 +90,7 @@ impl<'a> FromV2<'a> {
         Ok(())
     }
 
-    /// Appends the labels that the references in a message name, sorted.
+    /// Resolves a message's label references and appends the sorted labels.
     fn labels(&mut self, message: &[u8], number: u32, out: &mut Vec<u8>) -> Result<(), Fault> {
         self.set.clear();
         let mut sorted = true;
@@ -133,7 +133,7 @@ impl<'a> FromV2<'a> {
         Ok(())
     }
 
-    /// Writes what the family of a series is, once for each family.
+    /// Writes a series' metadata, once per family.
     fn metadata(&mut self, series: &'a [u8], metadata: &[u8]) -> Result<(), Fault> {
         let kind = MetricKind::from_number(field::varint(metadata, 1));
         let help = self.symbol(field::varint(metadata, 3))?;

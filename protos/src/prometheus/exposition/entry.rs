@@ -1,4 +1,4 @@
-//! What a parser gives back: views of the bytes that it was fed.
+//! Parser output: views into the input bytes.
 
 use std::borrow::Cow;
 
@@ -9,37 +9,37 @@ use super::series::{Dialect, Sink, unescape, utf8, walk, walk_exemplar};
 use crate::field::{self, Fields};
 use crate::prometheus::{LabelSet, MetricKind, NAME, format_float, labels, parse_float};
 
-/// A piece of an exposition.
+/// An entry of an exposition.
 #[derive(Clone, Debug)]
 pub enum Entry<'a> {
-    /// A sentence about a family.
+    /// A family's HELP text.
     Help {
         /// The family's name.
         family: Text<'a>,
-        /// The sentence.
+        /// The HELP text.
         help: Text<'a>,
     },
-    /// What a family is.
+    /// A family's type.
     Kind {
         /// The family's name.
         family: Text<'a>,
         /// Its type.
         kind: MetricKind,
     },
-    /// In what a family is measured.
+    /// A family's unit.
     Unit {
         /// The family's name.
         family: Text<'a>,
         /// Its unit.
         unit: Text<'a>,
     },
-    /// A series with a number.
+    /// A float sample.
     Sample(Sample<'a>),
-    /// A series with a native histogram.
+    /// A native histogram sample.
     Histogram(Histogram<'a>),
 }
 
-/// A text as it stands in the exposition.
+/// A string from the exposition, possibly with escapes.
 #[derive(Clone, Copy, Debug)]
 pub struct Text<'a> {
     raw: &'a [u8],
@@ -50,45 +50,45 @@ pub struct Text<'a> {
 enum Escapes {
     None,
     All,
-    /// Help texts of 0.0.4, where a quote is only a quote.
+    /// HELP text in format 0.0.4, where quotes are not escaped.
     NoQuotes,
 }
 
-/// A series with a number.
+/// A float sample.
 #[derive(Clone, Debug)]
 pub struct Sample<'a> {
-    /// Which series.
+    /// The series.
     pub series: Series<'a>,
-    /// The number.
+    /// The value.
     pub value: f64,
-    /// When, in milliseconds since 1970, if the target says so.
+    /// Explicit timestamp in Unix milliseconds, if any.
     pub timestamp: Option<i64>,
-    /// When counting began, in milliseconds since 1970. Protobuf has it here; OpenMetrics in a series
-    /// of its own ([`is_created`](Self::is_created)).
+    /// Start timestamp in Unix milliseconds. Only protobuf sets it; OpenMetrics uses a separate
+    /// series (see [`is_created`](Self::is_created)).
     pub start: Option<i64>,
-    /// One of the events that were counted.
+    /// The exemplar, if any.
     pub exemplar: Option<Exemplar<'a>>,
-    /// Whether it is OpenMetrics' `_created`: its value is when the counting of the series before it
-    /// began, in seconds since 1970.
+    /// Whether this is an OpenMetrics `_created` series, whose value is the start time of the
+    /// preceding series in Unix seconds.
     pub is_created: bool,
 }
 
-/// A series with a native histogram.
+/// A native histogram sample.
 #[derive(Clone, Debug)]
 pub struct Histogram<'a> {
-    /// Which series.
+    /// The series.
     pub series: Series<'a>,
-    /// The histogram as remote write encodes it, without its timestamps.
+    /// The histogram in remote write encoding, without timestamps.
     pub encoded: &'a [u8],
-    /// When, in milliseconds since 1970, if the target says so.
+    /// Explicit timestamp in Unix milliseconds, if any.
     pub timestamp: Option<i64>,
-    /// When counting began, in milliseconds since 1970.
+    /// Start timestamp in Unix milliseconds.
     pub start: Option<i64>,
-    /// Some of the events that were counted.
+    /// The exemplars.
     pub exemplars: Exemplars<'a>,
 }
 
-/// A series as its target writes it.
+/// A series as written by the target.
 #[derive(Clone, Copy, Debug)]
 pub struct Series<'a> {
     raw: &'a [u8],
@@ -101,20 +101,20 @@ enum SeriesForm {
     Protobuf,
 }
 
-/// One of the events that were counted.
+/// An exemplar.
 #[derive(Clone, Copy, Debug)]
 pub struct Exemplar<'a> {
-    /// Labels and a closing brace, or the fields of a protobuf message.
+    /// Text labels up to the closing brace, or a protobuf message.
     labels: &'a [u8],
     is_text: bool,
-    /// What was measured.
+    /// The value.
     pub value: f64,
-    /// When, in milliseconds since 1970.
+    /// Timestamp in Unix milliseconds.
     pub timestamp: Option<i64>,
 }
 
-/// The exemplars of a native histogram: its own, or else those of its classic buckets. Those without a
-/// time are left out, because nobody could tell them apart from old ones.
+/// The exemplars of a native histogram, or else those of its classic buckets. Exemplars without a
+/// timestamp are skipped because they cannot be deduplicated.
 #[derive(Clone, Debug)]
 pub struct Exemplars<'a> {
     fields: Fields<'a>,
@@ -122,7 +122,7 @@ pub struct Exemplars<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// The entry that a line is.
+    /// Builds the entry for a parsed line.
     #[inline]
     pub(super) fn of_line(
         bytes: &'a [u8],
@@ -179,7 +179,7 @@ impl<'a> Entry<'a> {
 }
 
 impl<'a> Text<'a> {
-    /// A text without escapes.
+    /// Wraps a string that has no escapes.
     pub(super) fn verbatim(raw: &'a [u8]) -> Self {
         Self {
             raw,
@@ -187,7 +187,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// What it says.
+    /// Returns the unescaped string.
     pub fn plain(self) -> Cow<'a, str> {
         let text = utf8(self.raw);
         match self.escapes {
@@ -199,7 +199,7 @@ impl<'a> Text<'a> {
 }
 
 impl<'a> Series<'a> {
-    /// A series of a metric in protobuf.
+    /// Wraps the key of a protobuf series.
     pub(super) fn of_protobuf(raw: &'a [u8]) -> Self {
         Self {
             raw,
@@ -207,17 +207,15 @@ impl<'a> Series<'a> {
         }
     }
 
-    /// The bytes that stand for the series, the same in each scrape of its target as long as it keeps
-    /// its form: what a cache is asked for.
+    /// The raw bytes of the series. They are stable across scrapes in the same format and serve as
+    /// the cache key.
     pub fn raw(self) -> &'a [u8] {
         self.raw
     }
 
-    /// Puts the labels into `set`, which is emptied first, `__name__` among them.
-    ///
+    /// Replaces the contents of `set` with the series' labels, including `__name__`.
     /// # Errors
-    ///
-    /// If a label is there twice.
+    /// Fails on a duplicate label.
     pub fn labels(self, set: &mut LabelSet) -> Result<(), Problem> {
         set.clear();
         match self.form {
@@ -226,7 +224,7 @@ impl<'a> Series<'a> {
                     set,
                     number_label: kind.number_label(),
                 };
-                // It was walked before, so it is well formed.
+                // The series was validated when it was parsed.
                 let _ = walk(self.raw, 0, dialect, &mut sink);
             }
             SeriesForm::Protobuf => protobuf_labels(self.raw, set),
@@ -256,10 +254,10 @@ fn distinct(set: &mut LabelSet) -> Result<(), Problem> {
     }
 }
 
-/// Puts the labels that a walk finds into a set.
+/// Collects parsed labels into a set.
 struct Collect<'a> {
     set: &'a mut LabelSet,
-    /// The label whose value is a number.
+    /// The label whose value is normalised as a number.
     number_label: Option<&'static str>,
 }
 
@@ -281,7 +279,7 @@ impl Sink for Collect<'_> {
     }
 }
 
-/// Whether the name of a metric ends with something.
+/// Checks whether the metric name has a suffix.
 struct NameEnds(&'static [u8], bool);
 
 impl Sink for NameEnds {
@@ -316,7 +314,7 @@ fn number(set: &mut LabelSet, name: &str, bits: u64) {
 }
 
 impl<'a> Exemplar<'a> {
-    /// The exemplar in an encoded `io.prometheus.client.Exemplar`.
+    /// Reads an encoded `io.prometheus.client.Exemplar`.
     pub(super) fn of_protobuf(message: &'a [u8]) -> Self {
         Self {
             labels: message,
@@ -326,11 +324,9 @@ impl<'a> Exemplar<'a> {
         }
     }
 
-    /// Puts the labels into `set`, which is emptied first.
-    ///
+    /// Replaces the contents of `set` with the exemplar's labels.
     /// # Errors
-    ///
-    /// If a label is there twice.
+    /// Fails on a duplicate label.
     pub fn labels(self, set: &mut LabelSet) -> Result<(), Problem> {
         set.clear();
         if self.is_text {
@@ -349,7 +345,7 @@ impl<'a> Exemplar<'a> {
 }
 
 impl<'a> Exemplars<'a> {
-    /// Those of an encoded `io.prometheus.client.Histogram`.
+    /// Reads the exemplars of an encoded `io.prometheus.client.Histogram`.
     pub(super) fn new(histogram: &'a [u8]) -> Self {
         Self {
             of_buckets: field::bytes(histogram, 16).is_none(),

@@ -1,11 +1,11 @@
-//! What is wrong with an exposition, and where.
+//! Exposition parse errors.
 
 use std::fmt;
 
-/// Bytes of the exposition that a message shows: what came from a target goes to a log.
+/// Maximum bytes of target data quoted in an error message.
 const EXCERPT_BYTES: usize = 40;
 
-/// A mistake at a byte of a line.
+/// An error at a byte offset in a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) at: usize,
@@ -19,84 +19,84 @@ impl Fault {
     }
 }
 
-/// What is wrong with an exposition.
+/// Why an exposition is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Problem {
-    /// No name of a metric where one must be.
+    /// A metric name is missing.
     MetricName,
-    /// Two names of a metric.
+    /// A series has two metric names.
     TwoNames,
-    /// A name that is empty.
+    /// A name is empty.
     EmptyName,
-    /// No name of a label where one must be.
+    /// A label name is missing.
     LabelName,
-    /// No `=` behind the name of a label.
+    /// A label name is not followed by `=`.
     Equal,
-    /// No quoted value behind `=`.
+    /// `=` is not followed by a quoted value.
     LabelValue,
-    /// Something else than `,` or `}` behind a label.
+    /// A label is not followed by `,` or `}`.
     CommaOrBrace,
-    /// A quote that does not end.
+    /// A quoted string is unterminated.
     Quote,
-    /// Text that is not UTF-8.
+    /// Invalid UTF-8.
     Utf8,
-    /// No number where the value must be.
+    /// The value is missing or invalid.
     Value,
-    /// No timestamp where one must be, or one that is none.
+    /// The timestamp is missing or invalid.
     Timestamp,
-    /// Something behind the end of a line's grammar.
+    /// A line has trailing data.
     EndOfLine,
-    /// A metric type that does not exist.
+    /// An unknown metric type.
     Kind,
-    /// A unit that the family's name does not end with.
+    /// The unit is not a suffix of the family name.
     Unit,
     /// A line that is neither a series nor known metadata.
     Start,
-    /// A blank line, where the format allows none.
+    /// A blank line in OpenMetrics.
     BlankLine,
-    /// Something behind `# EOF`.
+    /// Data after `# EOF`.
     BehindEnd,
-    /// The exposition stopped before its end.
+    /// The exposition is truncated.
     Unfinished,
-    /// A label name that is there twice.
+    /// A duplicate label name.
     TwoLabels,
-    /// A line, or a metric in protobuf, of more bytes than this.
+    /// A line or protobuf metric exceeds this many bytes.
     Length(usize),
-    /// A protobuf message that is broken.
+    /// A malformed protobuf message.
     Wire,
-    /// A family's name or type that comes behind one of its metrics.
+    /// A family's name or type follows one of its metrics.
     Order,
-    /// A native histogram that contradicts itself.
+    /// An inconsistent native histogram.
     Histogram(&'static str),
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
-            Self::MetricName => "expected the name of a metric",
+            Self::MetricName => "expected a metric name",
             Self::TwoNames => "the metric has two names",
             Self::EmptyName => "a name is empty",
-            Self::LabelName => "expected the name of a label",
-            Self::Equal => "expected = behind the name of a label",
+            Self::LabelName => "expected a label name",
+            Self::Equal => "expected = after the label name",
             Self::LabelValue => "expected a quoted value",
             Self::CommaOrBrace => "expected , or }",
-            Self::Quote => "the quote does not end",
+            Self::Quote => "unterminated quoted string",
             Self::Utf8 => "text is not UTF-8",
             Self::Value => "expected a number",
             Self::Timestamp => "expected a timestamp",
             Self::EndOfLine => "expected the end of the line",
-            Self::Kind => "no such metric type",
-            Self::Unit => "the unit is not the end of the metric's name",
+            Self::Kind => "unknown metric type",
+            Self::Unit => "the unit is not a suffix of the metric name",
             Self::Start => "expected a series, # HELP, # TYPE, # UNIT or # EOF",
             Self::BlankLine => "blank lines are not allowed in OpenMetrics",
-            Self::BehindEnd => "something follows # EOF",
-            Self::Unfinished => "the exposition stops before its end",
-            Self::TwoLabels => "a label is there twice",
+            Self::BehindEnd => "unexpected data after # EOF",
+            Self::Unfinished => "unexpected end of exposition",
+            Self::TwoLabels => "duplicate label name",
             Self::Length(limit) => {
                 return write!(formatter, "more than {limit} bytes in one line or metric");
             }
-            Self::Wire => "broken protobuf message",
+            Self::Wire => "malformed protobuf message",
             Self::Order => "a family's name and type must come before its metrics",
             Self::Histogram(what) => return write!(formatter, "native histogram: {what}"),
         };
@@ -104,7 +104,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// An exposition that cannot be read any further.
+/// A fatal error in an exposition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
     problem: Problem,
@@ -112,22 +112,22 @@ pub struct ParseError {
     excerpt: String,
 }
 
-/// Where a mistake is.
+/// The location of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// In text.
+    /// A position in a text format.
     Line {
-        /// From 1.
+        /// Line number, starting at 1.
         line: u64,
-        /// From 1, in bytes.
+        /// Byte column, starting at 1.
         column: u64,
     },
-    /// In protobuf: bytes from the start.
+    /// A byte offset in protobuf.
     Byte(u64),
 }
 
 impl ParseError {
-    /// An error, with the bytes that begin at the mistake.
+    /// Creates an error. `rest` is the input from the error position on.
     #[cold]
     pub(super) fn new(problem: Problem, place: Place, rest: &[u8]) -> Self {
         let excerpt = rest.get(..EXCERPT_BYTES).unwrap_or(rest);
@@ -138,12 +138,12 @@ impl ParseError {
         }
     }
 
-    /// What is wrong.
+    /// Why the exposition is invalid.
     pub fn problem(&self) -> Problem {
         self.problem
     }
 
-    /// Where.
+    /// The location of the error.
     pub fn place(&self) -> Place {
         self.place
     }

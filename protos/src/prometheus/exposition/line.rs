@@ -1,4 +1,4 @@
-//! One line of the text formats: what it says, as places in it.
+//! Parses one line of the text formats into byte ranges.
 
 use std::ops::Range;
 use std::str;
@@ -7,17 +7,17 @@ use super::fault::{Fault, Problem};
 use super::series::{Dialect, metric_name_end, quoted, skip_blanks, walk, walk_exemplar};
 use crate::prometheus::{MetricKind, parse_float};
 
-/// What a line is. Ranges are places in the line.
+/// A parsed line. Ranges are relative to the line.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Line {
-    /// A comment or nothing.
+    /// A comment or blank line.
     Nothing,
     /// `# EOF`.
     End,
     Content(Content),
 }
 
-/// What a line says.
+/// The content of a line.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Content {
     Help {
@@ -35,7 +35,7 @@ pub(super) enum Content {
     Sample(SampleLine),
 }
 
-/// A series with its value.
+/// A sample line.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct SampleLine {
     pub(super) series: Range<usize>,
@@ -45,7 +45,7 @@ pub(super) struct SampleLine {
     pub(super) exemplar: Option<ExemplarPlace>,
 }
 
-/// Where an exemplar's labels are, with the closing brace only, and its numbers.
+/// An exemplar: the range of its labels including the closing brace, its value and its timestamp.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ExemplarPlace {
     pub(super) labels: Range<usize>,
@@ -53,8 +53,8 @@ pub(super) struct ExemplarPlace {
     pub(super) timestamp: Option<i64>,
 }
 
-/// Reads a line of format 0.0.4, without its line feed. If it begins with `expected`, a series that
-/// was read before, that is not walked again.
+/// Parses a line of format 0.0.4 without its newline. A leading `expected` series is not parsed
+/// again.
 #[inline]
 pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, Fault> {
     const DIALECT: Dialect = Dialect::Text;
@@ -91,7 +91,7 @@ pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, Fault> {
     })))
 }
 
-/// Reads a line of OpenMetrics, without its line feed.
+/// Parses an OpenMetrics line without its newline.
 #[inline]
 pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<Line, Fault> {
     let end = match known(line, expected) {
@@ -127,7 +127,7 @@ pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<Line, Fault> 
     })))
 }
 
-/// What introduces an exemplar.
+/// The prefix of an exemplar.
 const EXEMPLAR: &[u8] = b" # {";
 
 fn is_exemplar(rest: &[u8]) -> bool {
@@ -152,7 +152,7 @@ fn read_exemplar(line: &[u8], start: usize) -> Result<(ExemplarPlace, usize), Fa
     Ok((place, at))
 }
 
-/// Where the series ends, if the line begins with a known one and a blank behind it.
+/// Returns the end of the series if the line starts with `expected` followed by whitespace.
 #[inline(always)]
 fn known(line: &[u8], expected: &[u8]) -> Option<usize> {
     let rest = line.strip_prefix(expected)?;
@@ -172,7 +172,7 @@ fn token_end(line: &[u8], at: usize, is_end: impl Fn(&u8) -> bool) -> usize {
         .unwrap_or(rest(line, at).len())
 }
 
-/// The number behind exactly one space, and where it ends.
+/// Parses a number after exactly one space and returns it with its end offset.
 #[inline]
 fn number(line: &[u8], at: usize, problem: Problem) -> Result<(f64, usize), Fault> {
     if line.get(at) != Some(&b' ') {
@@ -183,20 +183,20 @@ fn number(line: &[u8], at: usize, problem: Problem) -> Result<(f64, usize), Faul
     Ok((value, end))
 }
 
-/// Milliseconds of seconds; anything that is no time has none.
+/// Converts seconds to milliseconds. Returns `None` if out of range.
 fn milliseconds(seconds: f64) -> Option<i64> {
     let milliseconds = seconds * 1000.0;
     let fits = milliseconds.is_finite() && milliseconds.abs() < i64::MAX as f64;
     fits.then_some(milliseconds as i64)
 }
 
-/// The number that is written in digits only, as timestamps of 0.0.4 are.
+/// Parses an unsigned decimal, the timestamp syntax of format 0.0.4.
 fn digits(text: &[u8]) -> Option<i64> {
     let all = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     all.then(|| str::from_utf8(text).ok()?.parse().ok())?
 }
 
-/// A line of 0.0.4 whose first byte that is no blank is the `#` at `hash`.
+/// Parses a 0.0.4 comment line whose `#` is at `hash`.
 fn comment(line: &[u8], hash: usize) -> Result<Line, Fault> {
     let word = skip_blanks(line, hash + 1, Dialect::Text);
     let is = |expected: &[u8]| {
@@ -210,7 +210,7 @@ fn comment(line: &[u8], hash: usize) -> Result<Line, Fault> {
     }
     let name = skip_blanks(line, word + 4, Dialect::Text);
     let (family, end) = family(line, name)?;
-    // One byte stands between the name and the text, and the text may be left out.
+    // The text is optional and follows the name after one separator byte.
     let text = (end + 1).min(line.len())..line.len();
     if is_help {
         return help(line, family, text);
@@ -220,7 +220,7 @@ fn comment(line: &[u8], hash: usize) -> Result<Line, Fault> {
     Ok(Line::Content(Content::Kind { family, kind }))
 }
 
-/// A line of OpenMetrics that begins with `#`.
+/// Parses an OpenMetrics line that starts with `#`.
 fn metadata(line: &[u8]) -> Result<Line, Fault> {
     if line == b"# EOF" {
         return Ok(Line::End);
@@ -262,7 +262,7 @@ fn help(line: &[u8], family: Range<usize>, text: Range<usize>) -> Result<Line, F
     }
 }
 
-/// The name of a family at `at`, without its quotes if it has some, and where it ends.
+/// Returns the range of the family name at `at`, without quotes, and its end offset.
 fn family(line: &[u8], at: usize) -> Result<(Range<usize>, usize), Fault> {
     if line.get(at) == Some(&b'"') {
         let (name, end) = quoted(line, at)?;

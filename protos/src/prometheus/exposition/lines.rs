@@ -1,4 +1,4 @@
-//! Bytes into lines: what was fed and not read yet, with the number of each line.
+//! Splits streamed input into numbered lines.
 
 use std::ops::Range;
 
@@ -6,17 +6,17 @@ use memchr::{memchr, memchr_iter, memchr3};
 
 use super::fault::{Fault, ParseError, Place as At, Problem};
 
-/// The bytes that were fed, from the first that is still needed.
+/// Buffered input, from the first byte still needed.
 #[derive(Debug)]
 pub(super) struct Lines {
     buffer: Vec<u8>,
-    /// Where the next line begins.
+    /// Start of the next line.
     at: usize,
-    /// From where on nobody has looked for the end of the line.
+    /// Offset at which the search for the line end resumes.
     looked: usize,
-    /// Where the search stands for the end of a line with line feeds in quotes.
+    /// Set for a line with quoted newlines: whether the search is inside quotes.
     quotes: Option<bool>,
-    /// The number of the line at `at`, from 1.
+    /// Number of the line at `at`, starting at 1.
     number: u64,
     line_bytes: usize,
     finished: bool,
@@ -26,9 +26,9 @@ pub(super) struct Lines {
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     range: Range<usize>,
-    /// Where the one behind it begins.
+    /// Start of the following line.
     next: usize,
-    /// Whether it has line feeds in quotes.
+    /// Whether the line contains quoted newlines.
     pub(super) extended: bool,
 }
 
@@ -58,12 +58,12 @@ impl Lines {
         self.finished = true;
     }
 
-    /// Whether nothing more comes.
+    /// Whether the input has ended.
     pub(super) fn is_finished(&self) -> bool {
         self.finished
     }
 
-    /// The next line, if it is whole. It is given again until it is consumed.
+    /// Returns the next complete line, repeatedly until it is consumed.
     #[inline]
     pub(super) fn next_line(&mut self) -> Result<Option<Place>, ParseError> {
         let extended = self.quotes.is_some();
@@ -80,7 +80,7 @@ impl Lines {
             None if self.finished && self.at < self.buffer.len() => Place {
                 range: self.at..self.buffer.len(),
                 next: self.buffer.len(),
-                // There is nothing that it could be extended with.
+                // No input is left to extend it with.
                 extended: true,
             },
             None => {
@@ -93,13 +93,13 @@ impl Lines {
         Ok(Some(place))
     }
 
-    /// The bytes of a line, without its line feed.
+    /// The bytes of a line without its newline.
     #[inline]
     pub(super) fn bytes(&self, place: &Place) -> &[u8] {
         &self.buffer[place.range.clone()]
     }
 
-    /// Goes on behind a line. Its bytes stay until more are fed.
+    /// Advances past a line. Its bytes stay valid until the next `feed`.
     #[inline]
     pub(super) fn consume(&mut self, place: &Place) {
         self.number += 1;
@@ -111,8 +111,8 @@ impl Lines {
         self.quotes = None;
     }
 
-    /// Looks for another end of the line, because the one found is inside of the quote that begins at
-    /// `quote`. From there on each byte is looked at once, however the bytes come in.
+    /// Continues the line because its newline is inside the string that starts at `quote`. The
+    /// search is linear regardless of chunking.
     pub(super) fn extend(&mut self, place: &Place, quote: usize) {
         self.looked = place.range.start + quote + 1;
         self.quotes = Some(true);
@@ -127,7 +127,7 @@ impl Lines {
             };
             at = match self.buffer[found] {
                 b'\n' if !quoted => break Some(found),
-                // What it escapes may not be there yet.
+                // The escaped byte has not arrived yet.
                 b'\\' if quoted && found + 1 == self.buffer.len() => {
                     at = found;
                     self.looked = at;
@@ -162,7 +162,7 @@ impl Lines {
         ))
     }
 
-    /// The error for a fault in a line.
+    /// Builds the error for a position in a line.
     #[cold]
     pub(super) fn error(&self, fault: Fault, place: &Place) -> ParseError {
         let line = self.bytes(place);
@@ -180,7 +180,7 @@ impl Lines {
         )
     }
 
-    /// The error for an exposition that stops too early.
+    /// Builds the error for truncated input.
     #[cold]
     pub(super) fn unfinished(&self) -> ParseError {
         let place = At::Line {

@@ -1,8 +1,7 @@
-//! Delimited `io.prometheus.client.MetricFamily` messages, read metric by metric.
-//!
-//! A family may have a hundred thousand metrics, so it is not kept: its name and type come first (all
-//! encoders write fields in the order of their numbers), and then one metric at a time is in memory.
-//! A metric gives the series that the text formats would have: `_count`, `_sum`, buckets, quantiles.
+//! Streams delimited `io.prometheus.client.MetricFamily` messages, one metric at a time.
+//! A family can have a hundred thousand metrics, so it is never buffered whole. This relies on its
+//! name and type coming first, which holds because encoders write fields in number order. Each
+//! metric yields the same series as in the text formats: `_count`, `_sum`, buckets and quantiles.
 
 use std::str;
 
@@ -13,37 +12,37 @@ use crate::field::{self, Fields, Value};
 use crate::prometheus::{MetricKind, check_histogram, histogram};
 use crate::varint;
 
-/// Ends the family's name in the bytes that stand for a series; no text has it. The fields behind it
-/// are the metric's labels, and the numbers that buckets and quantiles have.
+/// Terminates the name in a series key; it never occurs in UTF-8. It is followed by the label
+/// fields and any bucket bound or quantile.
 pub(super) const NAME_END: u8 = 0xff;
 
-/// The field of a label, as in `Metric`.
+/// Field number of a label, as in `Metric`.
 pub(super) const LABEL: u32 = 1;
 
-/// The field of a bucket's upper bound.
+/// Field number of a bucket's upper bound.
 pub(super) const BOUND: u32 = 2;
 
-/// The field of a quantile.
+/// Field number of a quantile.
 pub(super) const QUANTILE: u32 = 3;
 
-/// The most bytes of a varint.
+/// Maximum length of a varint.
 const VARINT_BYTES: usize = 10;
 
 /// Reads delimited families.
 #[derive(Debug)]
 pub(super) struct Protobuf {
     buffer: Vec<u8>,
-    /// Where the next field, or the metric that is being given back, begins.
+    /// Start of the next field or the current metric.
     at: usize,
-    /// Bytes of the exposition before the buffer.
+    /// Input bytes that precede the buffer.
     before: u64,
-    /// Bytes of the family from `at` on; none between families.
+    /// Remaining bytes of the family from `at`; `None` between families.
     left: Option<u64>,
     family: Family,
     metric: Option<Metric>,
-    /// The bytes that stand for the series that was given last.
+    /// Key of the last returned series.
     key: Vec<u8>,
-    /// The native histogram that was given last.
+    /// The last returned native histogram.
     histogram: Vec<u8>,
     options: Options,
     finished: bool,
@@ -57,7 +56,7 @@ struct Family {
     begun: bool,
 }
 
-/// The types of `io.prometheus.client`, by their numbers.
+/// The metric types of `io.prometheus.client`, in number order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Counter,
@@ -68,38 +67,38 @@ enum Kind {
     GaugeHistogram,
 }
 
-/// A metric in the buffer of which some series were given. Places are counted from its beginning.
+/// The metric whose series are being returned. Offsets are relative to its start.
 #[derive(Clone, Debug)]
 struct Metric {
-    /// All its bytes, key and length included.
+    /// Total length including tag and length prefix.
     length: usize,
-    /// Where its message begins.
+    /// Offset of its content.
     start: usize,
-    /// Its value's message.
+    /// Range of its value message.
     value: std::ops::Range<usize>,
     timestamp: Option<i64>,
     start_timestamp: Option<i64>,
     next: Step,
 }
 
-/// The series that comes next.
+/// The next series of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Number,
     Native,
     Count,
     Sum,
-    /// The bucket or quantile at that place in the value or behind it, and whether an infinite one was
-    /// among those before.
+    /// The bucket or quantile at or after this offset, and whether a `+Inf` bucket was already
+    /// seen.
     Part(usize, bool),
     Done,
 }
 
-/// What is in the buffer at the place that was asked for.
+/// The result of reading a field from the buffer.
 enum Found {
-    /// Not enough.
+    /// More input is needed.
     More,
-    /// A field of the family: number, value, its whole length.
+    /// A family field: number, content range, varint value and total length.
     Field(u32, Option<std::ops::Range<usize>>, u64, usize),
 }
 
@@ -156,7 +155,7 @@ impl Protobuf {
         }
     }
 
-    /// Nothing, because bytes are missing, unless there are to be none.
+    /// Returns `None` to request more input, or an error if the input has ended.
     fn more(&self) -> Result<Option<Entry<'static>>, ParseError> {
         match self.finished {
             true => Err(self.error(Problem::Unfinished)),
@@ -164,7 +163,7 @@ impl Protobuf {
         }
     }
 
-    /// Reads the length of a family; none if it is not there yet.
+    /// Reads a family's length prefix. Returns `None` if it is incomplete.
     fn family_length(&mut self) -> Result<Option<()>, ParseError> {
         if self.at == self.buffer.len() {
             return Ok(None);
@@ -178,7 +177,7 @@ impl Protobuf {
         Ok(Some(()))
     }
 
-    /// A varint that cannot be read is broken if all its bytes are there.
+    /// An unreadable varint is malformed if enough bytes are buffered.
     fn missing_varint(&self) -> Result<(), ParseError> {
         match (self.buffer.len() - self.at >= VARINT_BYTES, self.finished) {
             (true, _) => Err(self.error(Problem::Wire)),
@@ -187,7 +186,7 @@ impl Protobuf {
         }
     }
 
-    /// The field at `at` of a family that has `left` bytes more.
+    /// Reads the field at `at` in a family with `left` bytes remaining.
     fn field(&self, left: u64) -> Result<Found, ParseError> {
         let wire = || self.error(Problem::Wire);
         let end = usize::try_from(left)
@@ -237,7 +236,7 @@ impl Protobuf {
         Ok(Found::Field(number, range, plain, stop - self.at))
     }
 
-    /// Goes on behind a field of the family. What it says, if it is for others.
+    /// Consumes a family field and returns any metadata it carries.
     fn take_field(
         &mut self,
         number: u32,
@@ -268,7 +267,7 @@ impl Protobuf {
                 (!self.family.name.is_empty()).then_some(Said::Kind)
             }
             (4, Some(range)) => {
-                // Encoders of proto3 leave out the type 0, which is counter.
+                // Proto3 encoders omit type 0, which is counter.
                 let unsaid = self.family.kind.is_none();
                 self.family.kind.get_or_insert(Kind::Counter);
                 self.family.begun = true;
@@ -289,12 +288,12 @@ impl Protobuf {
         str::from_utf8(&self.buffer[range]).map_err(|_| self.error(Problem::Utf8))
     }
 
-    /// Looks at the metric whose message is at `range`, and whose field has `length` bytes.
+    /// Validates and opens the metric at `range`, whose field is `length` bytes long.
     fn open(&self, range: std::ops::Range<usize>, length: usize) -> Result<Metric, Problem> {
         let message = &self.buffer[range.clone()];
         let kind = self.family.kind.unwrap_or(Kind::Counter);
         let start = range.start - self.at;
-        // A metric without its value has the value 0, as its decoders say.
+        // A missing value defaults to 0.
         let mut value = start..start;
         let mut timestamp = None;
         let mut fields = Fields::new(message);
@@ -332,7 +331,7 @@ impl Protobuf {
         })
     }
 
-    /// The step that comes next in the open metric, and moves on; closes the metric behind its last.
+    /// Returns the next step of the current metric, and closes the metric after its last.
     fn step(&mut self) -> Result<Option<Step>, ParseError> {
         let Some(metric) = &self.metric else {
             return Ok(None);
@@ -358,7 +357,7 @@ impl Protobuf {
                     let is_infinite = is_histogram && bound(message) == f64::INFINITY;
                     next_part(value, end, is_histogram, infinite || is_infinite)
                 }
-                // The bucket that all observations are in, which may be left out.
+                // The implicit `+Inf` bucket.
                 None => Step::Done,
             },
             Step::Done => {
@@ -380,7 +379,7 @@ impl Protobuf {
         Ok(Some(step))
     }
 
-    /// The entry of a step of the open metric.
+    /// Builds the entry for a step of the current metric.
     fn entry(&mut self, step: Step) -> Entry<'_> {
         let Some(metric) = self.metric.clone() else {
             return self.metadata(&Said::Kind);
@@ -421,7 +420,7 @@ impl Protobuf {
         })
     }
 
-    /// Puts together the bytes that stand for a series.
+    /// Builds the series key.
     fn write_key(&mut self, step: Step, kind: Kind, metric: &Metric) {
         let bytes = &self.buffer[self.at..];
         let value = &bytes[metric.value.clone()];
@@ -451,7 +450,7 @@ impl Protobuf {
     }
 
     fn metadata(&mut self, said: &Said) -> Entry<'_> {
-        // The text that was said is kept where histograms are, which are not asked for at that time.
+        // The histogram buffer is unused here, so it holds the text.
         self.histogram.clear();
         let kind = self
             .family
@@ -479,7 +478,7 @@ impl Protobuf {
     }
 }
 
-/// What a field of a family says.
+/// Metadata from a family field.
 enum Said {
     Help(String),
     Unit(String),
@@ -504,7 +503,7 @@ impl Kind {
         matches!(self, Self::Histogram | Self::GaugeHistogram)
     }
 
-    /// The field of a metric that has its value.
+    /// Field number of the value in a metric.
     fn field(self) -> u32 {
         match self {
             Self::Gauge => 2,
@@ -515,7 +514,7 @@ impl Kind {
         }
     }
 
-    /// The field of its value that says when counting began.
+    /// Field number of the start timestamp in the value.
     fn start_field(self) -> Option<u32> {
         match self {
             Self::Counter => Some(3),
@@ -537,7 +536,7 @@ impl Kind {
     }
 }
 
-/// The number of a series.
+/// The sample value for a step.
 fn number(step: Step, kind: Kind, value: &[u8], part: Option<&[u8]>) -> f64 {
     let is_histogram = kind.is_histogram();
     let count = || match (is_histogram, double(value, 4)) {
@@ -557,7 +556,7 @@ fn number(step: Step, kind: Kind, value: &[u8], part: Option<&[u8]>) -> f64 {
     }
 }
 
-/// The step for the bucket or quantile at or behind `at`, or for the bucket that is left out.
+/// Returns the step for the bucket or quantile at or after `at`, or for the implicit `+Inf` bucket.
 fn next_part(value: &[u8], at: usize, is_histogram: bool, infinite: bool) -> Step {
     match part(value, at) {
         None if !is_histogram || infinite => Step::Done,
@@ -565,7 +564,7 @@ fn next_part(value: &[u8], at: usize, is_histogram: bool, infinite: bool) -> Ste
     }
 }
 
-/// The bucket or quantile at or behind `at`, which is field 3 of both, and where it ends.
+/// Returns the bucket or quantile (field 3 in both cases) at or after `at`, and its end.
 fn part(value: &[u8], at: usize) -> Option<(&[u8], usize)> {
     let mut fields = Fields::new(value.get(at..)?);
     while let Some(field) = fields.next() {
@@ -584,7 +583,7 @@ fn double(message: &[u8], number: u32) -> f64 {
     f64::from_bits(field::fixed64(message, number))
 }
 
-/// Milliseconds of an encoded `google.protobuf.Timestamp`.
+/// Converts an encoded `google.protobuf.Timestamp` to milliseconds.
 pub(super) fn milliseconds(timestamp: &[u8]) -> i64 {
     let seconds = field::varint(timestamp, 1) as i64;
     let nanos = field::varint(timestamp, 2) as i64;
@@ -611,7 +610,7 @@ fn check_label(label: &[u8]) -> Result<(), Problem> {
     }
 }
 
-/// Whether a message can be read to its end.
+/// Checks that a message is well formed.
 fn whole(message: &[u8]) -> Result<(), Problem> {
     let mut fields = Fields::new(message);
     fields.by_ref().for_each(drop);

@@ -1,30 +1,28 @@
-//! `name{label="value", ...}` in the two text formats: where it ends, whether it is well formed, and
-//! what its labels are.
-//!
-//! One walk does all of it. A series that was seen before is only walked to find its end; its labels
-//! are asked for once, when it is new.
+//! Parses `name{label="value", ...}` in both text formats.
+//! One function validates a series, finds its end and optionally reports its labels. Labels are
+//! only collected for series that are not yet cached.
 
 use std::borrow::Cow;
 use std::str;
 
 use super::fault::{Fault, Problem};
 
-/// The text formats, where they differ inside of a series.
+/// The text format variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// 0.0.4: blanks between tokens, commas may be missing, line feeds in quotes.
+    /// Format 0.0.4: allows whitespace between tokens, missing commas and newlines in quotes.
     Text,
-    /// OpenMetrics: nothing but what the grammar says.
+    /// OpenMetrics: strict grammar.
     OpenMetrics,
 }
 
-/// Who is told what a walk finds. Texts are UTF-8, and as they stand, with escapes.
+/// Receives the parsed name and labels as valid UTF-8, still escaped.
 pub(super) trait Sink {
     fn name(&mut self, name: &[u8]);
     fn label(&mut self, name: &[u8], value: &[u8]);
 }
 
-/// Nobody.
+/// Discards everything.
 impl Sink for () {
     #[inline(always)]
     fn name(&mut self, _: &[u8]) {}
@@ -33,7 +31,7 @@ impl Sink for () {
     fn label(&mut self, _: &[u8], _: &[u8]) {}
 }
 
-/// Walks the series that begins at `start` and says where it ends.
+/// Parses the series at `start` and returns its end.
 #[inline]
 pub(super) fn walk<S: Sink>(
     line: &[u8],
@@ -46,7 +44,7 @@ pub(super) fn walk<S: Sink>(
     if named {
         sink.name(&line[start..end]);
     }
-    // Most series have their labels right behind the name.
+    // Labels usually follow the name directly.
     let brace = if line.get(end) == Some(&b'{') {
         end
     } else {
@@ -59,7 +57,7 @@ pub(super) fn walk<S: Sink>(
     }
 }
 
-/// Walks the labels behind an opening brace that belongs to an exemplar.
+/// Parses an exemplar's labels after the opening brace.
 pub(super) fn walk_exemplar<S: Sink>(
     line: &[u8],
     start: usize,
@@ -77,7 +75,7 @@ pub(super) fn walk_exemplar<S: Sink>(
     }
 }
 
-/// The labels behind `{`, of which one may be the quoted name of the metric, up to behind `}`.
+/// Parses from after `{` to after `}`. One entry may be a quoted metric name.
 fn braces<S: Sink>(
     line: &[u8],
     start: usize,
@@ -110,7 +108,7 @@ fn braces<S: Sink>(
     }
 }
 
-/// The name of a label at `at`, quoted or not, and where it ends.
+/// Returns the quoted or bare label name at `at`, and its end.
 #[inline]
 fn label_name(line: &[u8], at: usize) -> Result<(&[u8], usize), Fault> {
     if line.get(at) == Some(&b'"') {
@@ -127,7 +125,7 @@ fn label_name(line: &[u8], at: usize) -> Result<(&[u8], usize), Fault> {
     Ok((&line[at..end], end))
 }
 
-/// The `="value"` at `at`; where it ends.
+/// Parses `="value"` at `at` and returns its end.
 #[inline]
 fn label_value<S: Sink>(
     line: &[u8],
@@ -148,7 +146,7 @@ fn label_value<S: Sink>(
     Ok(end)
 }
 
-/// Where the next label, or the closing brace, begins.
+/// Returns the start of the next label or the closing brace.
 #[inline]
 fn next_label(line: &[u8], at: usize, dialect: Dialect) -> Result<usize, Fault> {
     let at = skip_blanks(line, at, dialect);
@@ -159,7 +157,7 @@ fn next_label(line: &[u8], at: usize, dialect: Dialect) -> Result<usize, Fault> 
     }
 }
 
-/// The text between the quote at `at` and the one that ends it, and where it ends.
+/// Returns the content of the quoted string at `at`, and its end.
 #[inline]
 pub(super) fn quoted(line: &[u8], at: usize) -> Result<(&[u8], usize), Fault> {
     let mut bits = 0;
@@ -187,12 +185,12 @@ pub(super) fn quoted(line: &[u8], at: usize) -> Result<(&[u8], usize), Fault> {
     Ok((content, end + 1))
 }
 
-/// Bytes that are known to be UTF-8 as text.
+/// Converts bytes that were already validated as UTF-8.
 pub(super) fn utf8(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
 }
 
-/// Where the name ends that begins at `at`: letters, digits, `_` and `:`, no digit first.
+/// Returns the end of the name at `at`, matching `[a-zA-Z_:][a-zA-Z0-9_:]*`.
 #[inline]
 pub(super) fn metric_name_end(line: &[u8], at: usize) -> usize {
     name_end(line, at, METRIC)
@@ -220,13 +218,13 @@ fn name_end(line: &[u8], at: usize, class: u8) -> usize {
     at + len.unwrap_or(rest.len())
 }
 
-/// Bits of a character class: in names of metrics or of labels, at first or later.
+/// Character class bits: metric or label name, first or later position.
 const METRIC: u8 = 0b0011;
 const LABEL: u8 = 0b1100;
 const FIRST: u8 = 0b0101;
 const LATER: u8 = 0b1010;
 
-/// For each byte where in a name it may be.
+/// The character class of each byte.
 static CLASSES: [u8; 256] = {
     let mut classes = [0; 256];
     let mut byte = 0;
@@ -243,7 +241,7 @@ static CLASSES: [u8; 256] = {
     classes
 };
 
-/// Blanks may stand between tokens in the old format only.
+/// Skips whitespace, which only format 0.0.4 allows between tokens.
 #[inline(always)]
 pub(super) fn skip_blanks(line: &[u8], mut at: usize, dialect: Dialect) -> usize {
     if dialect == Dialect::Text {
@@ -254,8 +252,7 @@ pub(super) fn skip_blanks(line: &[u8], mut at: usize, dialect: Dialect) -> usize
     at
 }
 
-/// A text without its escapes, of which there are three: `\\`, `\"` and `\n`. Other backslashes stand
-/// for themselves. In help texts of 0.0.4 a quote has none.
+/// Unescapes `\\`, `\n` and, if `quotes` is set, `\"`. Other backslashes are literal.
 pub(super) fn unescape(text: &str, quotes: bool) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
@@ -283,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_are_undone_once() {
+    fn escapes_are_decoded_once() {
         let table = [
             ("plain", "plain"),
             (r#"a\"b"#, "a\"b"),

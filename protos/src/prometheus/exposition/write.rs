@@ -1,7 +1,6 @@
-//! Writes an exposition in the text format 0.0.4, for components that show metrics of others.
-//!
-//! Not in OpenMetrics: there the series of a counter have to end in `_total`, so that `ifHCInOctets` of
-//! SNMP would become another series for whoever has dashboards on it.
+//! Writes the Prometheus text format 0.0.4, for exporter components.
+//! OpenMetrics is avoided because it requires counters to end in `_total`, which would rename
+//! series such as SNMP's `ifHCInOctets` and break dashboards.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -10,16 +9,15 @@ use hashbrown::HashMap;
 
 use crate::prometheus::MetricKind;
 
-/// Values from here on are written with an exponent, as are those below [`PLAIN_MIN`]: a `f64` has up to
-/// 309 digits otherwise.
+/// Values outside [`PLAIN_MIN`] to this use exponent notation; an `f64` could otherwise take 309
+/// digits.
 const PLAIN_MAX: f64 = 1e16;
 
 /// See [`PLAIN_MAX`].
 const PLAIN_MIN: f64 = 1e-5;
 
-/// An exposition that is being written. Families come out sorted by name, each in one block, whatever the
-/// order in which its samples came.
-///
+/// Builds an exposition. Samples can be added in any order; the output groups them by family,
+/// sorted by name.
 /// ```
 /// # use protos::prometheus::{MetricKind, exposition::Exposition};
 /// let mut page = Exposition::new();
@@ -44,27 +42,27 @@ pub struct Exposition {
 struct Block {
     name: String,
     text: String,
-    /// Bytes of `text` that say what the family is.
+    /// Length of the HELP and TYPE lines in `text`.
     head: usize,
 }
 
-/// Takes the samples of one family.
+/// Adds samples to one family.
 #[derive(Debug)]
 pub struct FamilyWriter<'a> {
     block: &'a mut Block,
 }
 
 impl Exposition {
-    /// What an answer with this text has as its `Content-Type`.
+    /// The `Content-Type` of the output.
     pub const CONTENT_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
 
-    /// An exposition without metrics.
+    /// Creates an empty exposition.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Begins a family, or goes on with the one that has this name already; `help` and `kind` are then
-    /// those of the first time. Characters that a name cannot have become underscores.
+    /// Starts or continues a family. The first call's `help` and `kind` win. Invalid name
+    /// characters become underscores.
     pub fn family(&mut self, name: &str, help: &str, kind: MetricKind) -> FamilyWriter<'_> {
         let name = legal(name, b":");
         let block = self
@@ -74,7 +72,7 @@ impl Exposition {
         FamilyWriter { block }
     }
 
-    /// The text. A family without a sample is left out.
+    /// Returns the text, omitting families without samples.
     pub fn finish(self) -> String {
         let mut blocks: Vec<Block> = self.families.into_values().collect();
         blocks.retain(|block| block.text.len() > block.head);
@@ -97,7 +95,7 @@ impl Block {
             escape(&mut text, help, &['\\', '\n']);
             text.push('\n');
         }
-        // Writing to a String cannot fail, here and below.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "# TYPE {name} {}", kind.as_text());
         Self {
             name: name.to_owned(),
@@ -108,15 +106,15 @@ impl Block {
 }
 
 impl FamilyWriter<'_> {
-    /// Adds a sample of the series with the family's name and `suffix` (`_bucket`, `_sum` and `_count` of
-    /// histograms and summaries, otherwise nothing), with the labels in the order given.
+    /// Adds a sample with labels in the given order. `suffix` is `_bucket`, `_sum` or `_count` for
+    /// histograms and summaries, and otherwise empty.
     pub fn sample(&mut self, suffix: &str, labels: &[(&str, &str)], value: f64) -> &mut Self {
         self.series(suffix, labels, value);
         self.block.text.push('\n');
         self
     }
 
-    /// The same for a value that was measured at `timestamp`, in milliseconds since 1970.
+    /// Like [`sample`](Self::sample), with a timestamp in Unix milliseconds.
     pub fn sample_at(
         &mut self,
         suffix: &str,
@@ -145,8 +143,8 @@ impl FamilyWriter<'_> {
     }
 }
 
-/// `name` with underscores for what cannot be in a name: anything but letters, digits, underscores and
-/// `others`, and a digit at the beginning.
+/// Replaces characters other than letters, digits, `_` and `others` with underscores, and prefixes
+/// a leading digit.
 fn legal<'a>(name: &'a str, others: &[u8]) -> Cow<'a, str> {
     let may = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || others.contains(&byte);
     let starts_well = name
@@ -164,7 +162,7 @@ fn legal<'a>(name: &'a str, others: &[u8]) -> Cow<'a, str> {
     Cow::Owned(before.chars().chain(letters).collect())
 }
 
-/// Appends `text` with a backslash before each of `special`.
+/// Appends `text`, escaping the `special` characters.
 fn escape(out: &mut String, text: &str, special: &[char]) {
     let mut rest = text;
     while let Some(at) = rest.find(special) {
@@ -181,7 +179,7 @@ fn escape(out: &mut String, text: &str, special: &[char]) {
     out.push_str(rest);
 }
 
-/// Appends the shortest number that reads back the same.
+/// Appends the shortest representation that round-trips.
 fn number(out: &mut String, value: f64) {
     let size = value.abs();
     let _ = match value {

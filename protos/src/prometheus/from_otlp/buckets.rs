@@ -1,4 +1,4 @@
-//! Histograms of OTLP as native ones: encoded as remote write has them, without their times.
+//! Converts OTLP histograms to native histograms in remote write encoding, without timestamps.
 
 use crate::field;
 use crate::prometheus::histogram::{
@@ -6,16 +6,16 @@ use crate::prometheus::histogram::{
 };
 use crate::prometheus::spans::{NEGATIVE, POSITIVE, Side, zigzag};
 
-/// The finest schema that Prometheus has: finer scales of OTLP are made coarser.
+/// Highest Prometheus schema. Finer OTLP scales are downscaled.
 const SCHEMA_MAX: i32 = 8;
 
-/// The coarsest.
+/// Lowest Prometheus schema.
 const SCHEMA_MIN: i32 = -4;
 
-/// Below it, observations count as zero if the sender does not say where zero ends.
+/// Zero threshold used if the data point has none.
 const ZERO_THRESHOLD: f64 = 1e-128;
 
-/// Memory for one histogram, kept from one to the next.
+/// Reusable buffers for one histogram.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Buckets {
     positive: Side,
@@ -24,9 +24,8 @@ pub(super) struct Buckets {
 }
 
 impl Buckets {
-    /// Appends an exponential histogram, an encoded `ExponentialHistogramDataPoint`. False if it
-    /// cannot be a native one: it is too coarse, or its counts do not add up. `out` is worth nothing
-    /// then.
+    /// Converts an encoded `ExponentialHistogramDataPoint`. Returns false, leaving `out` unusable,
+    /// if the scale is too low or the counts are inconsistent.
     pub(super) fn exponential(&mut self, point: &[u8], out: &mut Vec<u8>) -> bool {
         let scale = i64::from(unzigzag32(field::varint(point, 6)));
         if scale < i64::from(SCHEMA_MIN) {
@@ -54,8 +53,8 @@ impl Buckets {
         check_histogram(out).is_ok()
     }
 
-    /// Appends a histogram with stated bounds, an encoded `HistogramDataPoint`, as one with custom
-    /// buckets. False if its counts do not fit its bounds.
+    /// Converts an encoded `HistogramDataPoint` to custom buckets. Returns false if the counts do
+    /// not match the bounds.
     pub(super) fn custom(&mut self, point: &[u8], out: &mut Vec<u8>) -> bool {
         let side = &mut self.positive;
         side.clear();
@@ -88,8 +87,8 @@ impl Buckets {
     }
 }
 
-/// Adds the encoded buckets of one side, `2^coarser` of them as one. A bucket of OTLP has the number
-/// of its lower bound, and one of Prometheus that of its upper.
+/// Adds the buckets of one side, merging `2^coarser` into one. OTLP indexes a bucket by its lower
+/// bound, Prometheus by its upper bound.
 fn merge(side: &mut Side, buckets: &[u8], coarser: u32) {
     let offset = i64::from(unzigzag32(field::varint(buckets, 1)));
     let (mut index, mut sum) = (0, 0u64);

@@ -1,4 +1,4 @@
-//! Exemplars of OTLP as Prometheus has them.
+//! Converts OTLP exemplars to Prometheus exemplars.
 
 use std::fmt::Write;
 
@@ -8,8 +8,7 @@ use crate::attribute::write_value;
 use crate::field::{self, Fields, Value};
 use crate::prometheus::LabelSet;
 
-/// Letters that the labels of one exemplar may have together: OpenMetrics' limit, above which
-/// Prometheus refuses it.
+/// The OpenMetrics limit on the characters in an exemplar's labels, which Prometheus enforces.
 const LETTERS_MAX: usize = 128;
 
 /// An exemplar with encoded labels.
@@ -17,12 +16,12 @@ const LETTERS_MAX: usize = 128;
 pub(super) struct Exemplar {
     pub(super) labels: Vec<u8>,
     pub(super) value: f64,
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     pub(super) time: i64,
 }
 
-/// The exemplars in field `number` of a data point, in the order of their times. One without a time
-/// has the point's.
+/// Returns the exemplars in field `number` of a data point, sorted by time. The point's timestamp
+/// is the default.
 pub(super) fn of_point(point: &[u8], number: u32, time: i64, set: &mut LabelSet) -> Vec<Exemplar> {
     let mut exemplars: Vec<Exemplar> = field::all(point, number)
         .filter_map(|message| read(message, time, set))
@@ -67,7 +66,7 @@ fn identify(set: &mut LabelSet, name: &str, id: &[u8]) {
     set.set(name, &text);
 }
 
-/// Adds the attributes that were filtered out, if they all fit.
+/// Adds the filtered attributes if they all fit.
 fn add_attributes(message: &[u8], set: &mut LabelSet) {
     let letters = |name: &str, value: &str| name.chars().count() + value.chars().count();
     let mut sum: usize = set.iter().map(|(name, value)| letters(name, value)).sum();

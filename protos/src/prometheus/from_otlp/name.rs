@@ -1,11 +1,11 @@
-//! The names that OTLP's metrics and attributes have in Prometheus: those that Alloy gives them, by the
-//! rules of the OpenTelemetry compatibility specification.
+//! Translates OTLP metric and attribute names as Alloy does, following the OpenTelemetry
+//! compatibility specification.
 
 use std::borrow::Cow;
 
 use crate::{Metric, MetricKind};
 
-/// Words for units of UCUM.
+/// Names for UCUM units.
 const UNITS: &[(&str, &str)] = &[
     ("d", "days"),
     ("h", "hours"),
@@ -35,7 +35,7 @@ const UNITS: &[(&str, &str)] = &[
     ("%", "percent"),
 ];
 
-/// Words for units behind a slash.
+/// Names for units after a slash.
 const PER_UNITS: &[(&str, &str)] = &[
     ("s", "second"),
     ("m", "minute"),
@@ -46,8 +46,8 @@ const PER_UNITS: &[(&str, &str)] = &[
     ("y", "year"),
 ];
 
-/// The name of a metric's series. With `suffixes` its unit and, for a counter, `total` are put behind
-/// it where they are not in it already.
+/// Returns the Prometheus name of a metric. With `suffixes`, the unit and a counter's `total` are
+/// appended unless already present.
 pub(super) fn metric_name(metric: Metric<'_>, suffixes: bool) -> String {
     let name = match suffixes {
         true => with_suffixes(metric),
@@ -83,7 +83,7 @@ fn with_suffixes(metric: Metric<'_>) -> String {
     words.join("_")
 }
 
-/// A unit as a word; empty if it is none, or only a remark in braces.
+/// Returns the name of a unit, or an empty string for no unit or an annotation in braces.
 fn word_for(unit: &str, table: &[(&str, &str)]) -> String {
     let unit = unit.trim();
     if unit.contains(['{', '}']) {
@@ -93,7 +93,7 @@ fn word_for(unit: &str, table: &[(&str, &str)]) -> String {
     join(found.map_or(unit, |(_, word)| word), is_word)
 }
 
-/// The name that an attribute has as a label.
+/// Returns the label name for an attribute key.
 pub(super) fn label_name(key: &str) -> Cow<'_, str> {
     let is_plain = key
         .bytes()
@@ -122,7 +122,7 @@ fn is_word(letter: char) -> bool {
     letter.is_alphanumeric()
 }
 
-/// The pieces of a text between letters that may not be in it.
+/// Splits a string at disallowed characters.
 fn words(text: &str, may: impl Fn(char) -> bool) -> impl Iterator<Item = &str> {
     text.split(move |letter| !may(letter))
         .filter(|word| !word.is_empty())
@@ -147,9 +147,9 @@ mod tests {
         metric_name(Metric::new(&metric.encode_to_vec()), suffixes)
     }
 
-    /// The names that the translator of the OpenTelemetry Collector gives, v0.158.
+    /// Expected names are from the OpenTelemetry Collector v0.158.
     #[test]
-    fn names_have_units_and_types() {
+    fn names_get_unit_and_type_suffixes() {
         let gauge = || otlp::metric::Data::Gauge(otlp::Gauge::default());
         let counter = || {
             otlp::metric::Data::Sum(otlp::Sum {

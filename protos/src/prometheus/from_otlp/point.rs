@@ -1,4 +1,4 @@
-//! One data point as one series, or as the several that its kind has in Prometheus.
+//! Converts one data point to one or more series.
 
 use super::exemplar::{self, Exemplar};
 use super::{Converter, Request, TooLarge};
@@ -7,16 +7,16 @@ use crate::prometheus::histogram::fixed64s;
 use crate::prometheus::{STALE_HISTOGRAM, STALE_NAN, without_observations};
 use crate::{DataPoint, MetricKind as Kind};
 
-/// The flag that says that there was no value.
+/// The "no recorded value" flag.
 const NO_VALUE: u32 = 1;
 
-/// When a point was measured, and since when it counts.
+/// The timestamps of a data point.
 #[derive(Clone, Copy)]
 struct Times {
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     time: i64,
     start: Option<i64>,
-    /// Whether the series has ended.
+    /// Whether the point is a staleness marker.
     is_stale: bool,
 }
 
@@ -88,7 +88,7 @@ impl Converter {
         exemplar::of_point(point.bytes(), number, times.time, &mut self.exemplar)
     }
 
-    /// Writes a series with one number.
+    /// Writes a float sample.
     fn number(
         &mut self,
         request: &mut Request<'_, '_>,
@@ -120,14 +120,14 @@ impl Converter {
         Ok(())
     }
 
-    /// Where a zero is to be written before a sample, if it is.
+    /// Returns the start time if a zero sample should be written there.
     fn begins(&mut self, request: &mut Request<'_, '_>, times: Times) -> Option<i64> {
         let start = times.start?;
         let begins = request.state.begins(&self.labels, start);
         begins.then_some(start)
     }
 
-    /// Writes the native histogram that was made, or that its series has ended.
+    /// Writes the converted native histogram or a staleness marker.
     fn histogram(
         &mut self,
         request: &mut Request<'_, '_>,
@@ -160,7 +160,7 @@ impl Converter {
         Ok(())
     }
 
-    /// Writes the series of a histogram with stated bounds.
+    /// Writes the classic series of an explicit-bucket histogram.
     fn classic(
         &mut self,
         request: &mut Request<'_, '_>,
@@ -220,7 +220,7 @@ impl Converter {
     }
 }
 
-/// The value of a number's point.
+/// The value of a number data point.
 fn value(point: DataPoint<'_>) -> f64 {
     point
         .fields()

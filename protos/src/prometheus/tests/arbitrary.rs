@@ -1,4 +1,4 @@
-//! Expositions and requests of many shapes, for property tests.
+//! Property test strategies for expositions and write requests.
 
 use proptest::collection::{btree_map, vec};
 use proptest::option::of;
@@ -10,7 +10,7 @@ fn text() -> impl Strategy<Value = String> {
     prop_oneof!["[a-z]{1,6}", "[a-z/.\"\\\\\n{},= é]{1,10}"]
 }
 
-/// Text that is an exposition, or nearly one.
+/// Valid and almost valid expositions.
 pub(super) fn exposition() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         Just("a{b=\"c\"} 1\n".to_owned()),
@@ -24,7 +24,7 @@ pub(super) fn exposition() -> impl Strategy<Value = Vec<u8>> {
     vec(piece, 0..8).prop_map(|pieces| pieces.concat().into_bytes())
 }
 
-/// Labels in order, each once, with a name.
+/// Sorted, unique labels with a metric name.
 fn labels() -> impl Strategy<Value = Vec<v1::Label>> {
     btree_map("[a-z]{1,5}", text(), 0..5).prop_map(|mut labels| {
         labels.insert("__name__".to_owned(), "up".to_owned());
@@ -62,7 +62,7 @@ fn sample() -> impl Strategy<Value = v1::Sample> {
     })
 }
 
-/// Consistent native histograms, of integers and of floats.
+/// Valid integer and float native histograms.
 pub(super) fn histogram() -> impl Strategy<Value = Histogram> {
     let buckets = vec((0i32..3, 0u64..100), 0..6);
     (buckets, any::<bool>(), -4i32..=8, 0u64..10, time()).prop_map(
@@ -122,7 +122,7 @@ fn series() -> impl Strategy<Value = v1::TimeSeries> {
     )
 }
 
-/// Requests that keep every rule.
+/// Valid requests.
 pub(super) fn request() -> impl Strategy<Value = v1::WriteRequest> {
     let metadata = (1i32..8, text(), text()).prop_map(|(kind, help, unit)| v1::MetricMetadata {
         kind,
@@ -136,7 +136,7 @@ pub(super) fn request() -> impl Strategy<Value = v1::WriteRequest> {
     })
 }
 
-/// Families of every kind.
+/// Families of every type.
 pub(super) fn family() -> impl Strategy<Value = client::MetricFamily> {
     let metric = (
         labels(),
@@ -155,7 +155,7 @@ pub(super) fn family() -> impl Strategy<Value = client::MetricFamily> {
             client::Metric {
                 label: label
                     .into_iter()
-                    // A histogram gives each bucket a label of its own.
+                    // `le` is reserved for bucket bounds.
                     .filter(|label| !matches!(label.name.as_str(), "__name__" | "le"))
                     .collect(),
                 gauge: (kind == 1).then_some(number),

@@ -1,4 +1,4 @@
-//! Cutting requests, against the decoded forms.
+//! Checks request splitting against decoded requests.
 
 use proptest::prelude::*;
 
@@ -35,7 +35,7 @@ fn decode(body: &[u8]) -> WriteRequest {
 
 proptest! {
     #[test]
-    fn pieces_have_everything_once_and_in_order(
+    fn parts_hold_every_item_once_in_order(
         request in arbitrary::request(),
         places in prop::collection::vec(0..40u64, 0..5),
     ) {
@@ -64,7 +64,7 @@ proptest! {
     }
 
     #[test]
-    fn pieces_are_no_larger_than_wanted(request in arbitrary::request(), bytes_max in 1..400usize) {
+    fn parts_respect_size_limit(request in arbitrary::request(), bytes_max in 1..400usize) {
         let request = WriteRequest { metadata: Vec::new(), ..request };
         let body = request.encode_to_vec();
         let total = flat(&request).0.len() as u64;
@@ -80,7 +80,7 @@ proptest! {
     }
 
     #[test]
-    fn series_have_their_items(request in arbitrary::request()) {
+    fn series_views_count_their_items(request in arbitrary::request()) {
         let body = request.encode_to_vec();
         for (view, series) in series(&body).zip(&request.timeseries) {
             prop_assert_eq!(view.items() as usize, series.samples.len() + series.histograms.len());
@@ -102,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn a_copy_has_what_it_should(request in arbitrary::request(), earliest in any::<i64>()) {
+    fn copy_keeps_selected_parts(request in arbitrary::request(), earliest in any::<i64>()) {
         let body = request.encode_to_vec();
         for parts in [
             Parts::ALL,
@@ -128,7 +128,8 @@ proptest! {
                     series.samples.iter_mut().for_each(|sample| sample.start_timestamp = 0);
                     series.histograms.iter_mut().for_each(|histogram| histogram.start_timestamp = 0);
                 }
-                // Exemplars may come alone, but do not stay behind alone.
+                // Exemplar-only series are copied, but exemplars are dropped along with their
+                // samples.
                 has_items(series) || (!had_items && !series.exemplars.is_empty())
             });
             let (copied, written) = writer.take();
@@ -139,7 +140,7 @@ proptest! {
 }
 
 #[test]
-fn labels_are_added_where_they_are_not() {
+fn existing_labels_win_over_added_ones() {
     let others = [("b", "2"), ("d", "4"), ("f", "6")].map(|(n, v)| (n.to_owned(), v.to_owned()));
     for (own, expected) in [
         (&[][..], r#"{b="2", d="4", f="6"}"#),
@@ -160,7 +161,7 @@ fn labels_are_added_where_they_are_not() {
 }
 
 #[test]
-fn what_a_family_is_goes_with_its_series() {
+fn metadata_follows_its_series() {
     let series = |name: &str| TimeSeries {
         labels: vec![v1::Label {
             name: "__name__".to_owned(),
@@ -201,7 +202,7 @@ fn what_a_family_is_goes_with_its_series() {
 }
 
 #[test]
-fn what_is_too_late_is_left_out_and_nothing_else() {
+fn up_to_drops_only_later_items() {
     let mut writer = SeriesWriter::new();
     for (name, times) in [("a", &[1, 9, 2][..]), ("b", &[3]), ("c", &[9])] {
         let mut labels = LabelSet::new();

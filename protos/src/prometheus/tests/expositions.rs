@@ -1,4 +1,4 @@
-//! What each format accepts, and what comes out of it.
+//! Parser tests for each exposition format.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,7 @@ use crate::prometheus::exposition::{Entry, Exposition, Format, Options, Parser, 
 use crate::prometheus::messages::{Count, Histogram as Native, client};
 use crate::prometheus::{LabelSet, MetricKind};
 
-/// Every entry as a line, or the error. `chunk` bytes are fed at once.
+/// Parses `body` in chunks of `chunk` bytes and formats each entry as a line.
 fn read(
     format: Format,
     body: &[u8],
@@ -25,7 +25,7 @@ fn read(
             None => parser.finish(),
         }
         loop {
-            // The guess that the last series comes again is mostly wrong, and must not matter.
+            // This hint is usually wrong, which must not affect the result.
             let expected = std::mem::take(&mut last);
             match parser
                 .next_expecting(&expected)
@@ -219,7 +219,7 @@ fn open_metrics_is_read() {
 }
 
 #[test]
-fn mistakes_are_named_with_their_place() {
+fn errors_have_line_and_column() {
     use Format::{OpenMetrics, Text};
     let table = [
         (Text, "a 1\nb{c=\"d\"", Problem::LabelName, 2, 8),
@@ -335,7 +335,7 @@ fn mistakes_are_named_with_their_place() {
 }
 
 #[test]
-fn a_line_has_a_limit_and_a_body_has_none() {
+fn size_limit_applies_per_line() {
     let options = Options {
         line_bytes: 64,
         ..Options::default()
@@ -346,7 +346,7 @@ fn a_line_has_a_limit_and_a_body_has_none() {
         Ok(1000)
     );
     let long = format!("a 1\nb{{c=\"{}\"}} 1\n", "x".repeat(100));
-    // Also while the line, or the quote in it, does not end.
+    // The limit also applies to an unterminated line or quote.
     let endless = format!("a 1\nb{{c=\"{}", "x\n".repeat(100));
     for body in [long, endless] {
         for chunk in [1, 1000] {
@@ -368,7 +368,7 @@ fn a_line_has_a_limit_and_a_body_has_none() {
 }
 
 #[test]
-fn a_wrong_guess_does_no_harm() {
+fn wrong_series_hint_is_harmless() {
     let guesses = [
         ("a", "a{b=\"1\"} 2\n", "__name__=a,b=1 2"),
         ("a", "a {b=\"1\"} 2\n", "__name__=a,b=1 2"),
@@ -472,7 +472,7 @@ fn protobuf(families: &[client::MetricFamily], options: Options) -> Vec<String> 
 }
 
 #[test]
-fn protobuf_gives_the_series_of_the_text_formats() {
+fn protobuf_yields_same_series_as_text() {
     let summary = client::Metric {
         summary: Some(client::Summary {
             sample_count: 3,
@@ -557,7 +557,7 @@ fn protobuf_without_a_type_is_a_counter() {
 }
 
 #[test]
-fn broken_protobuf_is_named() {
+fn malformed_protobuf_is_reported() {
     let whole = family("c", 0, counter(4.0)).encode_length_delimited_to_vec();
     let cut = read(
         Format::Protobuf,
@@ -565,7 +565,7 @@ fn broken_protobuf_is_named() {
         1000,
         Options::default(),
     );
-    assert!(cut.unwrap_err().contains("stops before its end"));
+    assert!(cut.unwrap_err().contains("unexpected end of exposition"));
     let mut bad = native();
     bad.positive_delta.push(1);
     let metric = client::Metric {
@@ -578,7 +578,7 @@ fn broken_protobuf_is_named() {
     let table: &[(&[u8], &str)] = &[
         (b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", "broken"),
         (b"\x02\x22\x00", "must come before"),
-        (b"\x05\x0a\x01a\x18\x09", "no such metric type"),
+        (b"\x05\x0a\x01a\x18\x09", "unknown metric type"),
         (b"\x03\x0a\x05abcde", "broken"),
         (b"\x03\x0a\x01\xff", "not UTF-8"),
         (b"\x07\x0a\x01a\x22\x00\x18\x01", "must come before"),
@@ -593,7 +593,7 @@ fn broken_protobuf_is_named() {
 }
 
 #[test]
-fn an_exposition_is_written() {
+fn exposition_is_written() {
     let mut page = Exposition::new();
     page.family("b", "", MetricKind::Unknown)
         .sample("", &[], 1.0);
@@ -628,7 +628,7 @@ ifHCInOctets{if_name="a\\\"\n",_9=""} 1e16 -5
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_again(
+    fn written_exposition_round_trips(
         samples in prop::collection::vec(
             ("[a-c]", "\\PC*|[\\\\\"\n,}]*", any::<f64>(), prop::option::of(0..i64::MAX)),
             0..20,
@@ -665,7 +665,7 @@ proptest! {
     }
 
     #[test]
-    fn anything_is_read_the_same_in_pieces(
+    fn text_result_is_independent_of_chunking(
         body in arbitrary::exposition(),
         format in prop_oneof![Just(Format::Text), Just(Format::OpenMetrics)],
         chunk in 1usize..40,
@@ -675,7 +675,7 @@ proptest! {
     }
 
     #[test]
-    fn any_protobuf_is_read_the_same_in_pieces(
+    fn protobuf_result_is_independent_of_chunking(
         families in prop::collection::vec(arbitrary::family(), 0..4),
         damage in prop::option::of((0.0..1.0, any::<u8>())),
         chunk in 1usize..40,

@@ -1,4 +1,4 @@
-//! Pairs of metrics in OTLP/JSON and the series that they become, one a line.
+//! Golden tests from OTLP/JSON metrics to series.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ use crate::{Budget, Signal, field};
 
 const NOW: i64 = 99;
 
-/// Metrics of one resource and scope.
+/// Builds a request with one resource and scope.
 fn request(resource: &str, metrics: &str) -> Vec<u8> {
     let text = format!(
         r#"{{"resourceMetrics": [{{"resource": {{"attributes": [{resource}]}}, "scopeMetrics": [{{
@@ -38,7 +38,7 @@ fn shop() -> String {
     .join(",")
 }
 
-/// Nothing but the series of the metrics themselves.
+/// Options that produce only the metrics' own series.
 const BARE: Options = Options {
     suffixes: true,
     target_info: false,
@@ -52,7 +52,7 @@ const BARE: Options = Options {
 
 fn convert(body: &[u8], options: Options) -> Converted {
     let mut converter = Converter::new();
-    // The first conversion must leave nothing behind.
+    // Convert twice to check that no state leaks.
     converter.convert(body, options, NOW, &mut ()).unwrap();
     let converted = converter.convert(body, options, NOW, &mut ()).unwrap();
     let accepted = accept(Version::V1, &converted.body, &Budget::default()).unwrap();
@@ -62,8 +62,8 @@ fn convert(body: &[u8], options: Options) -> Converted {
     converted
 }
 
-/// The series of a request, one a line: `name{labels} value@time`, with `>start`, exemplars and
-/// histograms behind it.
+/// Formats one series per line as `name{labels} value@time`, followed by `>start`, exemplars and
+/// histograms.
 pub(super) fn show(body: &[u8]) -> String {
     let mut text = String::new();
     let number = |value: f64| match is_stale(value) {
@@ -209,7 +209,7 @@ fn resources_and_scopes_become_series_and_labels() {
 }
 
 #[test]
-fn a_point_s_attributes_go_before_what_is_known_otherwise() {
+fn point_attributes_override_derived_labels() {
     let metric = r#"{"name": "x", "gauge": {"dataPoints": [{"timeUnixNano": "1000000", "asInt": "1",
         "attributes": [{"key": "job", "value": {"stringValue": "own"}},
                        {"key": "a.b", "value": {"stringValue": "1"}},
@@ -225,7 +225,7 @@ const HISTOGRAM: &str = r#"{"name": "latency", "unit": "s", "histogram": {"aggre
                       {"timeUnixNano": "3000000", "asDouble": 1}]}]}}"#;
 
 #[test]
-fn histograms_have_the_series_of_classic_ones() {
+fn histograms_become_classic_series() {
     golden(
         HISTOGRAM,
         BARE,
@@ -248,7 +248,7 @@ fn histograms_have_the_series_of_classic_ones() {
 }
 
 #[test]
-fn histograms_become_native_ones_if_wanted() {
+fn histograms_become_custom_buckets() {
     let native = Options {
         custom_buckets: true,
         ..BARE
@@ -285,14 +285,14 @@ fn exponential(scale: i32, positive: &str, count: u64) -> String {
 
 #[test]
 fn exponential_histograms_become_native_ones() {
-    // A bucket has the number of its upper bound: one more than in OTLP.
+    // Prometheus indexes by upper bound, so indexes are one higher than in OTLP.
     let dense = r#"{"offset": -1, "bucketCounts": ["1", "0", "0", "3", "0", "0", "0", "2", "0"]}"#;
     golden(
         &exponential(1, dense, 9),
         BARE,
         r#"{__name__="e", instance="1", job="eu/shop"} [9 sum 7 schema 1 zero Some(Int(1))<1e-128 +[(0, 4), (3, 1)][1, -1, 0, 3, -1] -[(-1, 1)][2] []]@5"#,
     );
-    // Scale 10 is two steps finer than the finest schema: four buckets become one.
+    // Scale 10 is two steps above the highest schema, so four buckets merge into one.
     let fine = r#"{"offset": 2, "bucketCounts": ["1", "1", "1", "1", "1", "1", "1"]}"#;
     let coarse = show(&convert(&request(&shop(), &exponential(10, fine, 10)), BARE).body);
     assert!(coarse.contains("schema 8 "), "{coarse}");
@@ -324,7 +324,7 @@ fn summaries_have_quantiles() {
 }
 
 #[test]
-fn what_prometheus_has_no_form_for_is_counted() {
+fn unrepresentable_points_are_counted() {
     let delta = COUNTER.replace(
         "\"aggregationTemporality\": 2",
         "\"aggregationTemporality\": 1",
@@ -351,7 +351,7 @@ fn what_prometheus_has_no_form_for_is_counted() {
 }
 
 #[test]
-fn zeros_are_written_where_counting_began() {
+fn zero_samples_are_written_at_start_time() {
     let body = request(&shop(), &format!("{COUNTER},{GAUGE}"));
     let mut all = AllAnew::default();
     let mut converter = Converter::new();
@@ -365,7 +365,7 @@ fn zeros_are_written_where_counting_began() {
     assert_eq!(all.asked, [(expected.to_owned(), 1)]);
 }
 
-/// Remembers nothing, and is asked.
+/// Treats every start time as new and records the calls.
 #[derive(Default)]
 struct AllAnew {
     asked: Vec<(String, i64)>,
@@ -385,7 +385,7 @@ impl SeriesState for AllAnew {
 }
 
 #[test]
-fn resources_and_scopes_are_described_when_it_is_time() {
+fn info_series_are_written_only_when_due() {
     let options = Options {
         target_info: true,
         scope_info: true,
@@ -403,7 +403,7 @@ fn resources_and_scopes_are_described_when_it_is_time() {
 }
 
 #[test]
-fn attributes_that_become_one_label_are_joined() {
+fn colliding_attributes_are_joined() {
     let metric = |attributes: &[(&str, &str)]| {
         let all = attributes.iter().map(|(key, value)| attribute(key, value));
         let all = all.collect::<Vec<_>>().join(",");
@@ -417,10 +417,10 @@ fn attributes_that_become_one_label_are_joined() {
         show(&convert(&body, options).body)
     };
     for (attributes, expected) in [
-        // In the order of the keys, whatever the order in which they came.
+        // Joined in key order, not wire order.
         (&[("a_b", "3"), ("a.b", "2"), ("a-b", "1")][..], "1;2;3"),
         (&[("a.b", "x"), ("a_b", "x"), ("a-b", "")], "x"),
-        // Of one key the last counts.
+        // For duplicate keys the last value wins.
         (&[("a.b", "1"), ("a.b", "2")], "2"),
     ] {
         let expected = format!("{{__name__=\"x\", a_b=\"{expected}\"}} 1@1\n");
@@ -441,7 +441,7 @@ fn attributes_that_become_one_label_are_joined() {
 }
 
 #[test]
-fn a_small_request_cannot_become_a_huge_one() {
+fn output_size_is_limited() {
     let long = "x".repeat(1 << 20);
     let points = vec![r#"{"asInt": "1"}"#; 1000].join(",");
     let metric = format!(r#"{{"name": "x", "gauge": {{"dataPoints": [{points}]}}}}"#);
@@ -460,9 +460,9 @@ fn a_small_request_cannot_become_a_huge_one() {
 }
 
 proptest! {
-    /// Whatever comes, what is written keeps the rules of remote write, and no point is unaccounted for.
+    /// The output is valid remote write, and every point is written or counted as dropped.
     #[test]
-    fn any_request_becomes_one_that_is_taken(request in crate::arbitrary::metrics()) {
+    fn output_is_always_valid(request in crate::arbitrary::metrics()) {
         let body = request.encode_to_vec();
         for custom_buckets in [false, true] {
             let options = Options { custom_buckets, metadata: true, scope_info: true, ..Options::default() };

@@ -1,4 +1,4 @@
-//! Write requests: the writer, the reader and the translator against the decoded forms.
+//! Checks the request writer, reader and 2.0 translator against decoded requests.
 
 use proptest::prelude::*;
 
@@ -18,7 +18,7 @@ fn set(labels: &[v1::Label]) -> LabelSet {
         .collect()
 }
 
-/// Writes a decoded request with the writer.
+/// Encodes a decoded request with `SeriesWriter`.
 pub(super) fn write(request: &v1::WriteRequest) -> (Vec<u8>, Written) {
     let mut writer = SeriesWriter::new();
     for metadata in &request.metadata {
@@ -96,7 +96,7 @@ fn count(request: &v1::WriteRequest) -> Written {
 
 proptest! {
     #[test]
-    fn what_is_written_is_decoded_and_accepted(request in arbitrary::request()) {
+    fn written_request_decodes_and_is_accepted(request in arbitrary::request()) {
         let (body, written) = write(&request);
         prop_assert_eq!(written, count(&request));
         prop_assert_eq!(&v1::WriteRequest::decode(&body[..]).unwrap(), &request);
@@ -134,7 +134,7 @@ proptest! {
     }
 
     #[test]
-    fn a_request_of_2_0_says_the_same_and_comes_back_the_same(request in arbitrary::request()) {
+    fn v2_translation_round_trips(request in arbitrary::request()) {
         let (body, written) = write(&request);
         let mut translator = Translator::new();
         translator.translate(&body);
@@ -169,7 +169,7 @@ proptest! {
     }
 
     #[test]
-    fn the_check_agrees_with_the_decoders(
+    fn validation_matches_decoders(
         request in arbitrary::request(),
         damage in prop::collection::vec((0.0..1.0, any::<u8>()), 0..3),
     ) {
@@ -192,9 +192,9 @@ proptest! {
             prop_assert_eq!(checked, decoded);
             for (version, is_good) in [Version::V1, Version::V2].into_iter().zip(checked) {
                 let accepted = accept(version, &body, &Budget::UNLIMITED);
-                // A text that is not UTF-8 costs no more than its series.
+                // Invalid UTF-8 rejects only its series.
                 prop_assert!(accepted.is_ok() || !is_good);
-                // Whatever was sent, what is kept is a good request.
+                // The accepted part is always valid.
                 if let Ok(Accepted { body: Some(kept), written, .. }) = accepted {
                     let again = accept(Version::V1, &kept, &Budget::UNLIMITED).unwrap();
                     prop_assert_eq!(again, Accepted { written, ..Accepted::default() });
@@ -227,7 +227,7 @@ fn series(labels: &[(&str, &str)]) -> v1::TimeSeries {
 }
 
 #[test]
-fn careless_series_are_put_right_and_bad_ones_left_out() {
+fn series_are_repaired_or_rejected() {
     let good = series(&[("__name__", "up"), ("job", "a")]);
     let table = [
         (
@@ -247,11 +247,11 @@ fn careless_series_are_put_right_and_bad_ones_left_out() {
         ),
         (
             series(&[("__name__", "up"), ("a", "1"), ("a", "2")]),
-            Err("\"a\" is there twice"),
+            Err("duplicate label \"a\""),
         ),
         (
             series(&[("a", "1"), ("__name__", "up"), ("a", "2")]),
-            Err("\"a\" is there twice"),
+            Err("duplicate label \"a\""),
         ),
         (
             v1::TimeSeries {
@@ -262,7 +262,7 @@ fn careless_series_are_put_right_and_bad_ones_left_out() {
                 }],
                 ..good.clone()
             },
-            Err("no such schema"),
+            Err("unknown schema"),
         ),
     ];
     for (case, expected) in table {
@@ -289,9 +289,9 @@ fn careless_series_are_put_right_and_bad_ones_left_out() {
     }
 }
 
-/// Protobuf leaves it to the sender in which order fields stand.
+/// Protobuf allows fields in any order.
 #[test]
-fn labels_behind_their_samples_are_put_before_them() {
+fn labels_after_samples_are_moved_first() {
     let good = series(&[("__name__", "up"), ("job", "a")]);
     let right = v1::WriteRequest {
         timeseries: vec![good.clone()],
@@ -314,7 +314,7 @@ fn labels_behind_their_samples_are_put_before_them() {
 }
 
 #[test]
-fn rules_of_2_0_are_kept() {
+fn v2_rules_are_enforced() {
     let symbols = ["", "__name__", "up", "job", "a"]
         .map(str::to_owned)
         .to_vec();
@@ -331,8 +331,8 @@ fn rules_of_2_0_are_kept() {
     let good = one(&[1, 2, 3, 4]);
     let table = [
         (one(&[3, 4, 1, 2]), None),
-        (one(&[1, 2, 3]), Some("no symbol")),
-        (one(&[1, 2, 3, 5]), Some("no symbol")),
+        (one(&[1, 2, 3]), Some("symbol reference")),
+        (one(&[1, 2, 3, 5]), Some("symbol reference")),
         (one(&[3, 4]), Some("has no name")),
         (one(&[1, 2, 3, 4, 3, 2]), Some("twice")),
         (
@@ -351,7 +351,7 @@ fn rules_of_2_0_are_kept() {
                 }),
                 ..good.clone()
             },
-            Some("no symbol"),
+            Some("symbol reference"),
         ),
         (
             v2::TimeSeries {
@@ -361,7 +361,7 @@ fn rules_of_2_0_are_kept() {
                 }],
                 ..good.clone()
             },
-            Some("no symbol"),
+            Some("symbol reference"),
         ),
     ];
     for (case, expected) in table {
@@ -388,9 +388,9 @@ fn rules_of_2_0_are_kept() {
     }
 }
 
-/// As Prometheus sends them: beside the series with the sample, in both versions.
+/// Prometheus sends exemplars as separate series in both versions.
 #[test]
-fn exemplars_find_their_series() {
+fn exemplars_are_joined_with_their_series() {
     let exemplar = |value, timestamp| v1::Exemplar {
         labels: vec![label("trace_id", "x")],
         value,
@@ -433,12 +433,12 @@ fn exemplars_find_their_series() {
         v1::WriteRequest::decode(&kept[..]).unwrap().timeseries,
         [first.clone(), second.clone(), lonely]
     );
-    // In 2.0 each series has a sample, and what comes so is the same again.
+    // In 2.0 every series needs a sample; those that have one round-trip.
     let translated = Translator::new().translate(&kept);
     let accepted = accept(Version::V2, &translated, &Budget::default()).unwrap();
     let back = v1::WriteRequest::decode(&accepted.body.unwrap()[..]).unwrap();
     assert_eq!(back.timeseries, [first, second]);
-    // What comes in 2.0 without a sample is taken all the same.
+    // An incoming 2.0 series without samples is still accepted.
     let request = v2::Request {
         symbols: ["", "__name__", "up"].map(str::to_owned).to_vec(),
         timeseries: vec![v2::TimeSeries {
@@ -451,9 +451,9 @@ fn exemplars_find_their_series() {
     assert_eq!((accepted.written.exemplars, accepted.reason), (1, None));
 }
 
-/// Prometheus takes series with both, and sends one or the other.
+/// Prometheus accepts series with both, but never sends them.
 #[test]
-fn samples_and_histograms_of_one_series_part_in_2_0() {
+fn v2_separates_samples_from_histograms() {
     let both = v1::TimeSeries {
         histograms: vec![Histogram {
             count: Some(Count::Int(0)),
@@ -475,7 +475,7 @@ fn samples_and_histograms_of_one_series_part_in_2_0() {
 }
 
 #[test]
-fn what_says_nothing_is_no_mistake_in_1_0() {
+fn empty_series_is_valid_in_v1() {
     let empty = v1::TimeSeries {
         samples: Vec::new(),
         ..series(&[("__name__", "up")])
@@ -489,7 +489,7 @@ fn what_says_nothing_is_no_mistake_in_1_0() {
 }
 
 #[test]
-fn a_text_that_is_not_utf_8_costs_its_series_alone() {
+fn invalid_utf8_rejects_only_its_series() {
     let request = v1::WriteRequest {
         timeseries: vec![
             series(&[("__name__", "up"), ("job", "good")]),
@@ -511,7 +511,7 @@ fn a_text_that_is_not_utf_8_costs_its_series_alone() {
 }
 
 #[test]
-fn long_reasons_are_cut() {
+fn long_reasons_are_truncated() {
     let value = "é".repeat(1000);
     let request = v1::WriteRequest {
         timeseries: vec![series(&[("a", &value)])],
@@ -522,7 +522,7 @@ fn long_reasons_are_cut() {
 }
 
 #[test]
-fn elements_have_a_budget() {
+fn element_limit_is_enforced() {
     let bomb = [0x0a, 0x02, 0x0a, 0x00].repeat(1000);
     let budget = Budget {
         elements: 1000,
@@ -534,7 +534,7 @@ fn elements_have_a_budget() {
 }
 
 #[test]
-fn inconsistent_histograms_are_found() {
+fn inconsistent_histograms_are_rejected() {
     use crate::prometheus::HistogramFault as Fault;
     use crate::prometheus::messages::{BucketSpan, ZeroCount};
     let span = |offset, length| BucketSpan { offset, length };
@@ -659,7 +659,7 @@ fn inconsistent_histograms_are_found() {
 }
 
 #[test]
-fn the_marker_of_an_end_is_kept_bit_by_bit() {
+fn staleness_marker_bits_are_preserved() {
     let mut writer = SeriesWriter::new();
     let mut labels = Vec::new();
     set(&[label("__name__", "up")]).encode(&mut labels).unwrap();

@@ -1,4 +1,4 @@
-//! Pairs of expositions, or series, and the metrics in OTLP/JSON that they become.
+//! Golden tests from expositions and series to OTLP/JSON metrics.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ fn encode(labels: &[(&str, &str)]) -> Vec<u8> {
     encoded
 }
 
-/// What a scrape of this exposition gives: series of the job `j` and the instance `h:1` at 5 ms, and
-/// the families.
+/// Scrapes an exposition as job `j` and instance `h:1` at 5 ms. Returns the series and their
+/// metadata.
 fn scrape(text: &str) -> (Vec<u8>, Origin) {
     let mut parser = Parser::new(Format::OpenMetrics, Options::default());
     parser.feed(text.as_bytes());
@@ -64,7 +64,7 @@ fn scrape(text: &str) -> (Vec<u8>, Origin) {
     (writer.take().0, origin)
 }
 
-/// The metrics in JSON, without the blanks, and without the resource if it is the one of [`scrape`].
+/// Formats the metrics as compact JSON, omitting the default resource of [`scrape`].
 fn json(converted: &Converted) -> String {
     let counts = check(Signal::Metrics, &converted.body, &Budget::default()).unwrap();
     assert_eq!(counts.items, converted.points);
@@ -104,7 +104,7 @@ fn gauges_and_counters() {
 }
 
 #[test]
-fn histograms_and_summaries_are_put_together() {
+fn histograms_and_summaries_are_assembled() {
     golden(
         "# TYPE h histogram\nh_bucket{le=\"2.0\",a=\"b\"} 3\nh_bucket{le=\"1.0\",a=\"b\"} 1 # {} 0.5\n\
          h_bucket{le=\"+Inf\",a=\"b\"} 4\nh_count{a=\"b\"} 4\nh_sum{a=\"b\"} 9\nh_created{a=\"b\"} 2\n# EOF\n",
@@ -117,7 +117,7 @@ fn histograms_and_summaries_are_put_together() {
 }
 
 #[test]
-fn info_series_describe_their_target_and_scope() {
+fn info_series_become_resource_and_scope_attributes() {
     let (body, origin) = scrape(
         "# TYPE g gauge\ng{otel_scope_name=\"lib\",otel_scope_version=\"1\"} 1\n\
          # TYPE target info\ntarget_info{zone=\"eu\",url_x=\"\"} 1\n\
@@ -135,7 +135,7 @@ fn info_series_describe_their_target_and_scope() {
 }
 
 #[test]
-fn series_end() {
+fn staleness_markers_become_flags() {
     let mut writer = SeriesWriter::new();
     let mut families = Families::new();
     families.set_kind("h", MetricKind::Histogram);
@@ -164,7 +164,7 @@ fn series_end() {
 }
 
 #[test]
-fn what_belongs_nowhere_is_counted() {
+fn unconvertible_series_are_counted() {
     let mut writer = SeriesWriter::new();
     let mut families = Families::new();
     families.set_kind("h", MetricKind::Histogram);
@@ -189,9 +189,9 @@ fn what_belongs_nowhere_is_counted() {
     assert_eq!((converted.body.len(), dropped.total()), (0, 3));
 }
 
-/// Clients push series that do not say of which job or instance they are.
+/// Pushed series may lack `job` and `instance`.
 #[test]
-fn a_target_may_have_no_name() {
+fn job_and_instance_are_optional() {
     let resource = |labels: &[(&str, &str)], origin: &Origin| {
         let mut writer = SeriesWriter::new();
         writer.sample(&encode(labels), 1.0, 5, None);
@@ -209,7 +209,7 @@ fn a_target_may_have_no_name() {
         text.contains("service.name") && !text.contains("instance"),
         "{text}"
     );
-    // The target's own labels say what those of the series do not.
+    // The target's labels are the fallback.
     let own = [("instance", "x"), ("job", "y")];
     origin.labels = own
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -218,7 +218,6 @@ fn a_target_may_have_no_name() {
     assert!(text.contains("service.instance.id"), "{text}");
 }
 
-/// A native histogram goes there and back.
 #[test]
 fn native_histograms_keep_their_buckets() {
     let histogram = |schema, custom_values: Vec<f64>| write::Histogram {
@@ -277,9 +276,9 @@ fn native_histograms_keep_their_buckets() {
 }
 
 proptest! {
-    /// Whatever comes, what is written is OTLP, and no sample is unaccounted for.
+    /// The output is valid OTLP, and the counts are consistent.
     #[test]
-    fn any_series_become_metrics(request in arbitrary::request()) {
+    fn output_is_always_valid(request in arbitrary::request()) {
         let (body, written) = write_request(&request);
         let own = [("instance", "x:1"), ("job", "y")];
         let origin = Origin {

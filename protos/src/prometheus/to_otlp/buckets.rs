@@ -1,4 +1,4 @@
-//! The buckets of native histograms as OTLP has them: one behind the other, without gaps.
+//! Converts sparse native histogram buckets to dense OTLP buckets.
 
 use super::write::{force_fixed64, write_fixed64};
 use crate::field::{self, Fields};
@@ -6,12 +6,10 @@ use crate::prometheus::histogram::{doubles, write_bytes, write_varint};
 use crate::prometheus::spans::{NEGATIVE, Numbers, POSITIVE, buckets, zigzag};
 use crate::varint;
 
-/// Buckets that one side of a histogram may have with the empty ones between them. A span may leave out
-/// as many as it likes; a histogram that does is of no use, and would take gigabytes here.
+/// Maximum dense buckets per side. Span gaps are unbounded and could otherwise expand to gigabytes.
 const BUCKETS_MAX: usize = 100_000;
 
-/// Appends what is in an exponential histogram, encoded as remote write has it, as the fields of an
-/// `ExponentialHistogramDataPoint`.
+/// Appends a native histogram as the fields of an `ExponentialHistogramDataPoint`.
 pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     let is_float = is_float(histogram);
     let count = match is_float {
@@ -24,7 +22,7 @@ pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     };
     write_fixed64(point, 4, count);
     force_fixed64(point, 5, field::fixed64(histogram, 3));
-    // Both sides have it as a sint32.
+    // Both formats encode it as `sint32`.
     write_varint(point, 6, field::varint(histogram, 4));
     write_fixed64(point, 7, zero);
     write_fixed64(point, 14, field::fixed64(histogram, 5));
@@ -33,7 +31,7 @@ pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
             continue;
         };
         let mut side = Vec::with_capacity(dense.len() + 8);
-        // A bucket of Prometheus has the number of its upper bound, and one of OTLP that of its lower.
+        // Prometheus indexes a bucket by its upper bound, OTLP by its lower bound.
         write_varint(&mut side, 1, zigzag(offset - 1));
         let mut packed = Vec::with_capacity(dense.len());
         for count in dense {
@@ -44,7 +42,7 @@ pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     }
 }
 
-/// Appends what is in a histogram with custom buckets as the fields of a `HistogramDataPoint`.
+/// Appends a custom-bucket histogram as the fields of a `HistogramDataPoint`.
 pub(super) fn write_custom(point: &mut Vec<u8>, histogram: &[u8]) {
     let is_float = is_float(histogram);
     let count = match is_float {
@@ -76,8 +74,8 @@ fn is_float(histogram: &[u8]) -> bool {
     Fields::new(histogram).any(|found| found.number == 2)
 }
 
-/// The number of the first bucket, and the counts from there on, with the empty ones between spans.
-/// None if there are none, or too many.
+/// Returns the first bucket index and the dense counts, or `None` if there are no buckets or too
+/// many.
 fn spread(histogram: &[u8], numbers: Numbers, is_float: bool) -> Option<(i64, Vec<u64>)> {
     let mut first = None;
     let mut dense = Vec::new();

@@ -1,4 +1,4 @@
-//! A family of series as one metric.
+//! Builds one OTLP metric from a family of series.
 
 use super::buckets;
 use super::group::{Group, attributes, exemplars};
@@ -8,13 +8,13 @@ use crate::prometheus::{
     Family as Description, HistogramView, Labels, MetricKind, SampleView, SeriesView, is_stale,
 };
 
-/// `AggregationTemporality` of values that count from a start.
+/// The cumulative `AggregationTemporality`.
 const CUMULATIVE: u64 = 2;
 
-/// The flag that says that there was no value.
+/// The "no recorded value" flag.
 pub(super) const NO_VALUE: u64 = 1;
 
-/// Words for units, and what UCUM has for them.
+/// Unit names and their UCUM codes.
 const UNITS: [(&str, &str); 26] = [
     ("days", "d"),
     ("hours", "h"),
@@ -44,7 +44,7 @@ const UNITS: [(&str, &str); 26] = [
     ("percent", "%"),
 ];
 
-/// The same for units behind `_per_`.
+/// Unit names after `_per_` and their UCUM codes.
 const PER_UNITS: [(&str, &str); 7] = [
     ("second", "s"),
     ("minute", "m"),
@@ -55,7 +55,7 @@ const PER_UNITS: [(&str, &str); 7] = [
     ("year", "y"),
 ];
 
-/// The form that a metric has in OTLP.
+/// The OTLP type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Gauge,
@@ -66,12 +66,12 @@ pub(super) enum Form {
     Summary,
     /// A native histogram.
     Exponential,
-    /// A native histogram with custom buckets, which is one with stated bounds in OTLP.
+    /// A native histogram with custom buckets, which becomes an explicit-bucket histogram.
     Custom,
 }
 
 impl Form {
-    /// The form of the numbers of a family.
+    /// The OTLP type for a family's float samples.
     pub(super) fn of(kind: MetricKind) -> Self {
         match kind {
             MetricKind::Counter => Self::Sum { is_monotonic: true },
@@ -91,7 +91,7 @@ impl Form {
         }
     }
 
-    /// The field of a data point that has attributes, and that of its exemplars.
+    /// Field numbers of a data point's attributes and exemplars.
     pub(super) fn fields(self) -> (u32, u32) {
         match self {
             Self::Gauge | Self::Sum { .. } => (7, 5),
@@ -102,7 +102,7 @@ impl Form {
         }
     }
 
-    /// The label that is no attribute.
+    /// The `le` or `quantile` label, which does not become an attribute.
     pub(super) fn bound_label(self) -> Option<&'static str> {
         match self {
             Self::Gauge | Self::Sum { .. } => None,
@@ -112,15 +112,15 @@ impl Form {
     }
 }
 
-/// A metric that is being put together.
+/// A metric under construction.
 pub(super) struct Family<'a> {
     name: &'a str,
     form: Form,
     known: Option<&'a Description>,
-    /// The points that are whole, encoded.
+    /// The encoded finished points.
     points: Vec<u8>,
     count: u64,
-    /// Histograms and summaries that are being gathered, in the order in which they came.
+    /// Unfinished histogram and summary points, in arrival order.
     groups: Vec<Group>,
     index: std::collections::HashMap<Vec<u8>, usize>,
 }
@@ -142,8 +142,8 @@ impl<'a> Family<'a> {
         self.name == name && matches!(self.form, Form::Exponential | Form::Custom) == is_native
     }
 
-    /// Takes a number. `created` is when its counting began, in milliseconds, if a series of its own
-    /// says so. False if it fits nowhere.
+    /// Adds a float sample. `created` is the start time in milliseconds from a `_created` series,
+    /// or 0. Returns false if the sample does not fit the metric.
     pub(super) fn sample(
         &mut self,
         labels: Labels<'a>,
@@ -165,7 +165,7 @@ impl<'a> Family<'a> {
                 let group = self.group(labels, sample.timestamp);
                 group.add(form, labels, suffix, sample, start, series)
             }
-            // A number cannot be part of a native histogram.
+            // A float sample cannot be part of a native histogram.
             Form::Exponential | Form::Custom => false,
         }
     }
@@ -197,7 +197,7 @@ impl<'a> Family<'a> {
         self.count += 1;
     }
 
-    /// The point to which a series of a histogram or summary belongs.
+    /// Returns the point that a histogram or summary series belongs to.
     fn group(&mut self, labels: Labels<'a>, time: i64) -> &mut Group {
         let attributes = attributes(labels, self.form);
         let is_last = self
@@ -217,7 +217,7 @@ impl<'a> Family<'a> {
         &mut self.groups[place]
     }
 
-    /// Takes a native histogram.
+    /// Adds a native histogram.
     pub(super) fn native(&mut self, series: SeriesView<'a>, histogram: HistogramView<'a>) {
         let labels = series.labels();
         if is_stale(histogram.sum()) {
@@ -235,7 +235,7 @@ impl<'a> Family<'a> {
         self.push(&point);
     }
 
-    /// Says that a native histogram has ended.
+    /// Adds a staleness marker for a native histogram.
     pub(super) fn end_native(&mut self, labels: Labels<'a>, time: i64) -> bool {
         let mut point = attributes(labels, self.form);
         write_fixed64(&mut point, 3, nanoseconds(time));
@@ -244,8 +244,8 @@ impl<'a> Family<'a> {
         true
     }
 
-    /// Appends the metric as a field of its scope, if it has points. How many it has, and how many
-    /// samples became none.
+    /// Appends the metric to its scope unless it is empty. Returns the number of points and of
+    /// dropped samples.
     pub(super) fn write(mut self, out: &mut Vec<u8>) -> (u64, u64) {
         let mut dropped = 0;
         for group in std::mem::take(&mut self.groups) {
@@ -288,7 +288,7 @@ impl<'a> Family<'a> {
     }
 }
 
-/// A unit as UCUM writes it.
+/// Converts a unit to UCUM.
 fn ucum(unit: &str) -> String {
     let find = |word: &str, table: &[(&str, &str)]| {
         let found = table.iter().find(|(known, _)| *known == word);
@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_translated_back() {
+    fn units_are_converted_to_ucum() {
         for (word, expected) in [
             ("seconds", "s"),
             ("bytes_per_second", "By/s"),

@@ -1,4 +1,4 @@
-//! The series of one histogram or summary, until they are one point.
+//! Groups the series of a histogram or summary into one data point.
 
 use super::SCOPE_LABELS;
 use super::family::{Form, NO_VALUE};
@@ -8,11 +8,11 @@ use crate::prometheus::{
     ExemplarView, Labels, NAME, SampleView, SeriesView, is_stale, parse_float,
 };
 
-/// Bytes of a trace's id, and of a span's.
+/// Lengths of trace and span IDs.
 const TRACE_ID_BYTES: usize = 16;
 const SPAN_ID_BYTES: usize = 8;
 
-/// A point that is being gathered.
+/// A data point under construction.
 pub(super) struct Group {
     /// Encoded.
     attributes: Vec<u8>,
@@ -20,7 +20,7 @@ pub(super) struct Group {
     start: i64,
     count: Option<f64>,
     sum: Option<f64>,
-    /// Bounds of buckets with the observations up to there, or quantiles with their values.
+    /// Bucket bounds with cumulative counts, or quantiles with values.
     parts: Vec<(f64, f64)>,
     exemplars: Vec<u8>,
     samples: u64,
@@ -44,7 +44,7 @@ impl Group {
         self.time == time && self.attributes == attributes
     }
 
-    /// Takes a series; `suffix` is what its name has behind the family's. False if it fits nowhere.
+    /// Adds a sample whose series name ends in `suffix`. Returns false if it does not fit.
     pub(super) fn add(
         &mut self,
         form: Form,
@@ -75,10 +75,9 @@ impl Group {
         true
     }
 
-    /// The encoded point.
-    ///
+    /// Encodes the point.
     /// # Errors
-    /// How many samples there were, if their count is not among them.
+    /// Returns the number of samples if `_count` is missing.
     pub(super) fn finish(mut self, form: Form) -> Result<Vec<u8>, u64> {
         let Some(count) = self.count else {
             return Err(self.samples);
@@ -117,8 +116,7 @@ impl Group {
         }
     }
 
-    /// Writes the observations between the bounds; OTLP does not have the last bound, which is
-    /// infinite.
+    /// Writes non-cumulative bucket counts. OTLP omits the `+Inf` bound.
     fn write_buckets(&self, point: &mut Vec<u8>, count: f64, has_ended: bool) {
         let finite = || {
             self.parts
@@ -128,7 +126,7 @@ impl Group {
         let (mut counts, mut bounds) = (Vec::new(), Vec::new());
         let mut before = 0.0;
         let mut push = |upto: f64| {
-            // Less than before, or not a number, is none: such buckets contradict each other.
+            // The cast turns negative or NaN differences from inconsistent buckets into 0.
             let inside = if has_ended { 0.0 } else { upto - before };
             counts.extend_from_slice(&(inside as u64).to_le_bytes());
             before = upto;
@@ -145,7 +143,7 @@ impl Group {
     }
 }
 
-/// The labels of a series that are attributes of its point, encoded.
+/// Encodes the labels that become point attributes.
 pub(super) fn attributes(labels: Labels<'_>, form: Form) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(labels.encoded().len() + 32);
     let (number, _) = form.fields();
@@ -187,7 +185,7 @@ fn encode(exemplar: ExemplarView<'_>) -> Vec<u8> {
     message
 }
 
-/// The id that hexadecimal digits say. One that is short has zeros before it; what is too long is cut.
+/// Parses a hexadecimal ID, padding short ones with leading zeros and truncating long ones.
 fn identity<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {
     let text = text.as_bytes();
     if text.len() % 2 == 1 {

@@ -1,4 +1,4 @@
-//! Where the series of a request come from: targets as resources, and the scopes in them.
+//! Maps targets to resources and scopes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::{SCOPE, SCOPE_LABELS};
 use crate::prometheus::histogram::write_bytes;
 use crate::prometheus::{Families, Labels, NAME};
 
-/// Attributes that Kubernetes' discovery knows.
+/// Kubernetes discovery labels and their resource attributes.
 const KUBERNETES: [(&str, &str); 7] = [
     ("__meta_kubernetes_pod_name", "k8s.pod.name"),
     ("__meta_kubernetes_pod_uid", "k8s.pod.uid"),
@@ -20,7 +20,7 @@ const KUBERNETES: [(&str, &str); 7] = [
     ("__meta_kubernetes_endpoint_node_name", "k8s.node.name"),
 ];
 
-/// Attributes for the names of controllers, by their kinds.
+/// Resource attribute for the controller name, by controller kind.
 const CONTROLLERS: [(&str, &str); 5] = [
     ("ReplicaSet", "k8s.replicaset.name"),
     ("DaemonSet", "k8s.daemonset.name"),
@@ -29,17 +29,17 @@ const CONTROLLERS: [(&str, &str); 5] = [
     ("CronJob", "k8s.cronjob.name"),
 ];
 
-/// The target that series are of.
+/// The target that series were scraped from.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
-    /// All its labels, also those that begin with two underscores, sorted by name.
+    /// All target labels, including `__`-prefixed ones, sorted by name.
     pub labels: Arc<[(String, String)]>,
-    /// What it said of its families.
+    /// The target's metric metadata.
     pub families: Arc<Families>,
 }
 
 impl Origin {
-    /// The value of a label, empty if there is none.
+    /// The value of a label, or empty if it is absent.
     pub fn label(&self, name: &str) -> &str {
         let at = self
             .labels
@@ -48,27 +48,27 @@ impl Origin {
     }
 }
 
-/// A target, and what is of it.
+/// A target and its metrics.
 pub(super) struct Resource<'a> {
     job: &'a str,
     instance: &'a str,
-    /// Names and values; of several with the same name the last counts.
+    /// For duplicate names the last value wins.
     attributes: Vec<(&'a str, &'a str)>,
     scopes: Vec<Scope<'a>>,
-    /// Attributes of scopes, encoded.
+    /// Encoded scope attributes.
     scope_attributes: Vec<([&'a str; 3], Vec<u8>)>,
 }
 
 /// The metrics of a scope.
 pub(super) struct Scope<'a> {
-    /// Name, version and schema.
+    /// Name, version and schema URL.
     key: [&'a str; 3],
     families: Vec<Family<'a>>,
     index: HashMap<(&'a str, bool), usize>,
 }
 
 impl<'a> Resource<'a> {
-    /// A target. Whoever pushes series may leave out of which job and instance they are.
+    /// Creates the resource for a target. `job` and `instance` may be empty for pushed series.
     pub(super) fn new(job: &'a str, instance: &'a str, origin: &'a Origin) -> Self {
         let mut attributes = Vec::new();
         if !job.is_empty() {
@@ -113,7 +113,7 @@ impl<'a> Resource<'a> {
         self.job == job && self.instance == instance
     }
 
-    /// Takes the labels of `target_info`.
+    /// Adds the labels of `target_info` as resource attributes.
     pub(super) fn add_info(&mut self, labels: Labels<'a>) {
         let others = labels.iter().filter(|(name, _)| !is_of_target(name));
         for (name, value) in others {
@@ -124,7 +124,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// Takes the labels of `otel_scope_info`.
+    /// Adds the labels of `otel_scope_info` as scope attributes.
     pub(super) fn add_scope_info(&mut self, key: [&'a str; 3], labels: Labels<'a>) {
         let mut encoded = Vec::new();
         let is_known = |name: &str| is_of_target(name) || SCOPE_LABELS.contains(&name);
@@ -149,8 +149,8 @@ impl<'a> Resource<'a> {
         &mut self.scopes[place]
     }
 
-    /// Appends the resource with its metrics as a field of a request, if it has any. How many points
-    /// there are, and how many samples became none.
+    /// Appends the resource to a request unless it is empty. Returns the number of points and of
+    /// dropped samples.
     pub(super) fn write(self, out: &mut Vec<u8>, version: &str) -> (u64, u64) {
         let mut message = Vec::new();
         let mut attributes = Vec::new();
@@ -184,7 +184,7 @@ impl<'a> Scope<'a> {
         known: Option<&'a crate::prometheus::Family>,
     ) -> &mut Family<'a> {
         let is_native = matches!(form, Form::Exponential | Form::Custom);
-        // The series of one family stand behind each other.
+        // The series of a family are usually adjacent.
         if let Some(last) = self.families.last()
             && last.is(name, is_native)
         {
@@ -229,7 +229,8 @@ fn is_of_target(name: &str) -> bool {
     matches!(name, NAME | "job" | "instance")
 }
 
-/// Host and port of an instance, as Go splits them: without a port all of it is the host.
+/// Splits an instance into host and port like Go's `SplitHostPort`. Without a port, all of it is
+/// the host.
 fn split(instance: &str) -> (&str, &str) {
     let Some((host, port)) = instance.rsplit_once(':') else {
         return (instance, "");
@@ -241,7 +242,7 @@ fn split(instance: &str) -> (&str, &str) {
     }
 }
 
-/// Whether a host tells one machine from another.
+/// Whether a host name identifies a host, unlike loopback addresses.
 fn is_discernible(host: &str) -> bool {
     match host.parse::<std::net::IpAddr>() {
         Ok(address) => !address.is_loopback() && !address.is_unspecified(),
@@ -254,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_are_hosts_and_ports() {
+    fn instance_is_split_into_host_and_port() {
         let table = [
             ("host:9100", ("host", "9100")),
             ("host", ("host", "")),

@@ -1,10 +1,10 @@
-//! Pieces of OTLP messages, appended to what is there.
+//! Helpers for encoding OTLP fields.
 
 use super::resource::Resource;
 use crate::prometheus::histogram::write_bytes;
 use crate::varint;
 
-/// An encoded request with these resources, how many points are in it, and how many samples are not.
+/// Encodes a request. Also returns the number of points and of dropped samples.
 pub(super) fn request(resources: Vec<Resource<'_>>, version: &str) -> (Vec<u8>, u64, u64) {
     let mut out = Vec::new();
     let (mut points, mut dropped) = (0, 0);
@@ -16,17 +16,17 @@ pub(super) fn request(resources: Vec<Resource<'_>>, version: &str) -> (Vec<u8>, 
     (out, points, dropped)
 }
 
-/// Appends a text, unless it is empty.
+/// Appends a string unless it is empty.
 pub(super) fn write_text(out: &mut Vec<u8>, number: u32, text: &str) {
     if !text.is_empty() {
         write_bytes(out, number, text.as_bytes());
     }
 }
 
-/// Appends an attribute whose value is a text.
+/// Appends a string attribute.
 pub(super) fn text_attribute(out: &mut Vec<u8>, number: u32, key: &str, value: &str) {
     let field = |length: usize| 1 + varint::len(length as u64) + length;
-    // The text is within an AnyValue, even if it is empty.
+    // The `AnyValue` is written even for an empty string.
     let any = field(value.len());
     varint::write(out, u64::from(number) << 3 | 2);
     varint::write(out, (field(key.len()) + field(any)) as u64);
@@ -40,20 +40,20 @@ pub(super) fn text_attribute(out: &mut Vec<u8>, number: u32, key: &str, value: &
     out.extend_from_slice(value.as_bytes());
 }
 
-/// Appends 64 bits, unless all are zero.
+/// Appends a `fixed64` unless it is zero.
 pub(super) fn write_fixed64(out: &mut Vec<u8>, number: u32, bits: u64) {
     if bits != 0 {
         force_fixed64(out, number, bits);
     }
 }
 
-/// Appends 64 bits, for a field of which it matters whether it is there.
+/// Appends a `fixed64` even if it is zero, for fields with explicit presence.
 pub(super) fn force_fixed64(out: &mut Vec<u8>, number: u32, bits: u64) {
     varint::write(out, u64::from(number) << 3 | 1);
     out.extend_from_slice(&bits.to_le_bytes());
 }
 
-/// Nanoseconds since 1970.
+/// Converts milliseconds to nanoseconds.
 pub(super) fn nanoseconds(milliseconds: i64) -> u64 {
     milliseconds.wrapping_mul(1_000_000) as u64
 }

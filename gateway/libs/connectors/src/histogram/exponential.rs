@@ -1,14 +1,15 @@
-//! Buckets whose bounds are the powers of `2^(2^-scale)`: the range of values decides how fine they are.
+//! Exponential histogram buckets, whose bounds are powers of `2^(2^-scale)`. The scale adapts to
+//! the range of values.
 
 use std::collections::VecDeque;
 
-/// The finest buckets: each bound is less than a millionth above the one before.
+/// The highest scale, at which adjacent bounds differ by less than one part per million.
 const SCALE_MAX: i32 = 20;
 
 const MANTISSA_BITS: u32 = 52;
 const EXPONENT_BIAS: i32 = 1023;
 
-/// Counts of values that are not negative.
+/// Bucket counts of non-negative values.
 #[derive(Debug)]
 pub(super) struct Exponential {
     buckets_max: usize,
@@ -23,7 +24,7 @@ pub(super) struct Exponential {
 impl Exponential {
     pub(super) fn new(buckets_max: usize) -> Self {
         Self {
-            // With one bucket there would be no scale that separates 1 from what is above it.
+            // No scale fits values on both sides of 1 into a single bucket.
             buckets_max: buckets_max.max(2),
             scale: SCALE_MAX,
             zeros: 0,
@@ -60,7 +61,7 @@ impl Exponential {
         self.counts[at] += times;
     }
 
-    /// How many buckets there are when there is one at `index`.
+    /// Number of buckets needed to include `index`.
     fn length_with(&self, index: i32) -> i64 {
         let (first, end) = (
             i64::from(self.offset),
@@ -70,7 +71,7 @@ impl Exponential {
         end.max(index + 1) - first.min(index)
     }
 
-    /// Makes one bucket of each two.
+    /// Halves the resolution by merging adjacent buckets.
     fn coarsen(&mut self) {
         let mut merged = VecDeque::with_capacity(self.counts.len() / 2 + 1);
         for (index, count) in (self.offset..).zip(&self.counts) {
@@ -97,14 +98,15 @@ impl Exponential {
         (self.offset, self.counts.iter().copied().collect())
     }
 
-    /// The smallest and the greatest value.
+    /// The minimum and maximum.
     pub(super) fn range(&self) -> Option<(f64, f64)> {
         self.range
     }
 }
 
-/// The bucket of a value at the finest scale. A bucket holds its upper bound and not its lower one, so a
-/// power of two, where logarithms are not to be trusted, is the last value of a bucket at every scale.
+/// Returns the bucket index at the highest scale. Buckets include their upper bound, so a power of
+/// two is the last value of its bucket at every scale. It is handled separately because the
+/// logarithm is inexact.
 fn finest_index(value: f64) -> i32 {
     let bits = value.to_bits();
     let exponent = (bits >> MANTISSA_BITS) as i32 - EXPONENT_BIAS;
@@ -121,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_within_the_bounds_of_its_bucket() {
+    fn values_fall_within_bucket_bounds() {
         let mut histogram = Exponential::new(4);
         for value in [1.0, 2.0, 4.0, 3.0, 0.0] {
             histogram.observe(value, 1);
@@ -138,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_never_more_buckets_than_allowed() {
+    fn bucket_count_stays_within_limit() {
         for buckets_max in [2, 3, 160] {
             let mut histogram = Exponential::new(buckets_max);
             let mut value = 1e-6;

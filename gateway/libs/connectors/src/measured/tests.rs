@@ -17,7 +17,7 @@ fn pair(key: &str, value: &str) -> KeyValue {
     }
 }
 
-/// Records of two services, with a route and what they took as text.
+/// Log records of two services, with a route and a duration as string attributes.
 fn request() -> Vec<u8> {
     let record = |time, route: &str, took: &str| LogRecord {
         time_unix_nano: time,
@@ -52,7 +52,7 @@ fn request() -> Vec<u8> {
 }
 
 fn definition(kind: Kind, conditions: &[&str], values: &[&str]) -> Definition {
-    let compile = |_: &str| Err("no patterns here".to_owned());
+    let compile = |_: &str| Err("regular expressions are not used here".to_owned());
     Definition {
         name: "m".to_owned(),
         description: String::new(),
@@ -72,7 +72,7 @@ fn wanted(key: &str, default: Option<&str>) -> Wanted {
     }
 }
 
-/// Resource, attributes and value of each point, as text.
+/// Formats the resource, attributes and value of each derived data point.
 fn made(definition: Definition, looks_around: bool) -> Vec<String> {
     made_of(&request(), definition, looks_around)
 }
@@ -155,17 +155,17 @@ fn items_are_counted_by_resource_and_attributes() {
             format!("b,h,c|/x,h,y|AsInt(1)|{times}"),
         ]
     );
-    // An attribute that is missing, and is not looked for in the resource.
+    // Without the fallback to the resource, a required attribute is missing.
     assert!(made(count, false).is_empty());
     let some = definition(Kind::Count, &["attributes[\"route\"] == \"/y\""], &[]);
     assert_eq!(made(some, true), ["a,h,c||AsInt(1)|[9, 9]"]);
 }
 
 #[test]
-fn expressions_give_values() {
+fn expressions_provide_values() {
     let mut sum = definition(Kind::Sum, &[], &["Int(attributes[\"took\"])"]);
     sum.resource = vec![wanted("host", None), wanted("zone", Some("z"))];
-    // Both services are one now.
+    // The two services now share one resource.
     assert_eq!(made(sum, false), ["h,z,c||AsInt(41)|[5, 9]"]);
     let gauge = definition(Kind::Gauge, &[], &["Double(attributes[\"took\"])"]);
     assert_eq!(made(gauge, false)[0], "a,h,c||AsDouble(30.0)|[5, 9]");
@@ -179,7 +179,7 @@ fn expressions_give_values() {
 }
 
 #[test]
-fn a_number_and_its_text_are_counted_apart() {
+fn numbers_and_strings_are_separate_series() {
     let mut request = ExportLogsServiceRequest::decode(&*request()).unwrap();
     request.resource_logs.truncate(1);
     let records = &mut request.resource_logs[0].scope_logs[0].log_records;

@@ -1,4 +1,4 @@
-//! A request between two services, of which one side may still be missing.
+//! A request between two services. One side may not have arrived yet.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ pub(super) const MESSAGING: &str = "messaging_system";
 pub(super) const DATABASE: &str = "database";
 pub(super) const VIRTUAL: &str = "virtual_node";
 
-/// The ids of a trace and of the span that calls.
+/// The trace ID followed by the ID of the client span.
 pub(super) type Key = [u8; 24];
 
 pub(super) fn key(trace: &[u8], span: &[u8]) -> Key {
@@ -24,20 +24,20 @@ pub(super) fn key(trace: &[u8], span: &[u8]) -> Key {
 
 #[derive(Debug, Default)]
 pub(super) struct Edge {
-    /// Its place in the order in which sides began to wait; 0 if it never did.
+    /// The sequence number among pending edges, or 0 if the edge never waited.
     pub(super) number: u64,
     pub(super) since: u64,
     pub(super) client: Option<Side>,
     pub(super) server: Option<Side>,
-    /// Who is called, if only the client's span says so.
+    /// The server name according to the client span's attributes.
     pub(super) peer: Option<String>,
-    /// What kind of request it is, empty for a plain one.
+    /// The connection type, which is empty for a direct request.
     pub(super) connection: &'static str,
     pub(super) has_failed: bool,
 }
 
 impl Edge {
-    /// The labels that all metrics have.
+    /// The labels common to all metrics.
     pub(super) fn labels<'e>(&'e self, instance: Option<&'e str>) -> Labels<'e> {
         let mut labels = Labels::default();
         for (name, side) in [("client", &self.client), ("server", &self.server)] {
@@ -52,7 +52,7 @@ impl Edge {
     }
 }
 
-/// One of the two.
+/// The client or server side of an edge.
 #[derive(Debug)]
 pub(super) struct Side {
     pub(super) service: String,
@@ -62,7 +62,7 @@ pub(super) struct Side {
 }
 
 impl Side {
-    /// A side with a span. Of its resource and the span the first with an attribute counts.
+    /// Creates a side from a span. Resource attributes take precedence over span attributes.
     pub(super) fn new(
         is_client: bool,
         service: &str,
@@ -86,7 +86,7 @@ impl Side {
         }
     }
 
-    /// A side that has no span of its own.
+    /// Creates a side that has no span.
     pub(super) fn silent(service: String, seconds: f64) -> Self {
         Self {
             service,
@@ -97,7 +97,7 @@ impl Side {
     }
 }
 
-/// The value of the first name that there is an attribute of, in the first source that has it.
+/// Returns the value of the first of `names` that exists, from the first source that has it.
 pub(super) fn first(names: &[String], sources: &[&[Attribute<'_>]]) -> Option<String> {
     names.iter().find_map(|name| {
         let mut attributes = sources.iter().flat_map(|source| source.iter());

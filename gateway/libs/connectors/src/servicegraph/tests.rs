@@ -1,4 +1,4 @@
-//! Requests between services, told by both sides, by one, or in any order.
+//! Tests of span pairing, with both spans, one span, and any arrival order.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ fn settings() -> Settings {
     }
 }
 
-/// A span of a service: its kind, its own number and that of its parent, and how long it took.
+/// A request with one span, given its service, kind, ID and parent ID, and duration.
 fn one(
     service: &str,
     kind: i32,
@@ -55,7 +55,7 @@ fn raw(
     }
 }
 
-/// What is counted of requests that came at once, after `seconds`.
+/// Records all requests at once and flushes `seconds` later.
 fn counted(settings: Settings, bodies: &[Vec<u8>], seconds: u64) -> BTreeMap<String, Vec<u64>> {
     let mut graph = ServiceGraph::new(Arc::new(settings), 0);
     for body in bodies {
@@ -64,7 +64,7 @@ fn counted(settings: Settings, bodies: &[Vec<u8>], seconds: u64) -> BTreeMap<Str
     points(&graph.flush((1 + seconds) * SECOND))
 }
 
-/// The metric of that name, for a request between these.
+/// The key of a metric for the given client and server.
 fn metric(name: &str, client: &str, connection: &str, server: &str, more: &str) -> String {
     let labels = format!("client={client}{more} connection_type={connection}");
     let failed = "failed=Some(BoolValue(false))";
@@ -72,7 +72,7 @@ fn metric(name: &str, client: &str, connection: &str, server: &str, more: &str) 
 }
 
 #[test]
-fn a_request_is_told_by_both_sides_in_any_order() {
+fn spans_are_paired_in_any_order() {
     let mut bodies = [
         one("shop", CLIENT, [1, 9], 500, &[]),
         one("stock", SERVER, [2, 1], 5, &[]),
@@ -97,7 +97,7 @@ fn a_request_is_told_by_both_sides_in_any_order() {
 }
 
 #[test]
-fn a_request_has_failed_if_one_side_says_so() {
+fn request_fails_if_either_span_fails() {
     let mut failed = raw(SERVER, [2, 1], 5, &[]);
     failed.status = Some(Status {
         code: 2,
@@ -126,7 +126,7 @@ fn a_request_has_failed_if_one_side_says_so() {
 }
 
 #[test]
-fn who_has_no_span_is_named_by_the_other_side() {
+fn missing_side_becomes_virtual_node() {
     let requests = |settings: Settings, body: Vec<u8>, seconds| {
         let found = counted(settings, &[body], seconds).into_iter();
         let mut found = found.filter(|(key, _)| key.contains("request_total"));
@@ -140,7 +140,7 @@ fn who_has_no_span_is_named_by_the_other_side() {
     assert_eq!(
         requests(settings(), peer.clone(), 1),
         None,
-        "it may still come"
+        "the server span may still arrive"
     );
     let expected = metric("request_total", "a", "virtual_node", "mail", "");
     assert_eq!(requests(settings(), peer.clone(), 2), Some(expected));
@@ -158,13 +158,13 @@ fn who_has_no_span_is_named_by_the_other_side() {
     let expected =
         metric("request_total", "user", "virtual_node", "a", "") + " virtual_node=client";
     assert_eq!(requests(labelled, root, 0), Some(expected));
-    // Its caller has a span, which is elsewhere.
+    // The client span exists, but was sent elsewhere.
     let child = one("a", SERVER, [1, 9], 5, &[]);
     assert_eq!(requests(settings(), child, 2), None);
 }
 
 #[test]
-fn dimensions_say_whose_they_are() {
+fn dimensions_are_prefixed_by_side() {
     let settings = Settings {
         dimensions: vec!["zone".to_owned()],
         ..settings()
@@ -179,7 +179,7 @@ fn dimensions_say_whose_they_are() {
 }
 
 #[test]
-fn series_say_who_counts_where_there_are_several() {
+fn all_series_have_instance_label() {
     let settings = Settings {
         instance: Some("node-1".to_owned()),
         ..settings()
@@ -196,7 +196,7 @@ fn series_say_who_counts_where_there_are_several() {
 }
 
 #[test]
-fn what_there_is_no_room_for_is_counted() {
+fn spans_over_store_limit_are_counted_as_dropped() {
     let settings = Settings {
         waiting_max: 1,
         ..settings()
@@ -208,7 +208,7 @@ fn what_there_is_no_room_for_is_counted() {
 }
 
 #[test]
-fn every_request_is_counted_once_whatever_the_order() {
+fn each_request_is_counted_once_in_any_order() {
     for seed in 0..50 {
         let mut chance = StdRng::seed_from_u64(seed);
         let mut expected: BTreeMap<String, u64> = BTreeMap::new();
@@ -224,7 +224,7 @@ fn every_request_is_counted_once_whatever_the_order() {
         }
         spans.shuffle(&mut chance);
         let mut graph = ServiceGraph::new(Arc::new(settings()), 0);
-        // All of them are there before the first has waited for too long.
+        // All spans arrive before the first one expires.
         for (number, body) in (0..).zip(&spans) {
             graph.take(body, SECOND + number * 1_000_000);
         }

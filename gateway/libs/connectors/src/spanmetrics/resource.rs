@@ -18,27 +18,26 @@ use crate::{
     series::{Interval, Room, Table},
 };
 
-/// The scope under which the Collector sends these metrics, and dashboards look for them.
+/// The instrumentation scope that the Collector uses and dashboards query.
 const SCOPE: &str = "spanmetricsconnector";
 
-/// The field of an event that holds its attributes.
+/// Field number of a span event's attributes.
 const EVENT_ATTRIBUTES: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Resource {
     attributes: Vec<KeyValue>,
-    /// When its last span came.
+    /// When the last span was received.
     pub(super) seen: u64,
     calls: Table<u64>,
     durations: Table<Histogram>,
     events: Table<u64>,
 }
 
-/// A span that is being counted.
+/// A span to record, with its context.
 #[derive(Clone, Copy)]
 pub(super) struct Counted<'a> {
     pub(super) settings: &'a Settings,
-    /// The attributes of its resource.
     pub(super) resource: &'a [Attribute<'a>],
     pub(super) span: Span<'a>,
     pub(super) head: SpanHead<'a>,
@@ -57,7 +56,7 @@ impl Resource {
         }
     }
 
-    /// Counts a span with these labels and those that dimensions give it. `memory` is to write in.
+    /// Records a span under `labels` and the configured dimensions. `memory` is a scratch buffer.
     pub(super) fn count<'a>(
         &mut self,
         counted: Counted<'a>,
@@ -119,7 +118,6 @@ impl Resource {
         }
     }
 
-    /// The metrics of the resource.
     pub(super) fn metrics(&mut self, settings: &Settings, interval: Interval) -> ResourceMetrics {
         let temporality = settings.temporality;
         let metric = |name, unit: &str, data: Data| Metric {
@@ -155,12 +153,12 @@ impl Resource {
         }
     }
 
-    /// How many series it has.
+    /// Number of series.
     pub(super) fn len(&self) -> usize {
         self.calls.len() + self.durations.len() + self.events.len()
     }
 
-    /// Forgets series of which nothing came since.
+    /// Removes series that were not updated after `since`.
     pub(super) fn expire(&mut self, since: u64) {
         self.calls.expire(since);
         self.durations.expire(since);

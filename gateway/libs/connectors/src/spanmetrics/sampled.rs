@@ -1,13 +1,13 @@
-//! How many spans one stands for that was left by a sampler.
+//! Computes the adjusted count of a sampled span.
 
 use protos::SpanHead;
 
-/// Trace ids have so many random numbers to compare with a threshold.
+/// Bits of randomness that a sampling threshold is compared with.
 const RANDOM_BITS: usize = 56;
 
-/// Spans that this one stands for, itself included: samplers say in the `tracestate` which share they have
-/// rejected (`ot=th:c` is three quarters). Where that is no whole number, spans are rounded up and down
-/// such that their sum is right, by the random number that their id is.
+/// Returns the number of spans that this one represents, including itself. Samplers record the
+/// rejected fraction in `tracestate`: `ot=th:c` is three quarters. A fractional count is rounded up
+/// or down at random, based on the span ID, so that the sum is unbiased.
 pub(super) fn stands_for(span: SpanHead<'_>) -> u64 {
     let Some(rejected) = threshold(span.trace_state) else {
         return 1;
@@ -19,7 +19,7 @@ pub(super) fn stands_for(span: SpanHead<'_>) -> u64 {
     all / kept + u64::from(chance % kept < all % kept)
 }
 
-/// How many of all random numbers were rejected.
+/// Parses the rejection threshold.
 fn threshold(trace_state: &str) -> Option<u64> {
     let mut members = trace_state.split(',');
     let fields = members.find_map(|member| member.trim().strip_prefix("ot="))?;
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_stands_for_those_that_were_rejected() {
+    fn adjusted_count_follows_threshold() {
         for (trace_state, spans) in [
             ("", 1),
             ("ot=th:0", 1),
@@ -68,8 +68,8 @@ mod tests {
     }
 
     #[test]
-    fn fractions_come_out_in_the_sum() {
-        // A share of 2/3 is kept, near enough: 1000 spans stand for 1500.
+    fn fractional_counts_are_unbiased() {
+        // About 2/3 of spans are kept, so 1000 spans represent 1500.
         let step = u64::MAX / 1000;
         let spans = count(
             "ot=th:55555555555555",

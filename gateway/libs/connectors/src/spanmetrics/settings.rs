@@ -1,4 +1,4 @@
-//! What spans are counted by.
+//! Settings and default labels of span metrics.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::{
     labels::{INSTANCE, Labels},
 };
 
-/// The attribute that a resource must have so that its spans are counted, as in the Collector.
+/// As in the Collector, spans are ignored unless their resource has this attribute.
 pub(super) const SERVICE_NAME: &str = "service.name";
 const SPAN_NAME: &str = "span.name";
 const SPAN_KIND: &str = "span.kind";
@@ -17,49 +17,49 @@ const STATUS_CODE: &str = "status.code";
 const SCOPE_NAME: &str = "span.instrumentation.scope.name";
 const SCOPE_VERSION: &str = "span.instrumentation.scope.version";
 
-/// Labels that series have unless they are excluded.
+/// Labels that every series has unless they are excluded.
 pub const DEFAULT_DIMENSIONS: [&str; 4] = [SERVICE_NAME, SPAN_NAME, SPAN_KIND, STATUS_CODE];
 
-/// What is counted, and how.
+/// Settings of span metrics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// What stands before the names of the metrics, with a dot between.
+    /// Prefix of the metric names, joined with a dot.
     pub namespace: String,
-    /// Whether points count from the beginning or since the last ones.
+    /// Cumulative or delta temporality.
     pub temporality: AggregationTemporality,
-    /// Labels of all metrics, beside the default ones.
+    /// Additional labels of all metrics.
     pub dimensions: Vec<Dimension>,
-    /// Further labels of `calls`.
+    /// Additional labels of `calls`.
     pub calls_dimensions: Vec<Dimension>,
-    /// Further labels of `duration`.
+    /// Additional labels of `duration`.
     pub duration_dimensions: Vec<Dimension>,
-    /// Further labels of `events`; none if events are not counted.
+    /// Additional labels of `events`. `None` disables that metric.
     pub events_dimensions: Option<Vec<Dimension>>,
-    /// Default labels that are left out.
+    /// Default labels to omit.
     pub exclude_dimensions: Vec<String>,
     /// Names of instrumentation scopes that become labels.
     pub scopes: Vec<String>,
-    /// Who counts, as a label.
+    /// The value of the label that distinguishes instances writing to the same backend.
     pub instance: Option<String>,
-    /// Attributes by which resources are told apart; all if empty.
+    /// Attributes that identify a resource. If empty, all do.
     pub resource_keys: Vec<String>,
-    /// Resources that are remembered from one time to the next.
+    /// Maximum number of resources retained between flushes.
     pub resources_max: usize,
-    /// Series that each metric of a resource may have; 0 is no bound.
+    /// Maximum number of series per metric and resource, or 0 for no limit.
     pub series_max: usize,
-    /// How long a resource is remembered without spans; zero is for ever.
+    /// How long an idle resource is retained. Zero disables expiration.
     pub resource_expiration: Duration,
-    /// The same for a single series.
+    /// How long an idle series is retained. Zero disables expiration.
     pub series_expiration: Duration,
-    /// In what durations are measured.
+    /// The unit of the duration histogram.
     pub unit: Unit,
-    /// How they are told apart; none if they are not measured.
+    /// The buckets of the duration histogram. `None` disables that metric.
     pub buckets: Option<Buckets>,
-    /// Spans that are named as examples with each point.
+    /// Maximum number of exemplars per data point.
     pub exemplars_max: usize,
 }
 
-/// A unit of durations.
+/// The unit of durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     /// `ms`.
@@ -69,7 +69,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// A duration in this unit.
+    /// Converts a duration to this unit.
     pub fn of(self, duration: Duration) -> f64 {
         let nanoseconds = duration.as_nanos() as f64;
         match self {
@@ -87,8 +87,8 @@ impl Unit {
 }
 
 impl Settings {
-    /// The labels that all spans of a scope have. They are made once: what a scope is called can stand behind
-    /// all its spans.
+    /// The labels shared by all spans of a scope. They are computed once, because reading the scope
+    /// name scans all its spans.
     pub(super) fn of_scope<'a>(&self, scope: Scope<'a>) -> Vec<(&'static str, &'a str)> {
         let name = match self.scopes.is_empty() {
             true => "",
@@ -102,7 +102,7 @@ impl Settings {
         labels.collect()
     }
 
-    /// The labels of a span that no dimension has to be asked for.
+    /// The default labels of a span.
     pub(super) fn labels<'a>(
         &'a self,
         service: &AttributeValue<'a>,
@@ -129,7 +129,7 @@ impl Settings {
         labels
     }
 
-    /// The name of a metric.
+    /// Prefixes a metric name with the namespace.
     pub(super) fn name(&self, metric: &str) -> String {
         match self.namespace.as_str() {
             "" => metric.to_owned(),
@@ -138,7 +138,7 @@ impl Settings {
     }
 }
 
-/// A span's kind as the Collector writes it.
+/// The Collector's name for a span kind.
 fn kind(number: i32) -> &'static str {
     match number {
         0 => "SPAN_KIND_UNSPECIFIED",

@@ -1,4 +1,4 @@
-//! Spans of all kinds against what a person would count.
+//! Compares span metrics with independently computed counts.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -60,7 +60,7 @@ fn spans_are_counted_and_measured() {
     });
     let spans = vec![span("GET /", 1, &[]), failed, span("GET /", 2000, &[])];
     let shop = [("service.name", "shop")];
-    // Nobody knows whose these are.
+    // A resource without a service name is ignored.
     let nameless = request(&[], vec![span("GET /", 1, &[])]);
     let mut metrics = taken(settings(), &[request(&shop, spans), nameless]);
     let expected = |status: &str, metric: &str, value: &[u64]| {
@@ -83,7 +83,7 @@ fn spans_are_counted_and_measured() {
 }
 
 #[test]
-fn labels_are_those_that_were_asked_for() {
+fn labels_follow_configured_dimensions() {
     let settings = Settings {
         namespace: String::new(),
         dimensions: vec![
@@ -156,7 +156,7 @@ fn labels_are_those_that_were_asked_for() {
 }
 
 #[test]
-fn what_there_is_no_room_for_is_counted_together() {
+fn series_over_limit_go_to_overflow() {
     let settings = Settings {
         series_max: 2,
         buckets: None,
@@ -178,7 +178,7 @@ fn what_there_is_no_room_for_is_counted_together() {
 }
 
 #[test]
-fn a_new_counter_begins_with_zero() {
+fn new_counter_starts_at_zero() {
     let body = request(&[("service.name", "s")], vec![span("a", 1, &[])]);
     let mut metrics = taken(settings(), &[body]);
     let mut calls = |now| {
@@ -233,7 +233,7 @@ fn exemplars_are_sent_once() {
 }
 
 #[test]
-fn what_is_quiet_is_forgotten() {
+fn idle_series_expire() {
     let body = |service: &str| request(&[("service.name", service)], vec![span("a", 1, &[])]);
     let expiring = [
         Settings {
@@ -253,7 +253,7 @@ fn what_is_quiet_is_forgotten() {
         let mut metrics = SpanMetrics::new(Arc::new(settings), 0);
         metrics.take(&body("old"), SECOND);
         metrics.take(&body("new"), 9 * SECOND);
-        // Each is sent at least once.
+        // Each resource is flushed at least once.
         assert_eq!(decode(&metrics.flush(11 * SECOND)).len(), 2);
         let left = decode(&metrics.flush(12 * SECOND));
         assert_eq!(left.len(), 1);
@@ -265,7 +265,7 @@ fn what_is_quiet_is_forgotten() {
 }
 
 #[test]
-fn every_span_is_counted_once_whatever_the_order() {
+fn each_span_is_counted_once_in_any_order() {
     for seed in 0..50 {
         let mut chance = StdRng::seed_from_u64(seed);
         let is_delta = chance.random();

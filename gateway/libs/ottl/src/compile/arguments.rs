@@ -1,4 +1,4 @@
-//! The arguments of a call, by what its function takes.
+//! Matches and checks call arguments against a function's parameters.
 
 use super::{Compiler, unknown};
 use crate::error::nearest;
@@ -10,7 +10,7 @@ use crate::{Error, Failure, Value, coerce};
 type Given = (Option<String>, Expression);
 
 impl Compiler {
-    /// The arguments in the order of the parameters.
+    /// Compiles the arguments and returns them in parameter order.
     pub(super) fn arguments(
         &mut self,
         at: usize,
@@ -61,7 +61,7 @@ impl Compiler {
             });
         match missing {
             Some((parameter, _)) => {
-                let message = format!("{} needs the argument {}", function.name, parameter.name);
+                let message = format!("{} requires the argument {}", function.name, parameter.name);
                 Err(Error::new(at, message))
             }
             None => Ok(arguments),
@@ -113,20 +113,18 @@ impl Compiler {
                 | Kind::WrittenDoubles,
                 _,
             ) => {
-                return Err(wrong(
-                    "must be a list that is written down, as [\"a\", \"b\"]",
-                ));
+                return Err(wrong("must be a list literal, such as [\"a\", \"b\"]"));
             }
             (Kind::Function, Node::Name(name)) => {
                 let function = self.function(name).filter(|function| !function.is_editor());
                 let function = function
-                    .ok_or_else(|| wrong(&format!("names the undefined function {name}")))?;
+                    .ok_or_else(|| wrong(&format!("refers to the undefined function {name}")))?;
                 if function.parameters.len() != 1 {
                     return Err(wrong("must be a function of one argument"));
                 }
                 Argument::Function(function)
             }
-            (Kind::Function, _) => return Err(wrong("must be the name of a function, as SHA256")),
+            (Kind::Function, _) => return Err(wrong("must be a function name, such as SHA256")),
             (Kind::Lambda(arity), Node::Lambda(names, body)) => {
                 if names.len() != arity {
                     let found = names.len();
@@ -137,7 +135,7 @@ impl Compiler {
                 Argument::Lambda(self.lambda(names, body)?)
             }
             (Kind::Lambda(_), _) => {
-                return Err(wrong("must be a lambda, as (key, value) => value"));
+                return Err(wrong("must be a lambda, such as (key, value) => value"));
             }
             (kind, _) => {
                 let value = self.value(given)?;
@@ -145,7 +143,7 @@ impl Compiler {
                 match (kind, value) {
                     (Kind::Pattern, Expr::Literal(Value::Text(source))) => {
                         let pattern = compile(&source)
-                            .map_err(|error| wrong(&format!("is wrong: {error}")))?;
+                            .map_err(|error| wrong(&format!("is invalid: {error}")))?;
                         Argument::Pattern(pattern)
                     }
                     (Kind::Pattern, value) => Argument::PatternOf(value, compile),
@@ -182,14 +180,14 @@ impl Compiler {
     }
 }
 
-/// The parameter that a name means, however it is cut into words.
+/// Finds a parameter by name, ignoring case and underscores.
 fn find(function: &Function, name: &str) -> Option<usize> {
     let plain = |name: &str| name.replace('_', "").to_ascii_lowercase();
     let mut parameters = function.parameters.iter();
     parameters.position(|parameter| plain(parameter.name) == plain(name))
 }
 
-/// Refuses a value that is written down and is of the wrong kind.
+/// Rejects a literal of the wrong type.
 fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), Error> {
     let must = |is_met: bool, what: &str| match is_met {
         true => Ok(()),

@@ -1,4 +1,4 @@
-//! What statements are about, found out from their paths.
+//! Infers the OTTL context of statements from their paths.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::parser;
 use crate::path::{level_of, reach};
 use crate::tree::{Expression, Node};
 
-/// Contexts from the one that is looked for first. A statement that names several is about the first.
+/// Contexts in order of priority. A statement that refers to several runs in the first of them.
 const PRIORITY: [Level; 8] = [
     Level::Log,
     Level::Exemplar,
@@ -24,21 +24,21 @@ const PRIORITY: [Level; 8] = [
     Level::Resource,
 ];
 
-/// What the statements name.
+/// The contexts, functions and symbols that the statements use.
 #[derive(Default)]
 struct Hints<'t> {
     levels: BTreeSet<Level>,
-    /// Whether there is a path at all.
     has_paths: bool,
     functions: BTreeSet<&'t str>,
     symbols: BTreeSet<&'t str>,
     locals: Vec<&'t [String]>,
 }
 
-/// The context of statements and conditions of which each path begins with one.
+/// Infers the context of statements and conditions whose paths all have a context prefix.
 ///
 /// # Errors
-/// When there is none that has all that they name. The offset is that in the one that is wrong by itself.
+/// Fails if no context fits. The error comes with the index of the statement that its offset refers
+/// to.
 pub(crate) fn infer(
     signal: Signal,
     functions: Functions,
@@ -69,17 +69,17 @@ pub(crate) fn infer(
         hints.functions.is_subset(&known) && hints.symbols.is_subset(&symbols)
     };
     if !hints.has_paths {
-        let message = "no path says what it is about: name a context";
+        let message = "cannot infer the context because there is no path; specify a context";
         return Err((0, Error::new(0, message)));
     }
     let Some(named) = named else {
         let names: Vec<&str> = candidates.clone().map(Level::name).collect();
-        // Where a request comes from can be asked in any context.
+        // Client information is available in every context.
         let found = candidates
             .clone()
             .find(|level| hints.levels.is_empty() && fits(level));
         let message = format!(
-            "no path begins with a context of {signal}: {}",
+            "no path starts with a context of {signal}: {}",
             names.join(", ")
         );
         return found.ok_or((0, Error::new(0, message)));
@@ -87,12 +87,12 @@ pub(crate) fn infer(
     if fits(&named) {
         return Ok(named);
     }
-    // A narrower context may have what is missing.
+    // An inner context may provide the missing function or symbol.
     let mut narrower = candidates.filter(|level| *level != named && reach(*level).contains(&named));
     Ok(narrower.find(fits).unwrap_or(named))
 }
 
-/// Whether telemetry of a signal has such items.
+/// Whether a context exists for a signal.
 pub(crate) const fn belongs(level: Level, signal: Signal) -> bool {
     match level {
         Level::Resource | Level::Scope => true,
@@ -124,7 +124,7 @@ impl<'t> Hints<'t> {
                     .for_each(|(_, value)| self.gather(value));
                 call.keys.iter().for_each(|key| self.gather(key));
             }
-            // A name may be that of a function, too.
+            // An upper-case name may also be a function, such as `SHA256`.
             Node::Name(name) if !name.contains(|letter: char| letter.is_ascii_lowercase()) => {
                 if !known(Functions::Transform, Level::Log).any(|function| function.name == name) {
                     self.symbols.insert(name);

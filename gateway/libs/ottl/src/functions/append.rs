@@ -1,4 +1,4 @@
-//! Editors of lists.
+//! List editors.
 
 use super::editors::{inputs, target};
 use super::{Argument, Function, Kind, editor, may, need};
@@ -34,7 +34,7 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-/// A value that is no list becomes the first of one.
+/// A target that is not a list becomes the first element of one.
 fn append(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
     let target = target(arguments)?;
     let scope = Scope::of(context);

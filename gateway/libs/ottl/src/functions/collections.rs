@@ -1,4 +1,4 @@
-//! Lists and maps.
+//! Converters for lists and maps.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -125,7 +125,7 @@ fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(result.into())
 }
 
-/// What is behind some keys, one within the other.
+/// Follows a path of keys through nested maps.
 fn walk<'v>(value: &Value<'v>, keys: &[Cow<'_, str>]) -> Result<Value<'v>, Failure> {
     if keys.is_empty() {
         return Err(Failure::new("must provide at least one path item"));
@@ -146,8 +146,8 @@ fn walk<'v>(value: &Value<'v>, keys: &[Cow<'_, str>]) -> Result<Value<'v>, Failu
     Ok(value.clone())
 }
 
-/// Numbers are sorted as numbers; where other kinds are among them, all are sorted as texts. What has
-/// parts leaves the list as it is.
+/// Sorts numbers numerically, and mixed scalars as strings. A list that contains any other type is
+/// returned unchanged.
 fn sort(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>> {
     let has_parts = |value: &Value<'_>| {
         !matches!(
@@ -169,7 +169,7 @@ fn sort(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>> {
                 .flatten()
                 .unwrap_or(f64::NAN)
         };
-        // What is no number comes first.
+        // NaN sorts first.
         let (one, other) = (number(one), number(other));
         one.partial_cmp(&other)
             .unwrap_or_else(|| other.is_nan().cmp(&one.is_nan()))

@@ -1,4 +1,4 @@
-//! Digests, encodings and new ids.
+//! Hashes, encodings and UUIDs.
 
 use base64::{
     Engine, alphabet,
@@ -81,7 +81,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter("UUID", &[], |_| Ok(uuid(rand::random(), 4).into())),
     converter("UUIDv7", &[], |_| {
-        // The time comes first, so that ids sort by it.
+        // The timestamp comes first, so that UUIDs sort by time.
         let mut id: [u8; 16] = rand::random();
         let now = crate::clock::now().as_millisecond().to_be_bytes();
         id[..6].copy_from_slice(&now[2..]);
@@ -101,7 +101,7 @@ fn uuid(mut id: [u8; 16], version: u8) -> String {
     parts.join("-")
 }
 
-/// The engine for a variant of base64 by the name that functions have for it.
+/// Looks up a base64 variant by its OTTL name.
 fn base64(variant: &str) -> Option<&'static GeneralPurpose> {
     const STRICT: GeneralPurposeConfig = GeneralPurposeConfig::new()
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical)
@@ -117,7 +117,8 @@ fn base64(variant: &str) -> Option<&'static GeneralPurpose> {
     })
 }
 
-/// Character sets that are not those of the web, or have other names there.
+/// Looks up a character set, including the Collector's names that are not WHATWG labels or differ
+/// from them.
 fn charset(name: &str) -> Option<&'static encoding_rs::Encoding> {
     match &*name.to_ascii_lowercase() {
         "" | "nop" | "ascii" | "us-ascii" | "utf-8-raw" | "utf8-raw" => Some(encoding_rs::UTF_8),
@@ -128,7 +129,7 @@ fn charset(name: &str) -> Option<&'static encoding_rs::Encoding> {
 
 fn decode(bytes: &[u8], encoding: &str) -> Result<String, Failure> {
     if let Some(engine) = base64(encoding) {
-        // Lines may be broken.
+        // Go ignores line breaks in base64.
         let broken = |byte: &u8| matches!(byte, b'\r' | b'\n');
         let bytes: Vec<u8> = bytes.iter().copied().filter(|byte| !broken(byte)).collect();
         let bytes = engine.decode(bytes);

@@ -1,4 +1,4 @@
-//! Editors of values and maps.
+//! Editors for values and maps.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -139,7 +139,7 @@ pub(super) fn inputs<'v>(arguments: &'v [Argument], context: &'v Context<'_>) ->
     Inputs::new(arguments, Scope::of(context))
 }
 
-/// What an editor changes: its first argument.
+/// The target of an editor, which is its first argument.
 pub(super) fn target(arguments: &[Argument]) -> Result<&Path, Failure> {
     match arguments.first() {
         Some(Argument::Path(path)) => Ok(path),
@@ -147,8 +147,8 @@ pub(super) fn target(arguments: &[Argument]) -> Result<&Path, Failure> {
     }
 }
 
-/// A pattern that outlives changes of the telemetry. One that is written down is not copied: copies have to find out
-/// again what the first has learnt.
+/// Returns a regular expression that does not borrow the telemetry. A literal one is not cloned,
+/// because a clone starts with an empty match cache.
 fn pattern<'a>(
     arguments: &'a [Argument],
     index: usize,
@@ -181,7 +181,7 @@ fn set(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure>
         Some(value) => return target(arguments)?.set(context, value),
         None => {}
     }
-    // The path is changed while the value may be borrowed from beside it.
+    // The value may borrow from the record that is about to change.
     let value = match inputs(arguments, context).any(1)? {
         Value::Nil => return Ok(()),
         value => value.into_owned(),
@@ -238,7 +238,7 @@ fn truncate_all(arguments: &[Argument], context: &mut Context<'_>) -> Result<(),
         if text.len() <= limit {
             return None;
         }
-        // A letter is not cut: half of one is no text.
+        // Truncate at a character boundary to keep the string valid UTF-8.
         let end = text.floor_char_boundary(limit.saturating_sub(marker.len()));
         Some(format!("{}{marker}", &text[..end]).into())
     })

@@ -1,4 +1,4 @@
-//! `flatten`: maps within maps as one.
+//! The `flatten` editor, which flattens nested maps.
 
 use std::collections::HashMap;
 
@@ -49,10 +49,10 @@ fn join(prefix: &str, key: &str) -> String {
 
 struct Flat {
     map: MapBuilder<'static>,
-    /// How often a key came again.
+    /// Number of conflicts per key.
     seen: HashMap<String, usize>,
     depth_max: i64,
-    /// Whether keys that come again get a number instead of the place of the first.
+    /// Whether a conflicting key gets a numeric suffix instead of overwriting the earlier value.
     keeps_all: bool,
 }
 

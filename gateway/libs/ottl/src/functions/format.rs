@@ -14,10 +14,10 @@ pub(super) const TABLE: &[Function] = &[converter(
     },
 )];
 
-/// The widest that a value is made, and the most digits behind its point.
+/// Maximum width and precision.
 const WIDTH_MAX: usize = 1000;
 
-/// What stands between `%` and the verb.
+/// The flags, width and precision between `%` and the verb.
 #[derive(Default)]
 struct Flags {
     is_left: bool,
@@ -29,7 +29,7 @@ struct Flags {
     precision: Option<usize>,
 }
 
-/// Verbs that do not fit their values leave a note in the text, as in Go.
+/// As in Go, a verb that does not fit its value produces an error marker in the output.
 fn sprintf(format: &str, values: &[Value<'_>]) -> String {
     let mut out = String::new();
     let mut rest = format;
@@ -95,7 +95,7 @@ fn go_type(value: &Value<'_>) -> &'static str {
     }
 }
 
-/// The value as `%v` has it.
+/// Formats a value like `%v`.
 fn plain(value: &Value<'_>) -> String {
     match value {
         Value::Nil => "<nil>".to_owned(),
@@ -118,7 +118,7 @@ fn plain(value: &Value<'_>) -> String {
     }
 }
 
-/// A duration as Go shows it: `1h2m3.5s`.
+/// Formats a duration as Go does: `1h2m3.5s`.
 fn duration(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let size = nanoseconds.unsigned_abs();
@@ -150,7 +150,7 @@ fn duration(nanoseconds: i64) -> String {
     }
 }
 
-/// A number as `%g` has it: with an exponent where it is large or small.
+/// Formats a number like `%g`, which uses an exponent for large and small values.
 fn general(number: f64, precision: Option<usize>) -> String {
     if !number.is_finite() {
         return infinite(number);
@@ -188,7 +188,7 @@ fn infinite(number: f64) -> String {
     .to_owned()
 }
 
-/// A number with an exponent of at least two digits.
+/// Formats a number with an exponent of at least two digits.
 fn scientific(number: f64, precision: usize) -> String {
     let text = format!("{number:.precision$e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
@@ -262,7 +262,7 @@ fn write(out: &mut String, verb: char, flags: &Flags, value: &Value<'_>) {
     pad(out, text, flags, is_number);
 }
 
-/// A whole number to another base: its size, with its sign in front.
+/// Formats an integer in another base, as a sign followed by the magnitude.
 fn signed(number: i64, size: impl Fn(u64) -> String, flags: &Flags, prefix: &str) -> String {
     let sign = if number < 0 { "-" } else { "" };
     let prefix = if flags.is_alternate { prefix } else { "" };
@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verbs_are_those_of_go() {
+    fn verbs_match_go() {
         let table: [(&str, &[Value<'_>], &str); 14] = [
             ("%s-%03d", &["a".into(), Value::Int(7)], "a-007"),
             (

@@ -1,4 +1,4 @@
-//! `ExtractGrokPatterns`: patterns by their names, `%{IP:client.address}`.
+//! The `ExtractGrokPatterns` converter, for named patterns such as `%{IP:client.address}`.
 
 mod patterns;
 mod template;
@@ -24,16 +24,16 @@ pub(super) const TABLE: &[Function] = &[converter(
 )
 .checked(prepare)];
 
-/// The longest that a pattern becomes when all names in it are replaced.
+/// Maximum length of a fully expanded pattern.
 const EXPANDED_BYTES_MAX: usize = 256 << 10;
-/// How deep patterns may name each other.
+/// Maximum nesting depth of pattern references.
 const NAMED_LEVELS_MAX: usize = 50;
 
-/// A pattern that is ready to be looked for.
+/// A compiled grok pattern.
 #[derive(Debug)]
 struct Grok {
     regex: Regex,
-    /// What the groups of the expression stand for: a key, and the type of its values.
+    /// The output key and type of each capture group.
     fields: HashMap<String, (String, Type)>,
 }
 
@@ -45,7 +45,7 @@ enum Type {
     Bool,
 }
 
-/// Replaces the pattern by the expression that it stands for, if it is written down.
+/// Compiles the pattern at load time if it is a literal.
 fn prepare(arguments: &mut [Argument], compile: Compile) -> Result<(), String> {
     let Some(Argument::Value(pattern)) = arguments.get(1) else {
         return Ok(());
@@ -123,11 +123,11 @@ impl Type {
             Self::Double => coerce::double_like(&value)?.map(Value::Double),
             Self::Bool => coerce::boolean_like(&value)?.map(Value::Bool),
         };
-        read.ok_or_else(|| Failure::new(format!("{text:?} is no number")))
+        read.ok_or_else(|| Failure::new(format!("{text:?} is not a number")))
     }
 }
 
-/// The patterns that a statement defines by itself, `NAME=pattern`.
+/// Parses custom pattern definitions of the form `NAME=pattern`.
 fn known<'d>(definitions: &[&'d str]) -> Result<HashMap<&'d str, &'d str>, String> {
     let definitions = definitions.iter().enumerate().map(|(index, definition)| {
         let (name, pattern) = definition.split_once('=').ok_or_else(|| {
@@ -168,7 +168,7 @@ impl Grok {
 
 struct Expansion<'d> {
     known: HashMap<&'d str, &'d str>,
-    /// Whether only those patterns become keys that have a name for it.
+    /// Whether only references with a field name are captured.
     names_only: bool,
     out: String,
     fields: HashMap<String, (String, Type)>,
@@ -177,14 +177,14 @@ struct Expansion<'d> {
 impl Expansion<'_> {
     fn add(&mut self, pattern: &str, level: usize) -> Result<(), String> {
         if level > NAMED_LEVELS_MAX || self.out.len() > EXPANDED_BYTES_MAX {
-            return Err("the grok pattern is too large, or names itself".to_owned());
+            return Err("the grok pattern is too large or recursive".to_owned());
         }
         let mut rest = pattern;
         while let Some((before, behind)) = rest.split_once("%{") {
             self.out.push_str(before);
             let (reference, behind) = behind
                 .split_once('}')
-                .ok_or_else(|| "a %{ has no }".to_owned())?;
+                .ok_or_else(|| "unclosed %{ in the grok pattern".to_owned())?;
             rest = behind;
             let mut parts = reference.splitn(3, ':');
             let name = parts.next().unwrap_or_default();
@@ -200,7 +200,7 @@ impl Expansion<'_> {
             if field.is_none() && self.names_only {
                 self.out.push_str("(?:");
             } else {
-                // One key may stand for several groups, but their names have to differ.
+                // Several groups may share an output key, but group names must be unique.
                 let group = format!("grok{}", self.fields.len());
                 self.out.push_str(&format!("(?P<{group}>"));
                 let key = field.unwrap_or(name).to_owned();

@@ -1,4 +1,4 @@
-//! The arguments of a converter, evaluated when it asks for them.
+//! Lazily evaluated arguments of a converter.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -25,18 +25,18 @@ impl<'v> Inputs<'v> {
         self.arguments.get(index).unwrap_or(&Argument::Absent)
     }
 
-    /// Whether an optional argument is there.
+    /// Whether an optional argument was given.
     pub(crate) fn has(&self, index: usize) -> bool {
         !matches!(self.argument(index), Argument::Absent)
     }
 
-    /// What the function has made of the argument when the statement was read.
+    /// Returns the value that was precomputed for an argument.
     pub(crate) fn ready<T: Any>(&self, index: usize) -> Result<&'v T, Failure> {
         let ready = ready(self.arguments, index);
-        ready.ok_or_else(|| Failure::new("the argument is not written down"))
+        ready.ok_or_else(|| Failure::new("the argument must be a literal"))
     }
 
-    /// The value of an argument that is written down.
+    /// Returns an argument if it is a literal.
     pub(crate) fn written(&self, index: usize) -> Option<&'v Value<'static>> {
         written(self.arguments, index)
     }
@@ -53,7 +53,7 @@ impl<'v> Inputs<'v> {
         coerce::text(self.any(index)?)
     }
 
-    /// A text, or what is taken for it if it is not given.
+    /// Evaluates an optional string argument.
     pub(crate) fn text_or(
         &self,
         index: usize,
@@ -111,7 +111,7 @@ impl<'v> Inputs<'v> {
         coerce::list(self.any(index)?)
     }
 
-    /// The parts of a list that is written down.
+    /// The elements of a list literal.
     pub(crate) fn parts(&self, index: usize) -> &'v [Expr] {
         match self.argument(index) {
             Argument::List(values) => values,
@@ -119,7 +119,7 @@ impl<'v> Inputs<'v> {
         }
     }
 
-    /// The texts of a list that is written down.
+    /// Evaluates a list literal of strings.
     pub(crate) fn texts(&self, index: usize) -> Result<Vec<Cow<'v, str>>, Failure> {
         let parts = self.parts(index).iter();
         parts
@@ -158,10 +158,10 @@ impl<'v> Inputs<'v> {
 }
 
 impl Function {
-    /// What a converter of one argument makes of a text.
+    /// Applies a one-argument converter to a string.
     pub(crate) fn convert(&self, text: &str, scope: Scope<'_>) -> Result<String, Failure> {
         let Run::Convert(run) = self.run else {
-            return Err(Failure::new("an editor gives no value"));
+            return Err(Failure::new("an editor does not return a value"));
         };
         let text = Value::from(text.to_owned());
         let arguments = [Argument::Value(Expr::Literal(text))];

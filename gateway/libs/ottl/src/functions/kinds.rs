@@ -1,4 +1,4 @@
-//! Of which kind a value is, and the same value as another kind.
+//! Type tests and type conversions.
 
 use super::{Function, Inputs, Kind, converter, need};
 use crate::value::{Id, Map};
@@ -65,7 +65,7 @@ pub(super) const TABLE: &[Function] = &[
 
 pub(super) const BYTES: &[super::Parameter] = &[need("target", Kind::BytesLike)];
 
-/// Whether it is what a variable of its kind is before it is set.
+/// Whether the value is the zero value of its type.
 fn is_empty(value: &Value<'_>) -> bool {
     match value {
         Value::Nil => true,
@@ -92,7 +92,7 @@ fn length(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
         other => {
             let kind = other.type_name();
             return Err(Failure::new(format!(
-                "Len: unsupported target type {kind}, it must be a string, a list or a map"
+                "Len: unsupported target type {kind}: expected a string, a list or a map"
             )));
         }
     };
@@ -109,7 +109,7 @@ fn coalesce(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(Value::Nil)
 }
 
-/// An id as its bytes, or as their hexadecimal digits.
+/// Parses an ID from raw bytes or hexadecimal digits.
 fn id<const N: usize>(name: &str, inputs: Inputs<'_>) -> Result<[u8; N], Failure> {
     let bytes = inputs.bytes_like(0)?;
     if let Ok(id) = <[u8; N]>::try_from(&*bytes) {

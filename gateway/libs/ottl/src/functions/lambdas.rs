@@ -1,4 +1,4 @@
-//! Functions that apply a lambda to the parts of a list or map.
+//! Functions that apply a lambda to each element of a list or map.
 
 use std::borrow::Cow;
 
@@ -121,7 +121,7 @@ pub(super) const TABLE: &[Function] = &[
 
 type Parts<'v> = Vec<(Value<'v>, Value<'v>)>;
 
-/// The parts of the first argument by their keys or numbers, and whether it is a map.
+/// Returns the elements of the first argument with their keys or indexes, and whether it is a map.
 fn parts(inputs: Inputs<'_>) -> Result<(Parts<'_>, bool), Failure> {
     match inputs.any(0)? {
         Value::Map(Map(entries)) => {

@@ -1,4 +1,4 @@
-//! Functions of metrics and data points. They change what a metric is, so they decode it.
+//! Functions for metrics and data points. They change the structure of a metric, so they decode it.
 
 mod aggregate;
 mod buckets;
@@ -14,7 +14,7 @@ use super::{Function, Kind, converter, need};
 use crate::Failure;
 use crate::context::Context;
 
-/// The functions of metrics.
+/// Functions of the metric context.
 pub(super) const METRIC: &[&[Function]] = &[
     aggregate::TABLE,
     convert::METRIC,
@@ -22,10 +22,10 @@ pub(super) const METRIC: &[&[Function]] = &[
     percentile::TABLE,
     buckets::METRIC,
 ];
-/// The functions of data points.
+/// Functions of the data point context.
 pub(super) const DATA_POINT: &[&[Function]] = &[convert::DATA_POINT, buckets::DATA_POINT];
 
-/// The functions of conditions about metrics.
+/// Functions available in metric conditions.
 pub(super) const CONDITIONS: &[Function] = &[
     converter(
         "HasAttrKeyOnDatapoint",
@@ -46,7 +46,7 @@ pub(super) const CONDITIONS: &[Function] = &[
         |inputs| {
             let (key, expected) = (inputs.text(0)?, inputs.text(1)?);
             let metric = inputs.scope.context.metric()?;
-            // The first data point that has the key decides.
+            // Only the first data point that has the key is compared.
             let value = attributes(&metric)
                 .into_iter()
                 .find_map(|list| value_of(list, &key));
@@ -57,7 +57,6 @@ pub(super) const CONDITIONS: &[Function] = &[
     ),
 ];
 
-/// The value of a key, if it is there.
 fn value_of<'l>(list: &'l [KeyValue], key: &str) -> Option<Option<&'l Any>> {
     let attribute = list.iter().find(|attribute| attribute.key == key)?;
     Some(
@@ -76,7 +75,7 @@ fn text_attribute(key: &str, value: Any) -> KeyValue {
     }
 }
 
-/// Does the same to the data points of whatever kind.
+/// Evaluates the same expression for every metric type.
 macro_rules! each_kind {
     ($data:expr, $points:ident => $do:expr) => {
         match $data {
@@ -123,7 +122,7 @@ fn attributes_mut(metric: &mut Metric) -> Vec<&mut Vec<KeyValue>> {
     }
 }
 
-/// Adds a metric to the present scope. Statements are applied to it, too.
+/// Adds a metric to the current scope. Statements also run on it.
 fn add(context: &mut Context<'_>, metric: &Metric) -> Result<(), Failure> {
     use protos::otlp::Message;
     context.addable = context.addable.checked_sub(1).ok_or_else(|| {
@@ -133,7 +132,7 @@ fn add(context: &mut Context<'_>, metric: &Metric) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The name that a kind of metric has in messages.
+/// The name of a metric type in error messages.
 fn kind_name(metric: &Metric) -> &'static str {
     match metric.data {
         None => "Empty",
@@ -148,7 +147,7 @@ fn kind_name(metric: &Metric) -> &'static str {
 const DELTA: i32 = 1;
 const CUMULATIVE: i32 = 2;
 
-/// An aggregation temporality by its name.
+/// Parses an aggregation temporality.
 fn temporality(name: &str) -> Option<i32> {
     match name {
         "delta" => Some(DELTA),

@@ -1,4 +1,4 @@
-//! Addresses and what stands for a connection.
+//! Functions for IP addresses and network flows.
 
 use std::net::IpAddr;
 
@@ -58,14 +58,14 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-/// An address, as four bytes if it can be.
+/// Parses an IP address. An IPv4-mapped address becomes IPv4.
 fn address(text: &str) -> Option<IpAddr> {
     text.parse()
         .ok()
         .map(|address: IpAddr| address.to_canonical())
 }
 
-/// Addresses with the same first bits.
+/// A CIDR block.
 struct Network {
     address: IpAddr,
     bits: u32,
@@ -97,7 +97,7 @@ impl Network {
     }
 }
 
-/// The protocols by their numbers.
+/// IANA protocol numbers.
 const PROTOCOLS: [(&str, u8); 6] = [
     ("ICMP", 1),
     ("TCP", 6),
@@ -107,7 +107,7 @@ const PROTOCOLS: [(&str, u8); 6] = [
     ("SCTP", 132),
 ];
 
-/// The Community ID of a connection, which is the same in both directions.
+/// Computes the Community ID of a flow, which is the same in both directions.
 fn community_id(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let end = |index: usize, name: &str| {
         let text = inputs.text(index)?;

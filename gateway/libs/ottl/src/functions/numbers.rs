@@ -1,4 +1,4 @@
-//! Numbers, and what is read as numbers.
+//! Numeric functions and number parsing.
 
 use super::{Function, Inputs, Kind, converter, need};
 use crate::{Failure, Value};
@@ -27,11 +27,11 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-/// Whether the last digit is the check digit of those before it.
+/// Validates a Luhn check digit.
 fn is_luhn(text: &str) -> Result<bool, Failure> {
     let digits = text.chars().filter(|letter| *letter != ' ').map(|letter| {
         let digit = letter.to_digit(10);
-        digit.ok_or_else(|| Failure::new(format!("{letter:?} is no digit")))
+        digit.ok_or_else(|| Failure::new(format!("{letter:?} is not a digit")))
     });
     let digits: Vec<u32> = digits.collect::<Result<_, _>>()?;
     let doubled = |digit: u32| digit * 2 / 10 + digit * 2 % 10;
@@ -50,7 +50,7 @@ fn is_luhn(text: &str) -> Result<bool, Failure> {
     Ok(!digits.is_empty() && sum.is_multiple_of(10))
 }
 
-/// A whole number to any base up to 36. With base 0 its prefix says which.
+/// Parses an integer in a base up to 36. With base 0, the prefix determines the base.
 fn parse_int(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let text = inputs.text(0)?;
     if text.is_empty() {

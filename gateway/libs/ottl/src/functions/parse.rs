@@ -1,4 +1,4 @@
-//! Texts that hold several values, and such texts made of maps.
+//! Parsers for structured strings, and the corresponding formatters.
 
 mod csv;
 mod severity;
@@ -79,7 +79,7 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-/// All numbers of JSON are of one kind.
+/// As in Go, every JSON number becomes a double.
 fn from_json(json: Json) -> Value<'static> {
     match json {
         Json::Null => Value::Nil,
@@ -133,7 +133,7 @@ fn parse_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(map.into())
 }
 
-/// The parts between delimiters that stand in no quotes. None if quotes are open at the end.
+/// Splits at delimiters outside quotes. Returns `None` if a quote is not closed.
 #[must_use]
 pub fn split_pairs(text: &str, delimiter: &str) -> Option<Vec<String>> {
     let mut parts = Vec::new();

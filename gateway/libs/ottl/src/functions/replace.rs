@@ -1,4 +1,4 @@
-//! Editors that replace what a pattern finds.
+//! Editors that replace matches of a regular expression or glob.
 
 use std::borrow::Cow;
 
@@ -92,13 +92,14 @@ const IS_MODE: Check = |arguments, _| match written_text(arguments, 1) {
     )),
 };
 
-/// The replacement of a whole value, behind the function and the format.
+/// Computes the replacement for a whole value.
 fn whole(inputs: Inputs<'_>) -> Result<String, Failure> {
     let replacement = inputs.text(2)?;
     finish(inputs, &replacement, 3)
 }
 
-/// What the function, which is argument `function`, and the format behind it make of a replacement.
+/// Applies the optional converter at argument index `function`, then the optional format that
+/// follows it.
 fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<String, Failure> {
     let Argument::Function(converter) = inputs.argument(function) else {
         return Ok(replacement.to_owned());
@@ -120,7 +121,7 @@ fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<Stri
     }
 }
 
-/// Replaces all that a pattern finds in a text. In a replacement `$1` and `${name}` are its groups.
+/// Replaces all matches in `text`. In the replacement, `$1` and `${name}` refer to capture groups.
 fn replace(
     inputs: Inputs<'_>,
     pattern: &Regex,
@@ -133,7 +134,7 @@ fn replace(
     for groups in pattern.captures_iter(text) {
         let mut expanded = String::new();
         groups.expand(replacement, &mut expanded);
-        // The first group is the whole match.
+        // Group 0 is the whole match.
         let range = groups.get(0).map_or(end..end, |whole| whole.range());
         out.push_str(&text[end..range.start]);
         match inputs.has(function) {
@@ -170,7 +171,7 @@ fn replace_all_patterns(arguments: &[Argument], context: &mut Context<'_>) -> Re
     let is_keys = &*inputs.text(1)? == "key";
     let mut result = MapBuilder::default();
     let mut is_changed = false;
-    // What a function cannot convert stays as it is.
+    // If the converter fails, the string is left unchanged.
     let replaced = |text: &str| match pattern.is_match(text) {
         true => replace(inputs, &pattern, text, &replacement, 4).ok(),
         false => None,
@@ -196,8 +197,7 @@ fn replace_all_patterns(arguments: &[Argument], context: &mut Context<'_>) -> Re
     }
 }
 
-/// A pattern for whole texts: `*` is any text, `?` a letter, `[a-z]` one of several, `{a,b}` one text of
-/// several.
+/// A glob that matches a whole string. It supports `*`, `?`, `[a-z]` and `{a,b}`.
 #[derive(Clone, Debug)]
 pub(crate) struct Glob(Regex);
 
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn globs_match_whole_texts() {
+    fn globs_match_whole_strings() {
         for (pattern, text, expected) in [
             ("/user/*/list/*", "/user/1/list/a/b", true),
             ("/user/*", "a/user/1", false),

@@ -1,4 +1,4 @@
-//! The line formats of security products and web servers: CEF, CLF, ELF and LEEF.
+//! Parsers for the CEF, CLF, ELF and LEEF log formats.
 
 mod cef;
 mod clf;

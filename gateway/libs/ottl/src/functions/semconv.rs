@@ -1,4 +1,4 @@
-//! Functions of spans alone.
+//! Functions specific to spans.
 
 use std::borrow::Cow;
 
@@ -72,7 +72,7 @@ const NAME: u32 = 5;
 const KIND: u32 = 6;
 const ATTRIBUTES: u32 = 9;
 
-/// The name that the semantic conventions have for a span with its attributes.
+/// Derives the span name that the semantic conventions prescribe.
 fn derive(span: &Record<'_>) -> Option<String> {
     match span.number(KIND) {
         2 => http(span, "http.route")
@@ -87,7 +87,7 @@ fn derive(span: &Record<'_>) -> Option<String> {
     }
 }
 
-/// The value of the first of some attributes that is there.
+/// The value of the first of `keys` that exists.
 fn first<'s>(span: &'s Record<'_>, keys: &[&str]) -> Option<Cow<'s, str>> {
     let value = keys
         .iter()

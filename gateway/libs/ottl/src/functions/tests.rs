@@ -1,4 +1,4 @@
-//! The results are those of the Collector's own functions.
+//! Compares function results with those of the Collector.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ fn map<'v, const N: usize>(entries: [(&'v str, Value<'v>); N]) -> Value<'v> {
     Map::from_iter(entries).into()
 }
 
-/// A log record with an attribute of each kind.
+/// A log record with an attribute of each type.
 pub(crate) fn record() -> Vec<u8> {
     let mut record = Vec::new();
     write::fixed64(&mut record, 1, 1_700_000_000_123_456_789);
@@ -85,7 +85,7 @@ fn context<'a>(client: &'a Client, record: &'a [u8]) -> Context<'a> {
     context
 }
 
-/// A value in a form that names its kind.
+/// Formats a value so that its type is visible.
 fn show(value: &Value<'_>) -> String {
     let quote = |text: &str| {
         let text = text.replace('\\', "\\\\").replace('"', "\\\"");
@@ -131,7 +131,7 @@ fn evaluated(text: &str) -> String {
     }
 }
 
-/// What a statement changes.
+/// Runs a statement and lists the fields that it changed.
 fn applied(text: &str) -> String {
     let client = Client::default();
     let record = record();
@@ -161,7 +161,7 @@ fn applied(text: &str) -> String {
     }
 }
 
-/// What a statement can change, by its name.
+/// The fields that a statement can change, by name.
 fn fields(context: &Context<'_>) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::new();
     for path in [
@@ -202,12 +202,12 @@ fn met(text: &str) -> String {
     }
 }
 
-/// Expressions, conditions behind `?` and statements behind `!`, each with what it gives or changes in the
-/// line below. The Collector gives and changes the same.
+/// Pairs of lines: an expression, a condition after `?` or a statement after `!`, then the result
+/// that the Collector gives.
 const VALUES: &str = include_str!("values.txt");
 
 #[test]
-fn functions_do_what_the_collectors_do() {
+fn functions_match_the_collector() {
     let mut wrong = String::new();
     let mut lines = VALUES.lines();
     while let (Some(text), Some(expected)) = (lines.next(), lines.next()) {

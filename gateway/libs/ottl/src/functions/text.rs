@@ -1,4 +1,4 @@
-//! Texts: their case, their parts, and what is in them.
+//! String functions.
 
 use std::borrow::Cow;
 
@@ -172,7 +172,7 @@ fn split(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let (text, between) = (inputs.text(0)?, inputs.text(1)?);
     let owned = |part: &str| Value::from(part.to_owned());
     Ok(Value::List(match &*between {
-        // Letter by letter, without an empty text at the ends.
+        // Split into characters, without empty strings at either end.
         "" => text
             .chars()
             .map(|letter| letter.to_string().into())
@@ -209,12 +209,12 @@ fn substring(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
             end -= 1;
         }
     }
-    // Half a letter is no text that others would take.
+    // A partial character is invalid UTF-8, which backends reject.
     let part = text.as_bytes().get(start..end).unwrap_or_default();
     Ok(String::from_utf8_lossy(part).into_owned().into())
 }
 
-/// The text with each letter in another case, if that is one letter, too.
+/// Converts the case of each character that maps to a single character.
 fn letters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) -> String {
     let converted = text.chars().map(|letter| {
         let mut converted = convert(letter);
@@ -228,7 +228,7 @@ fn letters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) ->
     converted.collect()
 }
 
-/// `HTTPServer name` becomes `http_server_name`. Digits are words of their own.
+/// Converts `HTTPServer name` to `http_server_name`. Digits form separate words.
 fn snake(text: &str) -> String {
     #[derive(Clone, Copy, PartialEq, Eq)]
     enum Case {
@@ -250,7 +250,7 @@ fn snake(text: &str) -> String {
         let before = index.checked_sub(1).map(|index| case(bytes[index]));
         let next = bytes.get(index + 1).map_or(Case::Other, |next| case(*next));
         let own = case(*byte);
-        // The last capital of several begins the next word.
+        // The last of several capitals starts the next word.
         if (before, own, next) == (Some(Case::Upper), Case::Upper, Case::Lower) {
             out.push(b'_');
         }
@@ -271,7 +271,8 @@ fn snake(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// `http server_name` becomes `HttpServerName`. What is neither letter nor digit goes.
+/// Converts `http server_name` to `HttpServerName`. Characters other than letters and digits are
+/// removed.
 fn camel(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let (mut begins, mut after_capital) = (true, false);

@@ -1,4 +1,4 @@
-//! Moments and durations.
+//! Time and duration functions.
 
 use jiff::tz::TimeZone;
 
@@ -67,7 +67,7 @@ pub(super) const TABLE: &[Function] = &[
         duration.map(Value::Duration).ok_or_else(wrong)
     })
     .checked(|arguments, _| {
-        // One that is wrong fails for each item, as in the Collector.
+        // As in the Collector, an invalid literal fails at run time.
         if let Some(duration) = written_text(arguments, 0).and_then(parse_duration) {
             arguments[0] = Argument::ready(duration);
         }
@@ -152,12 +152,12 @@ const SECOND: i64 = 1_000_000_000;
 const MINUTE: i64 = 60 * SECOND;
 const HOUR: i64 = 60 * MINUTE;
 
-/// The whole units first, so that as little as possible is rounded.
+/// Divides the whole units separately to minimize rounding.
 fn in_units(nanoseconds: i64, unit: i64) -> f64 {
     (nanoseconds / unit) as f64 + (nanoseconds % unit) as f64 / unit as f64
 }
 
-/// The second argument of what reads and writes times.
+/// Compiles the format argument of `Time` and `FormatTime`.
 fn format(arguments: &[Argument]) -> Result<Format, String> {
     match written_text(arguments, 1) {
         None | Some("") => Err("format cannot be nil".to_owned()),
@@ -165,7 +165,7 @@ fn format(arguments: &[Argument]) -> Result<Format, String> {
     }
 }
 
-/// How `Time` reads a text.
+/// The precompiled arguments of `Time`.
 struct Reading {
     format: Format,
     zone: TimeZone,
@@ -186,12 +186,13 @@ impl Reading {
     }
 }
 
-/// Whether a format ends with the letter Z, which stands for UTC. `%Z` is the name of some time zone.
+/// Whether a format ends with a literal `Z`, which means UTC. `%Z` is a time zone name instead.
 fn tells_utc(format: &str) -> bool {
     format.ends_with('Z') && !format.ends_with("%Z")
 }
 
-/// The time zone by its name; without one that of the machine, or UTC if the format says so.
+/// Looks up a time zone. The default is UTC if the format implies it, and the host's zone
+/// otherwise.
 fn location(name: &str, format: &str) -> Result<TimeZone, String> {
     match name {
         "" if tells_utc(format) => Ok(TimeZone::UTC),
@@ -201,9 +202,9 @@ fn location(name: &str, format: &str) -> Result<TimeZone, String> {
     }
 }
 
-/// Counted from the beginning of the first year, as in Go: a week begins on a Monday.
+/// As in Go, truncation is relative to the start of year 1, so weeks start on Monday.
 fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
-    /// Nanoseconds between the first year and 1970.
+    /// Nanoseconds from year 1 to the Unix epoch.
     const BEFORE: i128 = 62_135_596_800 * 1_000_000_000;
     let (time, step) = (inputs.time(0)?, inputs.duration(1)?);
     if step <= 0 {
@@ -216,7 +217,7 @@ fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(Value::Time(Time { zone, ..moved }))
 }
 
-/// A duration as Go writes it: `1h15m30.5s`.
+/// Parses a duration in Go's syntax, such as `1h15m30.5s`, into nanoseconds.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<i64> {
     let (sign, mut rest) = match text.strip_prefix('-') {
@@ -269,12 +270,12 @@ pub fn parse_duration(text: &str) -> Option<i64> {
 }
 
 impl Time {
-    /// What a calendar and a clock show at its place.
+    /// The time in its time zone.
     pub(crate) fn zoned(&self) -> jiff::Zoned {
         self.at.to_zoned(self.zone.clone())
     }
 
-    /// The moment as JSON has it.
+    /// Formats the time as RFC 3339.
     pub(crate) fn rfc3339(&self) -> String {
         strftime::rfc3339(self)
     }
@@ -285,14 +286,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_z_at_the_end_of_a_format_is_utc() {
+    fn trailing_z_in_format_means_utc() {
         assert!(tells_utc("%Y-%m-%dT%H:%M:%SZ"));
         assert!(!tells_utc("%Y-%m-%d %H:%M:%S %Z"));
         assert!(!tells_utc("%Y-%m-%dT%H:%M:%S%z"));
     }
 
     #[test]
-    fn durations_are_those_of_go() {
+    fn durations_match_go() {
         for (text, expected) in [
             ("0", Some(0)),
             ("1h15m30.5s", Some(4_530_500_000_000)),

@@ -1,4 +1,4 @@
-//! XML: as maps, and changed in place by XPath.
+//! Converts XML to maps, and edits it using XPath.
 
 mod document;
 mod maps;
@@ -76,7 +76,7 @@ pub(super) const TABLE: &[Function] = &[
             }
             let mut document = document(inputs)?;
             let inserted = Document::new(&inputs.text(2)?).map_err(Failure::new)?;
-            // Each node is there once: the first place gets them.
+            // The inserted nodes can have only one parent, so only the first match receives them.
             let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
             match places.next() {
                 Some(Found::Node(node)) if document.node(node).can_hold() => {
@@ -128,7 +128,7 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "/")),
 ];
 
-/// Reads the second argument, or `default` if it is not given.
+/// Compiles the XPath argument, or `default` if it is absent.
 fn read_path(arguments: &mut [Argument], default: &str) -> Result<(), String> {
     let given = written_text(arguments, 1).filter(|path| !path.is_empty());
     arguments[1] = Argument::ready(XPath::new(given.unwrap_or(default))?);
@@ -140,7 +140,7 @@ fn document(inputs: Inputs<'_>) -> Result<Document, Failure> {
     document.map_err(|error| Failure::new(format!("parse xml: {error}")))
 }
 
-/// Makes elements of the texts that stand beside others.
+/// Wraps each text node that has siblings in an element.
 fn wrap_texts(document: &mut Document, top: usize, name: &str) {
     let mut open = vec![top];
     while let Some(node) = open.pop() {

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Expressions as the parser makes them.
+/// Generates syntax trees that the parser could produce.
 fn expressions() -> BoxedStrategy<Expression> {
     let name = || "[a-z][a-z0-9_]{0,6}".prop_filter("no keyword", |name| !is_keyword(name));
     let text = || "[a-zé\"\\\\\n\t\u{1}]{0,6}";
@@ -76,17 +76,17 @@ fn is_keyword(name: &str) -> bool {
 
 proptest! {
     #[test]
-    fn what_is_printed_is_read_back(tree in expressions()) {
+    fn printed_expressions_parse_back(tree in expressions()) {
         let text = tree.to_string();
         match expression(&text) {
-            // A chain within the first part of a chain is the same chain.
+            // Compare the text, because a chain nested at the start of a chain is flattened.
             Ok(read) => prop_assert_eq!(read.to_string(), text),
             Err(error) => prop_assert!(error.message.contains("nested"), "{}: {}", text, error),
         }
     }
 
     #[test]
-    fn any_text_is_read_or_has_an_error_in_it(text in "[-a-zA-Z0-9(){}\\[\\]=!<>+*/.,:\"\\\\ _é]{0,40}") {
+    fn errors_stay_within_the_input(text in "[-a-zA-Z0-9(){}\\[\\]=!<>+*/.,:\"\\\\ _é]{0,40}") {
         for result in [statement(&text).map(drop), expression(&text).map(drop)] {
             if let Err(error) = result {
                 prop_assert!(error.offset <= text.len());
@@ -97,7 +97,7 @@ proptest! {
 }
 
 #[test]
-fn operators_bind_as_they_should() {
+fn operator_precedence() {
     for (text, expected) in [
         (
             "a == 1 and b == 2 or not c == 3",
@@ -121,7 +121,7 @@ fn operators_bind_as_they_should() {
 }
 
 #[test]
-fn errors_name_their_place() {
+fn errors_report_their_offset() {
     for (text, offset, message) in [
         ("set(a, 1) wher true", 10, "expected the end, found `wher`"),
         ("set(a, 1", 8, "expected `,` or `)`, found the end"),

@@ -1,4 +1,4 @@
-//! Parts of values, picked by what stands in brackets.
+//! Indexing of maps, lists and bytes.
 
 use std::borrow::Cow;
 
@@ -7,14 +7,14 @@ use crate::eval::Scope;
 use crate::value::Map;
 use crate::{Failure, Value};
 
-/// A key that is known.
+/// An evaluated key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Picked<'v> {
     Text(Cow<'v, str>),
     Index(i64),
 }
 
-/// The most entries that a list gets when a value is put behind its end.
+/// Maximum length of a list that is created by assigning to an index.
 const LIST_FILLED_MAX: i64 = 10_000;
 
 impl Key {
@@ -35,18 +35,18 @@ impl Key {
         })
     }
 
-    /// The key as that of a map.
+    /// Evaluates the key as a map key.
     pub(crate) fn name<'v>(&'v self, scope: Scope<'v>) -> Result<Cow<'v, str>, Failure> {
         match self.picked(scope)? {
             Picked::Text(text) => Ok(text),
             Picked::Index(index) => Err(Failure::new(format!(
-                "cannot get map value: {index} is no string"
+                "cannot get map value: key {index} is not a string"
             ))),
         }
     }
 }
 
-/// What the Collector calls the type of an attribute's value.
+/// The Collector's name for the type of an attribute value.
 pub(super) fn value_type(value: &Value<'_>) -> &'static str {
     match value {
         Value::Nil => "Empty",
@@ -66,7 +66,7 @@ fn index_of(index: i64, length: usize) -> Result<usize, Failure> {
     found.ok_or_else(|| Failure::new(format!("index {index} out of bounds")))
 }
 
-/// Picks a part of a value. What is not in a map is nothing, or an error if `is_strict`.
+/// Indexes a value. A missing map key yields nil, or an error if `is_strict`.
 pub(crate) fn pick<'v>(
     mut value: Value<'v>,
     keys: &'v [Key],
@@ -105,7 +105,7 @@ fn cannot(value: &Value<'_>, key: &Picked<'_>) -> Failure {
     Failure::new(format!("type {value} does not support {kind} indexing"))
 }
 
-/// Puts a value into a part of another one. Maps and lists that are not there are made.
+/// Assigns to a nested element, creating missing maps and lists.
 pub(crate) fn put(
     mut value: &mut Value<'static>,
     keys: &[Picked<'_>],
@@ -128,7 +128,7 @@ pub(crate) fn put(
                 if map.get(key).is_none() {
                     map.set(key.clone().into_owned(), Value::Nil);
                 }
-                // It is there now.
+                // The key exists now.
                 match map.get_mut(key) {
                     Some(value) => value,
                     None => return Ok(()),

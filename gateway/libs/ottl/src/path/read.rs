@@ -1,4 +1,4 @@
-//! What a path gives.
+//! Reads the value of a path.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use crate::eval::Scope;
 use crate::record::Record;
 use crate::value::{Id, Map, Time, Value};
 
-/// The kinds of spans by their numbers, as `kind.string` and `kind.deprecated_string` have them.
+/// Span kinds by number, as `kind.string` and `kind.deprecated_string` spell them.
 pub(super) const KINDS: [(&str, &str); 6] = [
     ("Unspecified", "SPAN_KIND_UNSPECIFIED"),
     ("Internal", "SPAN_KIND_INTERNAL"),
@@ -22,7 +22,7 @@ pub(super) const KINDS: [(&str, &str); 6] = [
 ];
 
 impl Path {
-    /// The present value.
+    /// Reads the current value.
     pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, Failure> {
         let context = scope.context;
         let record = context.frame(self.place.frame);
@@ -138,12 +138,12 @@ impl Place {
     }
 }
 
-/// The bytes of an id; one of another length is none.
+/// An ID of the wrong length reads as all zeros.
 fn id<const N: usize>(bytes: &[u8]) -> [u8; N] {
     bytes.try_into().unwrap_or([0; N])
 }
 
-/// Bytes in hexadecimal digits.
+/// Encodes bytes as hexadecimal.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
@@ -185,7 +185,7 @@ pub(super) const fn points_name(kind: MetricKind) -> &'static str {
     }
 }
 
-/// The number that a field has in data points of a kind; none if they do not have it.
+/// The number of a field in data points of this metric type, if they have it.
 pub(super) const fn point_field(kind: MetricKind, field: PointField) -> Option<u32> {
     use MetricKind::{ExponentialHistogram, Gauge, Histogram, Sum, Summary};
     Some(match (field, kind) {
@@ -259,12 +259,12 @@ fn read_point<'v>(record: &'v Record<'_>, kind: MetricKind, field: PointField) -
     }
 }
 
-/// The number that protobuf's `sint32` stands for.
+/// Decodes a protobuf `sint32`.
 const fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 
-/// The numbers of a repeated field with eight bytes each, packed or not.
+/// The values of a repeated 64-bit field, packed or not.
 fn fixed(record: &Record<'_>, number: u32) -> impl Iterator<Item = u64> {
     let fields = record.fields().filter(move |field| field.number == number);
     fields.flat_map(|field| match field.value {

@@ -1,4 +1,4 @@
-//! From a path as it is written to its place.
+//! Resolves path names to fields.
 
 use super::{Form, Place, table};
 use crate::Error;
@@ -6,20 +6,20 @@ use crate::context::Level;
 use crate::error::nearest;
 use crate::tree::Segment;
 
-/// How paths are written.
+/// Whether paths need a context prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Names {
-    /// With the name of a context in front, as where the context is found out.
+    /// The prefix is required, because the context is inferred from it.
     Full,
-    /// With or without it.
+    /// The prefix is optional.
     Short,
 }
 
-/// What an old name of a scope is.
+/// The former name of the scope context.
 const OLD_SCOPE: &str = "instrumentation_scope";
 const CLIENT: &str = "otelcol";
 
-/// The contexts that paths of `level` may lead to, its own first.
+/// The contexts that paths in `level` can refer to, starting with `level` itself.
 pub(crate) const fn reach(level: Level) -> &'static [Level] {
     use Level::{DataPoint, Exemplar, Log, Metric, Resource, Scope, Span, SpanEvent};
     match level {
@@ -34,7 +34,7 @@ pub(crate) const fn reach(level: Level) -> &'static [Level] {
     }
 }
 
-/// The context that a name stands for.
+/// Looks up a context by name.
 pub(crate) fn level_of(name: &str) -> Option<Level> {
     match name {
         OLD_SCOPE => Some(Level::Scope),
@@ -42,7 +42,7 @@ pub(crate) fn level_of(name: &str) -> Option<Level> {
     }
 }
 
-/// Finds the place of a path in statements about `level`, which stands at `at`.
+/// Resolves a path in the context `level`. `at` is its offset, for errors.
 pub(crate) fn resolve(
     level: Level,
     names: Names,
@@ -63,7 +63,7 @@ pub(crate) fn resolve(
             .map(|level| format!("{}.{}", level.name(), whole()));
         let examples: Vec<String> = examples.collect();
         let message = format!(
-            "the path {} does not begin with a context, as {}",
+            "the path {} must start with a context, such as {}",
             whole(),
             examples.join(" or ")
         );
@@ -72,7 +72,7 @@ pub(crate) fn resolve(
     if let Some(named) = named.filter(|named| !reach(level).contains(named)) {
         let names: Vec<&str> = reach(level).iter().map(|level| level.name()).collect();
         let message = format!(
-            "statements about a {} have no {}, but {}",
+            "the {} context cannot access {}; it can access {}",
             level.name(),
             named.name(),
             names.join(", ")
@@ -86,7 +86,7 @@ pub(crate) fn resolve(
     if name == table::CACHE.0 && !is_client {
         if target != level {
             let own = level.name();
-            let message = format!("each context has its own cache, here it is {own}.cache");
+            let message = format!("each context has its own cache; use {own}.cache");
             return Err(Error::new(at, message));
         }
         return with_keys(at, rest, table::CACHE.1);
@@ -111,7 +111,7 @@ pub(crate) fn resolve(
     Err(Error::new(at, message))
 }
 
-/// The place, if all keys stand where it takes them.
+/// Checks that keys appear only where the path can be indexed.
 fn with_keys(at: usize, segments: &[Segment], place: Place) -> Result<Place, Error> {
     let Some((last, before)) = segments.split_last() else {
         return Ok(place);
@@ -121,7 +121,7 @@ fn with_keys(at: usize, segments: &[Segment], place: Place) -> Result<Place, Err
     let wrong = wrong.or((!place.form.takes_keys() && !takes(&last)).then_some(last));
     if let Some(segment) = wrong {
         let at = segment.keys.first().map_or(at, |key| key.at);
-        let message = format!("{} has no parts to pick one of", segment.name);
+        let message = format!("{} cannot be indexed", segment.name);
         return Err(Error::new(at, message));
     }
     if place.form == Form::TraceState && last.keys.len() > 1 {

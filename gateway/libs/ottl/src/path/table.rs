@@ -1,9 +1,9 @@
-//! The paths of each context: names, fields and forms.
+//! The paths of each context.
 
 use super::{Form, Place, PointField};
 use crate::context::{Frame, Level};
 
-/// A path behind the name of its context.
+/// A path without its context prefix, and its field.
 pub(super) type Row = (&'static str, Place);
 
 const fn row(name: &'static str, frame: Frame, number: u32, form: Form) -> Row {
@@ -154,7 +154,7 @@ const DATA_POINT: &[Row] = &[
     point("quantile_values", PointField::QuantileValues),
 ];
 
-/// What statements call a field of data points.
+/// The OTTL name of a data point field.
 pub(super) fn point_name(field: PointField) -> &'static str {
     let mut rows = DATA_POINT.iter();
     let found = rows.find(|(_, place)| place.form == Form::Point(field));
@@ -173,7 +173,7 @@ const EXEMPLAR: &[Row] = &[
     row("filtered_attributes", Frame::Exemplar, 7, Form::Attributes),
 ];
 
-/// The paths behind `otelcol`: where a request comes from.
+/// The `otelcol` paths, which describe the client.
 pub(super) const CLIENT: &[Row] = &[
     row("client.addr", Frame::Item, 0, Form::ClientAddress),
     row("client.metadata", Frame::Item, 0, Form::ClientMetadata),
@@ -181,7 +181,7 @@ pub(super) const CLIENT: &[Row] = &[
     row("grpc.metadata", Frame::Item, 0, Form::ClientMetadata),
 ];
 
-/// What each context remembers between the statements for one item.
+/// Temporary storage shared by the statements that run on one item.
 pub(super) const CACHE: Row = row("cache", Frame::Item, 0, Form::Cache);
 
 #[cfg(test)]

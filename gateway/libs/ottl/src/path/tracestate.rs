@@ -7,10 +7,10 @@ pub(super) fn get<'s>(state: &'s str, key: &str) -> Option<&'s str> {
         .map(|(_, value)| value)
 }
 
-/// The state with another value for a key, which comes first as the newest. None if one of the two is
-/// not allowed in a trace state.
+/// Sets a key and moves it to the front, as the specification requires. Returns `None` if the key
+/// or value is invalid.
 pub(super) fn insert(state: &str, key: &str, value: &str) -> Option<String> {
-    /// The most entries of a trace state.
+    /// Maximum number of entries.
     const ENTRIES_MAX: usize = 32;
     let is_key =
         |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-' | b'*' | b'/' | b'@');
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_read_and_set() {
+    fn keys_are_read_and_set() {
         assert_eq!(get("a=1, b=2", "b"), Some("2"));
         assert_eq!(get("a=1", "b"), None);
         assert_eq!(insert("a=1,b=2", "b", "3").as_deref(), Some("b=3,a=1"));

@@ -1,4 +1,4 @@
-//! Giving a path another value.
+//! Assigns values to paths.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,7 @@ impl Path {
     /// Sets the value.
     ///
     /// # Errors
-    /// If the path has no values of this kind, or cannot be set.
+    /// Fails if the value has the wrong type or the path is read-only.
     pub(crate) fn set(&self, context: &mut Context<'_>, value: &Value<'_>) -> Result<(), Failure> {
         let place = &self.place;
         let Some((first, rest)) = self.keys.split_first() else {
@@ -88,8 +88,8 @@ impl Path {
 }
 
 impl Path {
-    /// Sets the value to that of another path without decoding it. Whether that could be done: both must be
-    /// attributes or bodies, and the other one must have a value.
+    /// Copies the value of `from` without decoding it. Returns false, and does nothing, unless both
+    /// paths are attributes or bodies and `from` has a value.
     pub(crate) fn copy(&self, from: &Self, context: &mut Context<'_>) -> bool {
         let places = (from.encoded_place(context), self.encoded_place(context));
         let (Some((source, source_key)), Some((number, key))) = places else {
@@ -121,7 +121,7 @@ impl Path {
         true
     }
 
-    /// The key, if it is an attribute whose key is written down.
+    /// The key, if the path is an attribute with a literal key.
     pub(crate) fn attribute_key(&self) -> Option<&str> {
         match (self.place.form, &*self.keys) {
             (Form::Attributes | Form::Point(PointField::Attributes), [Key::Text(key)]) => Some(key),
@@ -129,7 +129,7 @@ impl Path {
         }
     }
 
-    /// Sets the attribute that it leads to.
+    /// Sets the attribute at this path from its pre-encoded form.
     pub(crate) fn set_entry(
         &self,
         context: &mut Context<'_>,
@@ -143,7 +143,8 @@ impl Path {
         Ok(())
     }
 
-    /// The field of a message in which the value is as it is encoded, and its key among attributes.
+    /// The field number, and the attribute key if any, under which the value is stored as an
+    /// `AnyValue`.
     fn encoded_place(&self, context: &Context<'_>) -> Option<(u32, Option<&str>)> {
         match (self.place.form, &*self.keys) {
             (Form::Body, []) => Some((self.place.number, None)),
@@ -162,7 +163,7 @@ impl Place {
         match self.form {
             Form::Text | Form::TraceState => record.set_text(number, text(value)?),
             Form::Count => record.set_varint(number, (int(value)? as u32).into()),
-            // A negative number takes ten bytes, as protobuf has it.
+            // Protobuf sign-extends negative enum values to ten bytes.
             Form::Enum => record.set_varint(number, i64::from(int(value)? as i32) as u64),
             Form::Flags => {
                 let flags = int(value)?;
@@ -271,7 +272,7 @@ impl Place {
                 };
             }
             Form::ClientAddress | Form::ClientMetadata | Form::ClientAuth => {
-                let message = "what a client has sent is read-only and cannot be modified";
+                let message = "client information is read-only and cannot be modified";
                 return Err(Failure::new(message));
             }
         }
@@ -303,7 +304,7 @@ fn text<'v>(value: &'v Value<'_>) -> Result<&'v str, Failure> {
     }
 }
 
-/// An id of zeros is none.
+/// An all-zero ID clears the field.
 fn set_id(record: &mut Record<'_>, number: u32, id: &[u8]) {
     let is_empty = id.iter().all(|byte| *byte == 0);
     record.set_bytes(number, if is_empty { &[] } else { id });
@@ -348,7 +349,7 @@ fn set_messages(
     Ok(())
 }
 
-/// Changes a message within the record.
+/// Edits a nested message.
 fn change(record: &mut Record<'_>, number: u32, change: impl FnOnce(&mut Record<'_>)) {
     let mut inner = Record::new(Cow::Owned(record.bytes(number).to_vec()));
     change(&mut inner);
@@ -358,7 +359,7 @@ fn change(record: &mut Record<'_>, number: u32, change: impl FnOnce(&mut Record<
     }
 }
 
-/// Sets one of two fields of which only one can be there, even to 0.
+/// Sets one member of a `oneof`, even to 0, and clears the other.
 fn set_either(record: &mut Record<'_>, (set, cleared): (u32, u32), bits: u64) {
     record.set(cleared, |_| {});
     record.set(set, |out| write::fixed64(out, set, bits));
@@ -373,7 +374,7 @@ fn write_point(
     let number = point_field(kind, field).ok_or_else(|| {
         let kind = points_name(kind).trim_end_matches("Slice");
         let name = table::point_name(field);
-        Failure::new(format!("{name} cannot be set: a {kind} has none"))
+        Failure::new(format!("{name} cannot be set: a {kind} has no such field"))
     })?;
     match field {
         PointField::Attributes => set_attributes(record, number, value)?,
@@ -384,7 +385,7 @@ fn write_point(
         PointField::Count | PointField::ZeroCount => {
             record.set_fixed64(number, int(value)? as u64);
         }
-        // A sum of 0 differs from none.
+        // A sum of 0 differs from an absent sum.
         PointField::Sum => {
             let bits = double(value)?.to_bits();
             record.set(number, |out| write::fixed64(out, number, bits));
@@ -442,7 +443,7 @@ fn set_packed(record: &mut Record<'_>, number: u32, values: impl Iterator<Item =
     record.set_bytes(number, &packed);
 }
 
-/// Protobuf's `sint32`.
+/// Encodes a protobuf `sint32`.
 const fn zigzag(value: i64) -> u64 {
     let value = value as i32;
     ((value << 1) ^ (value >> 31)) as u32 as u64

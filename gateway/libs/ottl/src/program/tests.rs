@@ -31,7 +31,7 @@ fn statements(signal: Signal, level: Level, texts: &[&str]) -> Statements {
     read.unwrap_or_else(|wrong| panic!("{wrong:?}"))
 }
 
-/// What becomes of a request.
+/// Applies statements and returns the resulting request.
 fn applied(statements: &Statements, body: &[u8]) -> Vec<u8> {
     let changed = statements.apply(body, &Client::default(), &mut |_, _| {});
     changed.unwrap().unwrap_or_else(|| body.to_vec())
@@ -184,7 +184,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn what_changes_nothing_gives_back_the_same_bytes(logs in logs(), spans in spans()) {
+    fn no_op_statements_preserve_bytes(logs in logs(), spans in spans()) {
         let body = logs.encode_to_vec();
         for text in [
             "set(body, body)",
@@ -212,7 +212,7 @@ proptest! {
     }
 
     #[test]
-    fn only_what_is_named_changes(mut logs in logs()) {
+    fn only_targeted_fields_change(mut logs in logs()) {
         let texts = [
             "set(attributes[\"new\"], severity_number) where severity_number > 9",
             "delete_key(attributes, \"a\")",
@@ -244,8 +244,8 @@ proptest! {
     }
 
     #[test]
-    fn items_change_what_they_are_in(mut logs in logs()) {
-        // So long that lengths get another digit.
+    fn items_can_modify_resource_and_scope(mut logs in logs()) {
+        // Long enough to make length prefixes grow.
         let long = "x".repeat(200);
         let texts = [
             "set(attributes[\"new\"], attributes[\"a\"])",
@@ -280,7 +280,7 @@ proptest! {
     }
 
     #[test]
-    fn a_filter_leaves_what_meets_no_condition(mut logs in logs()) {
+    fn filter_keeps_items_that_do_not_match(mut logs in logs()) {
         let texts = ["severity_number > 12", "severity_text == \"A\""];
         let conditions = Conditions::new(Signal::Logs, Level::Log, &texts, compile).unwrap();
         let filter = Filter::new(Signal::Logs, ErrorMode::Propagate, vec![conditions]);
@@ -339,7 +339,7 @@ fn after(level: Level, text: &str, names: &[&str]) -> Vec<Metric> {
 }
 
 #[test]
-fn metrics_and_their_points_change() {
+fn metrics_and_data_points_are_edited() {
     let found = after(
         Level::Metric,
         "set(name, \"z\") where name == \"a\"",
@@ -368,7 +368,7 @@ fn metrics_and_their_points_change() {
     );
     assert!(matches!(&found[1].data, Some(Data::Gauge(_))));
 
-    // A copy is a metric of its own, which later statements see.
+    // A copy is a separate metric, which statements also run on.
     let found = after(
         Level::Metric,
         "copy_metric(name=\"c\") where name == \"a\"",
@@ -379,7 +379,7 @@ fn metrics_and_their_points_change() {
 }
 
 #[test]
-fn paths_say_what_statements_are_about() {
+fn context_is_inferred_from_paths() {
     for (signal, texts, expected) in [
         (Signal::Logs, vec!["set(log.body, 1)"], Ok(Level::Log)),
         (
@@ -418,7 +418,7 @@ fn paths_say_what_statements_are_about() {
 }
 
 #[test]
-fn all_that_is_wrong_is_said_at_its_place() {
+fn all_errors_are_reported_with_offsets() {
     let texts = [
         "set(bdy, 1)",
         "set(body, 1)",
@@ -445,7 +445,7 @@ fn all_that_is_wrong_is_said_at_its_place() {
 }
 
 #[test]
-fn failures_are_passed_over_or_not() {
+fn error_mode_controls_error_handling() {
     let body = ExportLogsServiceRequest {
         resource_logs: vec![ResourceLogs {
             scope_logs: vec![ScopeLogs {

@@ -1,11 +1,10 @@
-//! The names that months, days and halves of a day have in the languages of the Unicode Common Locale Data
-//! Repository.
+//! Localized names of months, weekdays and AM/PM, from the Unicode Common Locale Data Repository.
 
 use std::{collections::HashMap, sync::LazyLock};
 
 use super::Part;
 
-/// A locale's names: columns with a tab between them, and in each of them names with a bar between them.
+/// The names of one locale: tab-separated columns of pipe-separated names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Locale(&'static str);
 
@@ -17,12 +16,13 @@ static LOCALES: LazyLock<HashMap<&str, Locale>> = LazyLock::new(|| {
 });
 
 impl Locale {
-    /// That of a tag such as `de` or `de-AT`. A region without names of its own has those of its language.
+    /// Looks up a language tag such as `de` or `de-AT`. A region without its own names falls back
+    /// to its language.
     ///
     /// # Errors
-    /// When the language is unknown.
+    /// Fails if the language is unknown.
     pub(crate) fn new(tag: &str) -> Result<Self, String> {
-        // Asked for each item, and nearly always there as it is written.
+        // Fast path: this runs for each item, and the tag almost always matches exactly.
         if let Some(found) = LOCALES.get(tag) {
             return Ok(*found);
         }
@@ -41,8 +41,8 @@ impl Locale {
         }
     }
 
-    /// The place and length of the name that `text` begins with, if `part` is one that locales have names
-    /// for. None if the text does not fit.
+    /// Returns the index and length of the name that `text` starts with. Returns `Some(None)` if
+    /// `part` is not localized, and `None` if no name matches.
     pub(super) fn find(self, part: Part, text: &str) -> Option<Option<(usize, usize)>> {
         let column = match part {
             Part::MonthName { is_short } => usize::from(is_short),
@@ -55,7 +55,7 @@ impl Locale {
             let begin = text.get(..name.len());
             begin.is_some_and(|begin| begin.to_lowercase() == name.to_lowercase())
         });
-        // One can be the beginning of another.
+        // One name can be a prefix of another.
         let longest = fitting.max_by_key(|(_, name)| name.len())?;
         Some(Some((longest.0, longest.1.len())))
     }
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn regions_have_the_names_of_their_language() {
+    fn regions_fall_back_to_their_language() {
         assert_eq!(Locale::new("de-DE"), Locale::new("de"));
         assert_ne!(Locale::new("de-AT"), Locale::new("de"));
         assert_eq!(Locale::new("pt_BR"), Locale::new("pt"));

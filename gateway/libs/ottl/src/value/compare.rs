@@ -1,12 +1,12 @@
-//! Which value is the same as another one, or less than it.
+//! Equality and ordering of values.
 
 use std::cmp::Ordering;
 
 use super::{Map, Value};
 use crate::tree::Comparison;
 
-/// Compares two values. Those of different kinds differ, and neither is the lesser one; only whole
-/// numbers and others are one kind.
+/// Compares two values. Values of different types are unequal and unordered, except for integers
+/// and doubles.
 pub(crate) fn compare(left: &Value<'_>, how: Comparison, right: &Value<'_>) -> bool {
     let order = match (left, right) {
         (Value::Nil, Value::Nil) => Some(Ordering::Equal),
@@ -19,7 +19,7 @@ pub(crate) fn compare(left: &Value<'_>, how: Comparison, right: &Value<'_>) -> b
         (Value::Bytes(left), Value::Bytes(right)) => Some(left.cmp(right)),
         (Value::Time(left), Value::Time(right)) => Some(left.at.cmp(&right.at)),
         (Value::Duration(left), Value::Duration(right)) => Some(left.cmp(right)),
-        // All others are the same or not.
+        // The remaining types support only equality.
         _ => {
             return match how {
                 Comparison::Equal => is_same(left, right),
@@ -38,7 +38,7 @@ pub(crate) fn compare(left: &Value<'_>, how: Comparison, right: &Value<'_>) -> b
     }
 }
 
-/// Whether two values have the same kind and content. The order in a map does not count.
+/// Whether two values have the same type and content, ignoring the order of map entries.
 fn is_same(left: &Value<'_>, right: &Value<'_>) -> bool {
     match (left, right) {
         (Value::Nil, Value::Nil) => true,
@@ -77,7 +77,7 @@ mod tests {
     use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
 
     #[test]
-    fn kinds_are_compared_as_in_go() {
+    fn comparisons_follow_go() {
         let one = || Value::Int(1);
         let list = |values: &[i64]| Value::from(values.to_vec());
         let table: [(Value<'_>, Value<'_>, &[Comparison]); 14] = [

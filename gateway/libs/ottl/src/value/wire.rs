@@ -1,4 +1,4 @@
-//! Values on the wire, where they are `AnyValue`s, and as texts.
+//! Converts values to and from encoded `AnyValue` messages, and to strings.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use super::{Map, Value};
 use crate::Failure;
 
 impl<'v> Value<'v> {
-    /// Reads an encoded `AnyValue`.
+    /// Decodes an `AnyValue`.
     pub(crate) fn decode(bytes: &'v [u8]) -> Self {
         Self::from(AttributeValue::new(bytes))
     }
@@ -16,7 +16,7 @@ impl<'v> Value<'v> {
     /// Appends the value as an `AnyValue`.
     ///
     /// # Errors
-    /// When attributes have no such values.
+    /// Fails if `AnyValue` cannot represent the type.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Failure> {
         match self {
             Self::Nil => {}
@@ -42,22 +42,22 @@ impl<'v> Value<'v> {
             Self::Time(_) | Self::Duration(_) | Self::Id(_) | Self::Messages(..) => {
                 let kind = self.type_name();
                 return Err(Failure::new(format!(
-                    "a value of type {kind} cannot be stored, convert it first"
+                    "a value of type {kind} cannot be stored; convert it first"
                 )));
             }
         }
         Ok(())
     }
 
-    /// The value as an `AnyValue`.
+    /// Encodes the value as an `AnyValue`.
     pub(crate) fn encoded(&self) -> Result<Vec<u8>, Failure> {
         let mut out = Vec::new();
         self.encode(&mut out)?;
         Ok(out)
     }
 
-    /// The value as the Collector shows attributes: what has parts is JSON, bytes are in base64, and
-    /// nothing is an empty text.
+    /// Formats the value as the Collector formats attributes: lists and maps as JSON, bytes as
+    /// base64, and nil as an empty string.
     pub(crate) fn shown(&self) -> Result<Cow<'_, str>, Failure> {
         Ok(match self {
             Self::Text(text) => Cow::Borrowed(text),
@@ -84,7 +84,7 @@ impl<'v> From<AttributeValue<'v>> for Value<'v> {
     }
 }
 
-/// What stands in front of the key and the value of a `KeyValue`: the numbers 1 and 2 of fields with a length.
+/// The tags of the key and value fields of a `KeyValue`.
 pub(crate) const KEY: u8 = 0x0a;
 pub(crate) const VALUE: u8 = 0x12;
 
@@ -94,10 +94,10 @@ pub(crate) fn write_attribute(out: &mut Vec<u8>, number: u32, key: &str, value: 
     out.extend_from_slice(value);
 }
 
-/// Appends all of a `KeyValue` but the bytes of its value.
+/// Appends a `KeyValue` up to, but not including, the bytes of its value.
 pub(crate) fn write_key(out: &mut Vec<u8>, number: u32, key: &str, value: usize) {
     let field = |length: usize| 1 + write::number_len(length as u64) + length;
-    // Its fields are below 16, so that their keys take one byte.
+    // The inner field numbers are below 16, so each tag takes one byte.
     let length = field(key.len()) + field(value);
     out.reserve(length + 8);
     if number < 16 && length < 0x80 {

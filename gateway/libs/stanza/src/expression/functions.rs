@@ -1,4 +1,4 @@
-//! What expressions can call.
+//! The built-in functions of expressions.
 
 use std::borrow::Cow;
 
@@ -11,11 +11,10 @@ use super::{
 };
 use crate::Value;
 
-/// A function.
 #[derive(Debug)]
 pub(super) struct Function {
     pub(super) name: &'static str,
-    /// The fewest and the most arguments.
+    /// The minimum and maximum number of arguments.
     pub(super) arguments: (usize, usize),
     pub(super) run: fn(&[Cow<'_, Value>]) -> Result<Value, String>,
 }
@@ -61,7 +60,9 @@ static FUNCTIONS: &[Function] = &[
     function("float", (1, 1), |values| match &*values[0] {
         Value::String(text) => {
             let number: Result<f64, _> = text.parse();
-            Ok(number.map_err(|_| format!("{text:?} is no number"))?.into())
+            Ok(number
+                .map_err(|_| format!("{text:?} is not a number"))?
+                .into())
         }
         value => Ok(number(value)?.into()),
     }),
@@ -90,7 +91,7 @@ static FUNCTIONS: &[Function] = &[
         Value::String(text) => {
             let number: Result<i64, _> = text.parse();
             Ok(number
-                .map_err(|_| format!("{text:?} is no whole number"))?
+                .map_err(|_| format!("{text:?} is not an integer"))?
                 .into())
         }
         value => Ok((number(value)? as i64).into()),
@@ -102,7 +103,7 @@ static FUNCTIONS: &[Function] = &[
     }),
     function("keys", (1, 1), |values| match &*values[0] {
         Value::Object(entries) => Ok(entries.keys().cloned().collect::<Vec<_>>().into()),
-        other => Err(format!("{other} has no keys")),
+        other => Err(format!("expected a map, got {other}")),
     }),
     function("last", (1, 1), |values| {
         Ok(list(&values[0])?.last().cloned().unwrap_or_default())
@@ -125,11 +126,11 @@ static FUNCTIONS: &[Function] = &[
     function("min", (1, 64), |values| extreme(values, true)),
     function("repeat", (2, 2), |values| {
         let (text, count) = (text(&values[0])?, int(&values[1])?);
-        let count = usize::try_from(count).map_err(|_| "the number is below zero")?;
+        let count = usize::try_from(count).map_err(|_| "the count must not be negative")?;
         match text.len().saturating_mul(count) <= REPEATED_BYTES_MAX {
             true => Ok(text.repeat(count).into()),
             false => Err(format!(
-                "it would have more than {REPEATED_BYTES_MAX} bytes"
+                "the result would exceed {REPEATED_BYTES_MAX} bytes"
             )),
         }
     }),
@@ -148,7 +149,7 @@ static FUNCTIONS: &[Function] = &[
         Ok(match &*values[0] {
             Value::String(text) => text.clone(),
             Value::Null => "<nil>".to_owned(),
-            // A whole one is written as one.
+            // Format an integral float without a fraction.
             Value::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
                 Some(double) => double.to_string(),
                 None => number.to_string(),
@@ -199,17 +200,17 @@ static FUNCTIONS: &[Function] = &[
     }),
     function("values", (1, 1), |values| match &*values[0] {
         Value::Object(entries) => Ok(entries.values().cloned().collect::<Vec<_>>().into()),
-        other => Err(format!("{other} has no keys")),
+        other => Err(format!("expected a map, got {other}")),
     }),
 ];
 
-/// Bytes of a text that is repeated.
+/// Maximum length of the result of `repeat`.
 const REPEATED_BYTES_MAX: usize = 1 << 20;
 
-/// The function with this name.
+/// Looks up a function by name.
 ///
 /// # Errors
-/// If there is none.
+/// Fails if there is no such function.
 pub(super) fn find(name: &str) -> Result<&'static Function, String> {
     let all = || {
         FUNCTIONS
@@ -221,7 +222,10 @@ pub(super) fn find(name: &str) -> Result<&'static Function, String> {
     found.ok_or_else(|| {
         let names = all().map(|function| function.name);
         let names: Vec<&str> = names.chain(PREDICATES.map(|(name, _)| name)).collect();
-        format!("there is no function {name}, only {}", names.join(", "))
+        format!(
+            "unknown function {name}: expected one of {}",
+            names.join(", ")
+        )
     })
 }
 
@@ -279,7 +283,7 @@ fn trimmed(
     })
 }
 
-/// The least or greatest of some numbers, or of those in a list.
+/// The minimum or maximum of numbers and arrays of numbers.
 fn extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, String> {
     let mut all = Vec::new();
     for value in values {
@@ -299,5 +303,7 @@ fn extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, String> {
             found = Some(value);
         }
     }
-    found.cloned().ok_or_else(|| "the list is empty".to_owned())
+    found
+        .cloned()
+        .ok_or_else(|| "the array is empty".to_owned())
 }

@@ -1,6 +1,5 @@
-//! The words of an expression.
+//! The lexer for expressions.
 
-/// A word.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
     Name(String),
@@ -10,17 +9,17 @@ pub(super) enum Token {
     Sign(&'static str),
 }
 
-/// Longer signs before their beginnings.
+/// Longer operators precede their prefixes.
 const SIGNS: [&str; 35] = [
     "#index", "#acc", "?.", "??", "..", "**", "==", "!=", "<=", ">=", "&&", "||", "(", ")", "[",
     "]", "{", "}", ",", ".", ":", "?", "+", "-", "*", "/", "%", "^", "<", ">", "!", "|", "#", ";",
     "=",
 ];
 
-/// Takes a text apart.
+/// Splits an expression into tokens.
 ///
 /// # Errors
-/// What cannot be a word.
+/// Fails on an invalid character or literal.
 pub(super) fn tokens(source: &str) -> Result<Vec<Token>, String> {
     let mut tokens = Vec::new();
     let mut rest = source;
@@ -44,7 +43,7 @@ pub(super) fn tokens(source: &str) -> Result<Vec<Token>, String> {
             first if first.is_alphabetic() => name(rest),
             _ => {
                 let sign = SIGNS.iter().find(|sign| rest.starts_with(**sign));
-                let sign = sign.ok_or_else(|| format!("{first:?} has no meaning there"))?;
+                let sign = sign.ok_or_else(|| format!("unexpected character {first:?}"))?;
                 (Token::Sign(sign), sign.len())
             }
         };
@@ -60,7 +59,7 @@ fn name(text: &str) -> (Token, usize) {
 }
 
 fn number(text: &str) -> Result<(Token, usize), String> {
-    let wrong = |text: &str| format!("{text:?} is no number");
+    let wrong = |text: &str| format!("{text:?} is not a number");
     for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
         let Some(digits) = text.strip_prefix(prefix) else {
             continue;
@@ -76,7 +75,7 @@ fn number(text: &str) -> Result<(Token, usize), String> {
         let next = bytes.get(length + 1).copied().unwrap_or_default();
         let is_part = match byte {
             b'0'..=b'9' | b'_' => true,
-            // Two points are a range.
+            // Two dots are the range operator.
             b'.' => next.is_ascii_digit(),
             b'e' | b'E' => next.is_ascii_digit() || matches!(next, b'-' | b'+'),
             b'-' | b'+' => matches!(bytes[length - 1], b'e' | b'E'),
@@ -109,7 +108,7 @@ fn text(source: &str, quote: char) -> Result<(Token, usize), String> {
                     let digits: String = letters.by_ref().take(digits).map(|(_, l)| l).collect();
                     let code = u32::from_str_radix(&digits, 16).ok();
                     code.and_then(char::from_u32)
-                        .ok_or_else(|| format!("\"\\{digits}\" stands for no letter"))
+                        .ok_or_else(|| format!("invalid character code \"\\{digits}\""))
                 };
                 text.push(match escaped {
                     Some('n') => '\n',
@@ -125,12 +124,12 @@ fn text(source: &str, quote: char) -> Result<(Token, usize), String> {
                     Some(letter @ ('\\' | '"' | '\'' | '`')) => letter,
                     other => {
                         let other = other.map(String::from).unwrap_or_default();
-                        return Err(format!("\"\\{other}\" has no meaning in a text"));
+                        return Err(format!("unknown escape sequence \"\\{other}\""));
                     }
                 });
             }
             letter => text.push(letter),
         }
     }
-    Err(format!("a text has no closing quote: {source}"))
+    Err(format!("missing closing quote: {source}"))
 }

@@ -1,4 +1,4 @@
-//! From the words of an expression to its parts.
+//! The parser for expressions.
 
 use ottl::Compile;
 
@@ -11,13 +11,13 @@ use super::{
 };
 use crate::{Map, Value, field::Root};
 
-/// Levels of an expression: reading it must not use up the stack.
+/// Maximum nesting depth, which prevents a stack overflow.
 const NESTING_MAX: usize = 64;
 
-/// Bytes of an expression.
+/// Maximum length of an expression.
 const BYTES_MAX: usize = 64 << 10;
 
-/// How firmly operators hold what is beside them.
+/// Binary operators and their precedence.
 const OPERATORS: [(&str, Operator, u8); 24] = [
     ("||", Operator::Or, 10),
     ("or", Operator::Or, 10),
@@ -45,10 +45,10 @@ const OPERATORS: [(&str, Operator, u8); 24] = [
     ("|", Operator::Or, 0),
 ];
 
-/// How firmly `matches` does.
+/// Precedence of `matches`.
 const MATCHES: u8 = 20;
 
-/// How firmly `not` and the sign of a number hold what is behind them.
+/// Precedence of `not` and of a unary sign.
 const NOT: u8 = 50;
 const SIGN: u8 = 90;
 
@@ -56,7 +56,7 @@ struct Parser {
     tokens: Vec<Token>,
     at: usize,
     depth: usize,
-    /// Whether it is inside a question about elements, and how many of them.
+    /// Number of enclosing predicates.
     predicates: usize,
     /// Names of the `let` variables in scope, outermost first.
     variables: Vec<String>,
@@ -65,7 +65,7 @@ struct Parser {
 
 pub(super) fn parse(source: &str, compile: Compile) -> Result<Node, String> {
     if source.len() > BYTES_MAX {
-        return Err(format!("it has more than {BYTES_MAX} bytes"));
+        return Err(format!("longer than {BYTES_MAX} bytes"));
     }
     let mut parser = Parser {
         tokens: tokens(source)?,
@@ -78,7 +78,7 @@ pub(super) fn parse(source: &str, compile: Compile) -> Result<Node, String> {
     let node = parser.expression()?;
     match parser.tokens.get(parser.at) {
         None => Ok(node),
-        Some(token) => Err(format!("{} is one word too many", shown(token))),
+        Some(token) => Err(format!("unexpected token {}", shown(token))),
     }
 }
 
@@ -96,7 +96,7 @@ impl Parser {
         self.tokens.get(self.at)
     }
 
-    /// Whether this sign or word is next, which is taken then.
+    /// Consumes the next token if it is this operator or keyword.
     fn takes(&mut self, wanted: &str) -> bool {
         let found = match self.peek() {
             Some(Token::Sign(sign)) => *sign == wanted,
@@ -116,7 +116,7 @@ impl Parser {
 
     fn expression(&mut self) -> Result<Node, String> {
         if self.depth >= NESTING_MAX {
-            return Err(format!("it is nested in more than {NESTING_MAX} levels"));
+            return Err(format!("nested more than {NESTING_MAX} levels deep"));
         }
         self.depth += 1;
         let node = if self.takes("let") {
@@ -259,7 +259,7 @@ impl Parser {
                     let right = self.binary(strength + 1)?;
                     Node::Binary(*operator, Box::new(left), Box::new(right))
                 }
-                _ => return Err(format!("{word:?} has no meaning there")),
+                _ => return Err(format!("unexpected token {word:?}")),
             };
             left = match is_not {
                 true => Node::Not(Box::new(node)),
@@ -281,10 +281,10 @@ impl Parser {
         }
     }
 
-    /// A function that takes what stands in front of it first.
+    /// Parses the call after `|`, with `first` as its first argument.
     fn piped(&mut self, first: Node) -> Result<Node, String> {
         let Some(Token::Name(name)) = self.peek().cloned() else {
-            return Err("the name of a function is missing behind \"|\"".to_owned());
+            return Err("expected a function name after \"|\"".to_owned());
         };
         self.at += 1;
         self.needs("(")?;
@@ -294,7 +294,7 @@ impl Parser {
 
     fn unary(&mut self) -> Result<Node, String> {
         if self.depth >= NESTING_MAX {
-            return Err(format!("it is nested in more than {NESTING_MAX} levels"));
+            return Err(format!("nested more than {NESTING_MAX} levels deep"));
         }
         self.depth += 1;
         let node = if self.takes("not") || self.takes("!") {
@@ -318,7 +318,7 @@ impl Parser {
             is_optional |= has_dot;
             if (has_dot && !matches!(self.peek(), Some(Token::Sign("[")))) || self.takes(".") {
                 let Some(Token::Name(name)) = self.peek().cloned() else {
-                    return Err("a name is missing behind a dot".to_owned());
+                    return Err("expected a name after the dot".to_owned());
                 };
                 self.at += 1;
                 if self.takes("(") {
@@ -408,7 +408,7 @@ impl Parser {
         Ok((name, self.expression()?))
     }
 
-    /// Elements with commas between them, up to a closing sign.
+    /// Parses comma-separated elements up to `end`.
     fn list<T>(
         &mut self,
         end: &str,
@@ -427,7 +427,7 @@ impl Parser {
         Ok(elements)
     }
 
-    /// A call whose bracket was opened.
+    /// Parses the arguments of a call, after the opening parenthesis.
     fn call(&mut self, name: &str, first: Option<Node>) -> Result<Node, String> {
         if let Some((_, predicate)) = PREDICATES.iter().find(|(known, _)| *known == name) {
             let (list, is_piped) = match first {
@@ -456,14 +456,14 @@ impl Parser {
         let (least, most) = function.arguments;
         if !(least..=most).contains(&arguments.len()) {
             return Err(format!(
-                "{name} takes {least} to {most} arguments, and not {}",
+                "{name} takes {least} to {most} arguments, got {}",
                 arguments.len()
             ));
         }
         Ok(Node::Call(function, arguments))
     }
 
-    /// What is asked about each element, which may stand in braces.
+    /// Parses a predicate, which may be enclosed in braces.
     fn question(&mut self) -> Result<Node, String> {
         match self.peek() {
             Some(Token::Sign("{")) => self.block(),
@@ -472,7 +472,6 @@ impl Parser {
     }
 }
 
-/// An object of names and values.
 pub(super) fn object(pairs: Vec<(String, Value)>) -> Value {
     Value::Object(pairs.into_iter().collect::<Map<String, Value>>())
 }

@@ -1,18 +1,18 @@
-//! What an expression is worth.
+//! Evaluates expressions.
 
 use std::{borrow::Cow, cmp::Ordering};
 
 use super::{Node, Operator, collections, parser::object, time};
 use crate::{Entry, Value};
 
-/// Elements that a range may have.
+/// Maximum number of elements in a range.
 const RANGE_MAX: i64 = 100_000;
 
-/// What an expression is about.
+/// The environment of an evaluation.
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'e> {
     entry: &'e Entry,
-    /// The element that a predicate is asked about.
+    /// The current element in a predicate.
     element: Option<&'e Value>,
     index: usize,
     accumulator: Option<&'e Value>,
@@ -194,7 +194,9 @@ fn binary<'e>(operator: Operator, one: &'e Node, other: &'e Node, scope: &Scope<
             Value::Null => new(false),
             Value::Array(values) => new(values.iter().any(|value| equal(left, value))),
             Value::Object(values) => new(values.contains_key(text(left)?)),
-            other => Err(format!("nothing can be in {other}")),
+            other => Err(format!(
+                "the operator \"in\" needs an array or a map, got {other}"
+            )),
         },
         Operator::Contains | Operator::StartsWith | Operator::EndsWith if has_nothing => new(false),
         Operator::Contains => texts().and_then(|(one, other)| new(one.contains(other))),
@@ -238,11 +240,11 @@ fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Found<'e> {
         Operator::Times => one * other,
         Operator::Divided => one / other,
         Operator::Power => one.powf(other),
-        _ => return Err("only whole numbers have a remainder".to_owned()),
+        _ => return Err("the operator % needs integers".to_owned()),
     })
 }
 
-/// What has a name in an object, or an index in a list.
+/// Indexes a map, array or string.
 pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) -> Found<'e> {
     let found = match (&*of, name) {
         (Value::Null, _) if is_optional => return Ok(Cow::Owned(NULL)),
@@ -250,15 +252,15 @@ pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) ->
         (Value::Array(values), index) => {
             let index = place(int(index)?, values.len());
             let value = index.and_then(|index| values.get(index)).cloned();
-            return Ok(Cow::Owned(value.ok_or("an index is out of range")?));
+            return Ok(Cow::Owned(value.ok_or("index out of range")?));
         }
         (Value::String(text), index) => {
             let index = place(int(index)?, text.chars().count());
             let letter = index.and_then(|index| text.chars().nth(index));
-            let letter = letter.ok_or("an index is out of range")?;
+            let letter = letter.ok_or("index out of range")?;
             return new(letter.to_string());
         }
-        (of, name) => return Err(format!("there is no {name} in {of}")),
+        (of, name) => return Err(format!("cannot get {name} from {of}")),
     };
     Ok(match of {
         Cow::Borrowed(of) => of.get(&found).map_or(Cow::Owned(NULL), Cow::Borrowed),
@@ -266,7 +268,7 @@ pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) ->
     })
 }
 
-/// An index, which counts from the end if it is below zero.
+/// Resolves an index. A negative one counts from the end.
 fn place(index: i64, length: usize) -> Option<usize> {
     match index < 0 {
         true => length.checked_sub(usize::try_from(index.unsigned_abs()).ok()?),
@@ -293,7 +295,7 @@ fn slice<'e>(of: &Value, from: Option<i64>, to: Option<i64>) -> Found<'e> {
     }
 }
 
-/// Whether two values are equal; numbers are by what they are worth.
+/// Tests equality. Integers and floats are compared by value.
 pub(super) fn equal(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Number(left), Value::Number(right)) => {
@@ -318,21 +320,23 @@ pub(super) fn compare(one: &Value, other: &Value) -> Result<Ordering, String> {
 pub(super) fn truth(value: &Value) -> Result<bool, String> {
     value
         .as_bool()
-        .ok_or_else(|| format!("{value} is neither true nor false"))
+        .ok_or_else(|| format!("{value} is not a boolean"))
 }
 
 pub(super) fn text(value: &Value) -> Result<&str, String> {
-    value.as_str().ok_or_else(|| format!("{value} is no text"))
+    value
+        .as_str()
+        .ok_or_else(|| format!("{value} is not a string"))
 }
 
 pub(super) fn int(value: &Value) -> Result<i64, String> {
     value
         .as_i64()
-        .ok_or_else(|| format!("{value} is no whole number"))
+        .ok_or_else(|| format!("{value} is not an integer"))
 }
 
 pub(super) fn number(value: &Value) -> Result<f64, String> {
     value
         .as_f64()
-        .ok_or_else(|| format!("{value} is no number"))
+        .ok_or_else(|| format!("{value} is not a number"))
 }

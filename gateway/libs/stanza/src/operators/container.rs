@@ -1,38 +1,38 @@
-//! Lines as container runtimes write them: Docker's JSON, and the format of the Container Runtime Interface.
+//! The `container` operator, which parses Docker's JSON logs and the Container Runtime Interface
+//! (CRI) format.
 
 use crate::{Entry, FILE_PATH, Field, Value};
 
-/// The attribute with the stream that a container has written to.
+/// The attribute that holds the output stream, `stdout` or `stderr`.
 pub(crate) const STREAM: &str = "log.iostream";
 
-/// Bytes of a part of a line in Docker's files: what is shorter has ended without a line feed.
+/// Docker splits lines into parts of this size. A shorter part without a newline is a complete
+/// line.
 const DOCKER_PART: usize = 16 << 10;
 
-/// How lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Docker,
-    /// That of containerd and of CRI-O.
+    /// The format of containerd and CRI-O.
     Cri,
 }
 
-/// What a runtime says of a line.
+/// A parsed container log line.
 struct Line {
     time: String,
     stream: String,
     tag: Option<String>,
     text: String,
-    /// Whether the runtime has cut it behind this.
+    /// Whether the runtime split the line after this part.
     goes_on: bool,
-    /// What else Docker has written.
+    /// Any other fields in Docker's JSON.
     others: Vec<(String, Value)>,
 }
 
-/// Reads the lines of containers.
 pub(crate) struct Container {
     pub(crate) format: Option<Format>,
     pub(crate) from: Field,
-    /// Whether the path of the file says which container it is.
+    /// Whether to derive Kubernetes metadata from the file path.
     pub(crate) adds_metadata: bool,
 }
 
@@ -49,9 +49,7 @@ impl Container {
         };
         let line = match is_docker {
             true => docker(text)?,
-            false => {
-                cri(text).ok_or("regex pattern does not match: it is no line of a container")?
-            }
+            false => cri(text).ok_or("regex pattern does not match: not a container log line")?,
         };
         entry.timestamp = Some(time(&line.time)?);
         entry.goes_on = Some(line.goes_on);
@@ -72,7 +70,7 @@ impl Container {
     }
 }
 
-/// A time as RFC 3339 writes it, in nanoseconds since 1970.
+/// Parses an RFC 3339 time into Unix nanoseconds.
 fn time(text: &str) -> Result<i64, String> {
     let time: Result<jiff::Timestamp, _> = text.parse();
     let time = time.map_err(|_| format!("failed to parse time: {text:?}"))?;
@@ -85,7 +83,7 @@ fn cri(text: &str) -> Option<Line> {
     let (stream, rest) = rest.split_once(' ')?;
     let (tag, text) = rest.split_once(' ').unwrap_or((rest, ""));
     matches!(stream, "stdout" | "stderr").then(|| Line {
-        // There may be further marks behind a colon.
+        // More tags may follow, separated by colons.
         goes_on: tag.split(':').next() == Some("P"),
         time: time.to_owned(),
         stream: stream.to_owned(),
@@ -99,11 +97,11 @@ fn cri(text: &str) -> Option<Line> {
 fn docker(text: &str) -> Result<Line, String> {
     let fields: Value = crate::parse_json(text).map_err(|error| error.to_string())?;
     let Value::Object(mut fields) = fields else {
-        return Err("a line of Docker's is no object".to_owned());
+        return Err("a Docker log line must be a JSON object".to_owned());
     };
     let mut field = |name: &str| match fields.shift_remove(name) {
         Some(Value::String(text)) => Ok(text),
-        _ => Err(format!("a line of Docker's has no text called {name}")),
+        _ => Err(format!("the Docker log line has no string field {name}")),
     };
     let (text, stream, time) = (field("log")?, field("stream")?, field("time")?);
     let goes_on = text.len() >= DOCKER_PART && !text.ends_with('\n');
@@ -118,7 +116,7 @@ fn docker(text: &str) -> Result<Line, String> {
     })
 }
 
-/// Adds what the kubelet says in a path:
+/// Adds the metadata in the kubelet's log path,
 /// `/var/log/pods/NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
 fn add_metadata(entry: &mut Entry) -> Result<(), String> {
     let path = entry.attributes.get(FILE_PATH).and_then(Value::as_str);
@@ -138,7 +136,7 @@ fn metadata(path: &str) -> Option<[(&'static str, &str); 5]> {
     let mut parts = path.rsplit(['/', '\\']);
     let (file, container, pod) = (parts.next()?, parts.next()?, parts.next()?);
     parts.next()?;
-    // A file that was rotated has a date behind its name.
+    // A rotated file has a date suffix.
     let (restarts, rest) = file.split_once(".log")?;
     let is_date = |date: &str| {
         let is_known = |byte: u8| byte.is_ascii_digit() || byte == b'-';

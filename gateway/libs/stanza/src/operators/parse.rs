@@ -1,4 +1,4 @@
-//! Operators that find fields in a text.
+//! Parser operators, which extract fields from a string.
 
 use ottl::{Compile, csv_fields, split_pairs};
 
@@ -15,10 +15,10 @@ use crate::{
     syslog::{Message, Priority},
 };
 
-/// Finds fields in a text, or says why there are none.
+/// Parses a string into fields.
 type Parse = Box<dyn Fn(&str, &Entry) -> Result<Value, String> + Send + Sync>;
 
-/// What all parsers do beside parsing.
+/// Settings common to all parsers.
 struct Parser {
     from: Field,
     to: Field,
@@ -26,7 +26,7 @@ struct Parser {
     found: Found,
 }
 
-/// What is found out from the fields at once.
+/// Parsers that run on the extracted fields.
 #[derive(Default)]
 struct Found {
     time: Option<TimeParser>,
@@ -56,7 +56,7 @@ impl Found {
         })
     }
 
-    /// Finds out all, and says the first thing that has gone wrong.
+    /// Runs all embedded parsers and returns the first error.
     fn find(&self, entry: &mut Entry) -> Result<(), String> {
         let time = self.time.as_ref().map_or(Ok(()), |time| time.parse(entry));
         let severity = self.severity.as_ref();
@@ -93,7 +93,7 @@ fn parser(settings: &Settings<'_>, parse: Parse) -> Result<Change, String> {
             .ok_or_else(|| missing(&parser.from))?;
         let text = value
             .as_str()
-            .ok_or_else(|| format!("{value} cannot be parsed, for it is no text"))?;
+            .ok_or_else(|| format!("cannot parse {value}: expected a string"))?;
         let parsed = parse(text, entry)?;
         parser.to.set(entry, parsed);
         if let Some(body) = parser.body.as_ref().and_then(|body| body.get(entry)) {
@@ -111,7 +111,7 @@ pub(crate) fn json(settings: &Settings<'_>) -> Result<Change, String> {
             let mut value: Value =
                 crate::parse_json(text).map_err(|error| format!("invalid JSON: {error}"))?;
             if !value.is_object() {
-                return Err("invalid JSON: it is no object".to_owned());
+                return Err("invalid JSON: expected an object".to_owned());
             }
             if !keeps_ints {
                 make_doubles(&mut value);
@@ -121,7 +121,7 @@ pub(crate) fn json(settings: &Settings<'_>) -> Result<Change, String> {
     )
 }
 
-/// All numbers of JSON are of one kind.
+/// As in Go, every JSON number becomes a double.
 fn make_doubles(value: &mut Value) {
     match value {
         Value::Number(number) => {
@@ -145,7 +145,7 @@ pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, String> {
             let values: Result<Vec<Value>, _> =
                 crate::parse_json(text).and_then(serde_json::from_value);
             let values = values.map_err(|error| format!("failed to parse entry: {error}"))?;
-            // What is in a value is not taken apart.
+            // Nested values are kept as JSON strings.
             let values = values.into_iter().map(|value| match value {
                 Value::Object(_) | Value::Array(_) => Value::String(value.to_string()),
                 value => value,
@@ -158,7 +158,7 @@ pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, String> {
     )
 }
 
-/// Values under names, if there are as many.
+/// Pairs values with names. The counts must match.
 fn named(names: &[String], values: Vec<Value>) -> Result<Value, String> {
     match names.len() == values.len() {
         true => Ok(Value::Object(names.iter().cloned().zip(values).collect())),
@@ -173,7 +173,7 @@ fn named(names: &[String], values: Vec<Value>) -> Result<Value, String> {
 pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
     let source = settings.text("regex")?.filter(|source| !source.is_empty());
     let pattern = compile(Settings::needed("regex", source)?)?;
-    // Matches are not remembered: looking for them is fast enough.
+    // The `cache` setting has no effect, because matching is fast enough without one.
     settings.value("cache");
     let names = pattern.capture_names().enumerate();
     let names: Vec<(usize, String)> = names
@@ -181,7 +181,8 @@ pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change,
         .collect();
     if names.is_empty() {
         return Err(
-            "no named capture groups in regex pattern: use some like '^(?P<my_key>.*)$'".to_owned(),
+            "no named capture groups in regex pattern: use one such as '^(?P<my_key>.*)$'"
+                .to_owned(),
         );
     }
     parser(
@@ -270,7 +271,7 @@ pub(crate) fn key_value(settings: &Settings<'_>) -> Result<Change, String> {
         settings,
         Box::new(move |text, _| {
             if text.is_empty() {
-                return Err("the text is empty".to_owned());
+                return Err("cannot parse an empty string".to_owned());
             }
             let pairs = split_pairs(text, &between).ok_or(
                 "failed to parse pairs from input: never reached the end of a quoted value",
@@ -350,7 +351,7 @@ pub(crate) fn trace(settings: &Settings<'_>) -> Result<Change, String> {
     Ok(Box::new(move |entry| trace.parse(entry)))
 }
 
-/// Finds the trace that an entry belongs to.
+/// Parses the trace ID, span ID and trace flags.
 struct TraceParser([Field; 3]);
 
 impl TraceParser {
@@ -407,7 +408,7 @@ fn hexadecimal(text: &str) -> Result<Vec<u8>, String> {
     Ok(pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
 
-/// The severity of OpenTelemetry for each of syslog's, and what the Collector calls it.
+/// The OpenTelemetry severity number and the Collector's name for each syslog severity.
 const SYSLOG_SEVERITIES: [(u8, &str); 8] = [
     (21, "emerg"),
     (19, "alert"),
@@ -419,7 +420,7 @@ const SYSLOG_SEVERITIES: [(u8, &str); 8] = [
     (5, "debug"),
 ];
 
-/// How messages of syslog are to be written.
+/// Settings of `syslog_parser`.
 #[derive(Clone, Debug)]
 struct Syslog {
     is_rfc5424: bool,
@@ -478,7 +479,7 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, String> {
         let text = value
             .as_str()
             .ok_or_else(|| format!("{value} cannot be parsed as syslog"))?;
-        // A message may come with its length in front.
+        // With octet counting, the message may have a length prefix.
         let text = match text.split_once(' ').filter(|_| is_counted) {
             Some((length, text)) if length.bytes().all(|digit| digit.is_ascii_digit()) => text,
             _ => text,
@@ -502,14 +503,14 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, String> {
 }
 
 impl Syslog {
-    /// A message in the form of the other standard is read as what it is.
+    /// A message that follows the other RFC is accepted too.
     fn check(&self, message: &Message<'_>) -> Result<(), String> {
         match message.priority {
             None if !self.may_skip_priority => {
                 Err("expecting a priority value within angle brackets".to_owned())
             }
             _ if message.text.is_empty() && message.time.is_none() && !message.is_known => {
-                Err("the message is in no known form".to_owned())
+                Err("the message matches neither RFC 5424 nor RFC 3164".to_owned())
             }
             _ => Ok(()),
         }

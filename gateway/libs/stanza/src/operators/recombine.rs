@@ -1,4 +1,5 @@
-//! Makes one entry of several: stack traces, and lines that a container runtime has cut.
+//! The `recombine` operator, which joins entries such as stack traces and partial container log
+//! lines.
 
 use std::time::Duration;
 
@@ -9,39 +10,39 @@ use crate::{
     pipeline::{Pipeline, State},
 };
 
-/// Where entries are put together that do not say where they come from.
+/// The source of entries that lack a source identifier.
 const NOWHERE: &str = "";
 
-/// What tells the parts of an entry.
+/// How the boundaries of a combined entry are detected.
 pub(crate) enum Rule {
-    /// The first is one of which this is true.
+    /// The expression matches the first part.
     First(Expression),
-    /// The last is.
+    /// The expression matches the last part.
     Last(Expression),
-    /// Container runtimes mark each line that goes on.
+    /// The container runtime marks partial lines.
     Marked,
 }
 
 pub(crate) struct Recombine {
     pub(crate) rule: Rule,
     pub(crate) field: Field,
-    /// What stands between two parts.
+    /// The separator between parts.
     pub(crate) between: String,
     pub(crate) source: Field,
-    /// Whether everything else is that of the last part, and not of the first.
+    /// Whether the other fields come from the last part instead of the first.
     pub(crate) keeps_newest: bool,
-    /// Parts of an entry; 0 is any number.
+    /// Maximum number of parts, or 0 for no limit.
     pub(crate) parts_max: usize,
-    /// Parts of an entry none of which the rule has recognised; 0 is any number.
+    /// Maximum number of parts if none has matched the rule, or 0 for no limit.
     pub(crate) unmatched_max: usize,
-    /// Bytes of an entry; 0 is any number.
+    /// Size above which an entry is flushed, or 0 for no limit.
     pub(crate) bytes_max: usize,
     pub(crate) sources_max: usize,
-    /// How long a part waits for others.
+    /// How long an incomplete entry is held.
     pub(crate) patience: Duration,
 }
 
-/// Parts of an entry.
+/// An incomplete combined entry.
 #[derive(Debug)]
 pub(crate) struct Batch {
     entry: Entry,
@@ -72,7 +73,8 @@ impl Recombine {
         u128::from(waited.unsigned_abs()) >= self.patience.as_nanos()
     }
 
-    /// Holds an entry until it is whole. One that is no part of another comes back with the reason.
+    /// Buffers an entry until its combined entry is complete. On an error, returns the entry with
+    /// the message.
     pub(crate) fn take(
         &self,
         pipeline: &Pipeline,
@@ -85,7 +87,7 @@ impl Recombine {
             Rule::Last(condition) => (Ok(false), condition.is_true(&entry)),
             Rule::Marked => match entry.goes_on {
                 Some(goes_on) => (Ok(false), Ok(!goes_on)),
-                // It did not come through a container's runtime.
+                // Not a container log line.
                 None => {
                     pipeline.send_on(place, entry, state);
                     return Ok(());
@@ -97,14 +99,14 @@ impl Recombine {
             (Err(why), _) | (_, Err(why)) => return Err((Box::new(entry), why)),
         };
         let Some(text) = self.field.get(&entry).and_then(Value::as_str) else {
-            let why = format!("the entry has no text at {}", self.field);
+            let why = format!("the entry has no string at {}", self.field);
             return Err((Box::new(entry), why));
         };
         let text = text.to_owned();
         let source = self.source.get(&entry).and_then(Value::as_str);
         let mut key = (place, source.unwrap_or(NOWHERE).to_owned());
         if let (Rule::Marked, Some(stream)) = (&self.rule, entry.attributes.get(STREAM)) {
-            // A container may write to one stream while a line of the other is not complete.
+            // A container may write to one stream while a line on the other is incomplete.
             key.1 += &format!("\0{stream}");
         }
         if is_first && let Some(batch) = state.held.remove(&key) {
@@ -153,7 +155,7 @@ impl Recombine {
         Ok(())
     }
 
-    /// Lets all go if parts come from too many places.
+    /// Flushes all batches if there are too many sources.
     fn make_room(&self, pipeline: &Pipeline, place: usize, state: &mut State) {
         let range = (place, String::new())..(place + 1, String::new());
         if state.held.len() < self.sources_max

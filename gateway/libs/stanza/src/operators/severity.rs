@@ -1,18 +1,17 @@
-//! How bad something is, by what a program calls it.
+//! Parses severities.
 
 use std::collections::HashMap;
 
 use crate::{Entry, Field, Severity, Value, settings::Settings};
 
-/// Finds the severity of an entry.
 pub(crate) struct SeverityParser {
     from: Field,
     names: HashMap<String, Severity>,
-    /// Whether the text is the severity's name, and not what the entry says.
+    /// Whether the severity text is replaced with the standard name.
     overwrites_text: bool,
 }
 
-/// Names that programs use beside those of OpenTelemetry.
+/// Common aliases of the OpenTelemetry severity names.
 const USUAL: [(&str, &str); 2] = [("warning", "warn"), ("err", "error")];
 
 impl SeverityParser {
@@ -27,7 +26,7 @@ impl SeverityParser {
         match preset {
             "none" | "aliases" => {}
             "otel" => names.extend(all.map(|severity| (severity.0.to_string(), severity))),
-            // As the Collector does with any other name.
+            // The Collector treats any other preset as the default.
             _ => {
                 for (usual, name) in USUAL {
                     for degree in ["", "2", "3", "4"] {
@@ -40,7 +39,7 @@ impl SeverityParser {
         if let Some(mapping) = settings.inside("mapping")? {
             for (name, values) in mapping.entries() {
                 let severity = Severity::named(&name.to_ascii_lowercase())
-                    .ok_or_else(|| format!("'mapping' has {name:?}, which is no severity"))?;
+                    .ok_or_else(|| format!("'mapping' has the unknown severity {name:?}"))?;
                 let values = match values {
                     Value::Array(values) => values.as_slice(),
                     value => std::slice::from_ref(value),
@@ -77,12 +76,12 @@ impl SeverityParser {
     }
 }
 
-/// What an operator says that does not find what it is to look at.
+/// The error for a missing `parse_from` field.
 pub(crate) fn missing(field: &Field) -> String {
-    format!("the entry has no {field}, which is to be parsed")
+    format!("the entry has no field {field} to parse")
 }
 
-/// A number without a fraction.
+/// Converts an integral number.
 fn whole(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| {
         let number = value.as_f64().filter(|number| number.fract() == 0.0)?;
@@ -90,7 +89,8 @@ fn whole(value: &Value) -> Option<i64> {
     })
 }
 
-/// The texts that a value in a mapping stands for: itself, a class such as `4xx`, or a range.
+/// Expands a mapping value to the strings that it matches: itself, a class such as `4xx`, or a
+/// range.
 fn meant(value: &Value) -> Option<Vec<String>> {
     let range = |from: i64, to: i64| -> Option<Vec<String>> {
         let (from, to) = (from.min(to), from.max(to));

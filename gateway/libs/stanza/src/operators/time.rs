@@ -1,4 +1,4 @@
-//! When something was written, as it says.
+//! Parses timestamps.
 
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
@@ -6,7 +6,6 @@ use ottl::TimeFormat;
 use super::severity::missing;
 use crate::{Entry, Field, Value, settings::Settings};
 
-/// Finds the time of an entry.
 pub(crate) struct TimeParser {
     from: Field,
     layout: Layout,
@@ -14,8 +13,7 @@ pub(crate) struct TimeParser {
 
 enum Layout {
     Written(TimeFormat, TimeZone),
-    /// Seconds or parts of them since 1970: how many nanoseconds the number before the point counts, and how many
-    /// the one behind it.
+    /// A Unix time. Holds the unit of the integer part and of the fractional part, in nanoseconds.
     Epoch(i64, Option<i64>),
 }
 
@@ -86,7 +84,7 @@ fn epoch(value: &Value, unit: i64, part: Option<i64>) -> Option<i64> {
     let text = match (value, value.as_f64()) {
         (Value::String(text), _) => text.trim().to_owned(),
         (_, Some(number)) if value.is_f64() => match part {
-            // As many digits as there are parts of a second.
+            // Pad the fraction to the number of digits that its unit implies.
             Some(part) => {
                 let digits = (1_000_000_000 / part).ilog10() as usize;
                 format!("{number:.digits$}")

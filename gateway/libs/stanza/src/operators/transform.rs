@@ -1,4 +1,4 @@
-//! Operators that change one thing about an entry.
+//! Transformer operators, each of which makes one change to an entry.
 
 use ottl::Compile;
 
@@ -7,7 +7,7 @@ use crate::{
     settings::Settings,
 };
 
-/// Sequences by which terminals are told colours and places.
+/// ANSI control sequences, which set colors and move the cursor.
 const CONTROL_SEQUENCES: &str = r"\x1B\[[\x30-\x3F]*[\x20-\x2F]*[\x40-\x7E]";
 
 fn absent(field: &Field) -> String {
@@ -35,7 +35,7 @@ pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, S
     }))
 }
 
-/// `copy`, and `move`, which takes away what it has copied.
+/// Implements `copy`, and `move`, which also removes the source.
 pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, String> {
     let from = Settings::needed("from", settings.field("from", true)?)?;
     let to = Settings::needed("to", settings.field("to", true)?)?;
@@ -68,7 +68,7 @@ pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, String> {
             .iter()
             .filter_map(|field| Some((field, field.get(entry)?.clone())))
             .collect();
-        // Parts of which nothing is named stay as they are.
+        // The body, attributes or resource is left unchanged if none of its fields is listed.
         for root in [Root::Body, Root::Attributes, Root::Resource] {
             if fields.iter().any(|field| field.root == root) {
                 let all = Field {
@@ -117,7 +117,7 @@ pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
     }
     Ok(Box::new(move |entry| {
         let values = field.get(entry).ok_or_else(|| absent(&field))?.as_array();
-        let values = values.ok_or_else(|| format!("field {field} is no list"))?;
+        let values = values.ok_or_else(|| format!("field {field} is not a list"))?;
         if values.len() != keys.len() {
             return Err(format!(
                 "field {field} contains {} values, and there are {} keys",
@@ -127,14 +127,14 @@ pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
         }
         let entries = keys.iter().cloned().zip(values.iter().cloned());
         let entries: Map<String, Value> = entries.collect();
-        // The list is in the way of the map.
+        // Remove the list before storing the map in its place.
         field.take(entry);
         field.set(entry, entries.into());
         Ok(())
     }))
 }
 
-/// Replaces a text by what is made of it.
+/// Builds an operator that rewrites a string field.
 fn rewrite(
     field: Field,
     rewrite: impl Fn(&str) -> Result<String, String> + Send + Sync + 'static,
@@ -143,7 +143,7 @@ fn rewrite(
         let value = field.get(entry).ok_or_else(|| absent(&field))?;
         let text = value
             .as_str()
-            .ok_or_else(|| format!("field {field} is {value}, and no text"))?;
+            .ok_or_else(|| format!("field {field} is {value}, which is not a string"))?;
         let text = rewrite(text)?;
         field.set(entry, text.into());
         Ok(())
@@ -169,7 +169,7 @@ pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result
     }))
 }
 
-/// Takes the quotes away that Go's `strconv.Quote` puts around a text.
+/// Unquotes a string like Go's `strconv.Unquote`.
 pub(crate) fn unquote(settings: &Settings<'_>) -> Result<Change, String> {
     let field = Settings::needed("field", settings.field("field", false)?)?;
     Ok(rewrite(field, |text| {
@@ -216,7 +216,7 @@ fn unescaped(text: &str, quote: char) -> Option<String> {
             continue;
         }
         let escaped = rest.chars().next()?;
-        // Where the digits of a code begin, how many there are, and what they count by.
+        // The offset, number and radix of the escape's digits.
         let (start, count, base) = match escaped {
             'x' => (1, 2, 16),
             'u' => (1, 4, 16),

@@ -1,9 +1,9 @@
-//! The parts of an address, as the Collector's `uri_parser` names them.
+//! Splits a URI into the fields of the Collector's `uri_parser`.
 
 use crate::{Map, Value};
 
 /// # Errors
-/// If it is neither an address nor a path nor a query.
+/// Fails unless `text` is an absolute URI, a path or a query.
 pub(crate) fn parse(text: &str) -> Result<Value, String> {
     let mut parts = Map::new();
     if let Some(query) = text.strip_prefix('?') {
@@ -54,7 +54,7 @@ fn is_scheme(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphabetic()) && text.bytes().all(is_part)
 }
 
-/// Adds the parameters of a query, each with the list of its values.
+/// Adds each query parameter with the list of its values.
 fn add_query(parts: &mut Map<String, Value>, query: &str) -> Result<(), String> {
     let mut parameters = Map::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -73,7 +73,7 @@ fn add_query(parts: &mut Map<String, Value>, query: &str) -> Result<(), String> 
     Ok(())
 }
 
-/// A text without its escapes. In a query a plus is a blank.
+/// Decodes percent-encoding. In a query, `+` is a space.
 fn decoded(text: &str, is_query: bool) -> Result<String, String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_have_parts() {
+    fn uris_are_split_into_fields() {
         for (text, expected) in [
             (
                 "http://user:pw@dev.example.com:8080/a%20b?x=1&x=2&y=a+b",

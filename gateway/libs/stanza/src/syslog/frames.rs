@@ -1,72 +1,75 @@
-//! From the bytes of a connection or a datagram to messages: with their length in front of them, or up
-//! to the end of a line (RFC 6587). Each says by itself which way it comes.
+//! Splits a TCP stream or UDP packet into syslog messages. Octet counting and non-transparent
+//! framing (RFC 6587) are detected for each message.
 
 use memchr::memchr2;
 
 use super::stamp;
 
-/// Bytes of a message without a length above which it is cut off: what has no line ends must not fill the memory.
+/// Size at which a message without a length prefix is truncated, so that input without newlines
+/// cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;
 
-/// Digits of a length.
+/// Maximum number of digits in a length prefix.
 const DIGITS_MAX: usize = 9;
 
-/// Bytes by which the beginning of a message can be told from a line that goes on: a priority with a length in
-/// front, or a time.
+/// Bytes needed to tell the start of a message (a length and priority, or a timestamp) from a
+/// continuation line.
 const BEGINNING: usize = 40;
 
-/// How messages are told apart.
+/// Framing settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Framing {
-    /// What ends a message that has no length, beside a zero byte.
+    /// The byte that, besides NUL, ends a message without a length prefix.
     pub end: u8,
-    /// Whether each line is a message. Otherwise one may go on in lines that do not begin another.
+    /// Whether every line is a message. Otherwise, lines that do not start a message continue the
+    /// previous one.
     pub is_raw: bool,
-    /// Whether all lines are of one message that do not begin another, also where it has no priority.
+    /// Whether a message without a priority can also have continuation lines.
     pub is_datagram: bool,
-    /// Bytes that a message with a length may have; the rest is cut off.
+    /// Maximum size of a message with a length prefix. The rest is discarded.
     pub message_bytes_max: usize,
 }
 
-/// Bytes that came and are no message yet.
+/// Buffers received bytes and splits them into messages.
 #[derive(Debug)]
 pub struct Frames {
     framing: Framing,
     buffer: Vec<u8>,
-    /// Where in the buffer the next message begins.
+    /// Offset of the next message.
     start: usize,
-    /// How far the end of a line was looked for.
+    /// Offset up to which the buffer was searched for a line ending.
     looked: usize,
     passing: Passing,
-    /// Whether a line is there as a whole, and only what follows it can say whether it is all of a message.
+    /// Whether a complete line is buffered, and the following bytes will decide whether the message
+    /// continues.
     may_go_on: bool,
-    /// How many bytes the last message might have whose end was cut off.
+    /// The limit at which the last truncated message was cut.
     cut: Option<usize>,
     /// Whether the previous message used octet counting. A length prefix is then trusted even if no priority follows, so a
     /// malformed message does not swallow the next one.
     is_counting: bool,
 }
 
-/// What is passed by.
+/// The rest of a truncated message, which is being discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Passing {
     Nothing,
     Bytes(usize),
-    /// All up to the end of the line.
+    /// Everything up to the end of the line.
     Line,
 }
 
-/// What the first bytes of a message say of its length.
+/// The result of looking for a length prefix.
 enum Length {
-    /// The length, and how many bytes say it.
+    /// The length, and its number of digits.
     Is(usize, usize),
     None,
-    /// More bytes must come.
+    /// More bytes are needed to decide.
     Open,
 }
 
 impl Frames {
-    /// Nothing yet.
+    /// Creates an empty buffer.
     #[must_use]
     pub fn new(framing: Framing) -> Self {
         Self {
@@ -81,22 +84,22 @@ impl Frames {
         }
     }
 
-    /// Where bytes are to be added.
+    /// The buffer that received bytes are appended to.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
-    /// Whether a line is there that may be all of a message.
+    /// Whether a buffered line may already be a complete message.
     pub fn may_go_on(&self) -> bool {
         self.may_go_on
     }
 
-    /// How many bytes a message might have whose end was cut off since this was asked before.
+    /// If a message was truncated since the last call, returns the size limit.
     pub fn take_cut(&mut self) -> Option<usize> {
         self.cut.take()
     }
 
-    /// Gives the memory back of what was read. To be called when [`Frames::next`] finds nothing more.
+    /// Frees consumed bytes. Call it when [`Frames::next`] returns `None`.
     pub fn compact(&mut self) {
         self.buffer.drain(..self.start);
         self.looked = self.looked.saturating_sub(self.start);
@@ -106,14 +109,14 @@ impl Frames {
         }
     }
 
-    /// The next message that is there as a whole. `has_more` is whether more may come at once.
+    /// Returns the next complete message. `has_more` is whether more bytes may arrive immediately.
     pub fn next(&mut self, has_more: bool) -> Option<&[u8]> {
         self.may_go_on = false;
         self.pass_by();
         if self.passing != Passing::Nothing {
             return None;
         }
-        // Some senders end messages that have a length with a line end, too.
+        // Some clients also append a newline to octet-counted messages.
         let between = self.buffer[self.start..].iter();
         self.start += between.take_while(|byte| is_end(**byte)).count();
         match self.length(self.start) {
@@ -137,7 +140,7 @@ impl Frames {
         }
     }
 
-    /// What is left when no more will come: also half a message is one.
+    /// Returns the remaining bytes as a message at the end of the stream, even if it is incomplete.
     pub fn rest(&mut self) -> Option<&[u8]> {
         let start = match self.length(self.start) {
             Length::Is(_, digits) => self.start + digits + 1,
@@ -159,7 +162,8 @@ impl Frames {
         }
         match bytes.get(digits..).unwrap_or_default() {
             [] | [b' '] => Length::Open,
-            // A line may begin with a number, too; a raw one need not begin with a priority.
+            // An ordinary line may also start with a number, so a priority must follow, except in
+            // raw mode.
             [b' ', next, ..] if *next == b'<' || self.framing.is_raw || self.is_counting => {
                 let digits_of = bytes[..digits].iter();
                 let length = digits_of.fold(0, |sum, digit| sum * 10 + usize::from(digit - b'0'));
@@ -199,7 +203,7 @@ impl Frames {
                 break end;
             }
             if has_more && behind.len() < BEGINNING && !behind.contains(&b'\n') {
-                // It is seen when the next bytes are there.
+                // Decide when more bytes have arrived.
                 self.looked = end;
                 self.may_go_on = true;
                 return None;
@@ -211,12 +215,12 @@ impl Frames {
         Some(&self.buffer[start..end])
     }
 
-    /// Whether the message that begins here may have several lines.
+    /// Whether the message at `start` may have continuation lines.
     fn goes_on_after_lines(&self, start: usize) -> bool {
         !self.framing.is_raw && (self.framing.is_datagram || priority(&self.buffer[start..]))
     }
 
-    /// Whether a line begins another message.
+    /// Whether the line at `at` starts a new message.
     fn begins(&self, at: usize) -> bool {
         let line = &self.buffer[at..];
         let beginning = String::from_utf8_lossy(&line[..line.len().min(BEGINNING)]);
@@ -251,12 +255,12 @@ impl Frames {
     }
 }
 
-/// Whether a byte can stand between two messages.
+/// Whether a byte can separate two messages.
 fn is_end(byte: u8) -> bool {
     matches!(byte, b'\n' | b'\r' | 0)
 }
 
-/// Whether bytes begin with a priority.
+/// Whether `bytes` starts with a priority such as `<13>`.
 fn priority(bytes: &[u8]) -> bool {
     let Some(inside) = bytes.strip_prefix(b"<") else {
         return false;
@@ -279,7 +283,7 @@ mod tests {
         message_bytes_max: 20,
     };
 
-    /// The messages of bytes that come in pieces of some size.
+    /// Splits `bytes` into messages, feeding them in chunks of `size`.
     fn read(framing: Framing, bytes: &[u8], size: usize) -> Vec<String> {
         let mut frames = Frames::new(framing);
         let mut found = Vec::new();
@@ -299,26 +303,26 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_the_same_however_their_bytes_come() {
+    fn framing_is_independent_of_chunk_size() {
         for (bytes, expected) in [
             ("5 <1>ab4 <2>c\n3 <3>", &["<1>ab", "<2>c", "<3>"][..]),
             ("<1>a\n<2>b\r\n\n<3>c", &["<1>a", "<2>b\r", "<3>c"]),
             ("<1>a\0<2>b\0", &["<1>a", "<2>b"]),
             ("6 <1>a\nb5 <2>cd", &["<1>a\nb", "<2>cd"]),
-            // Beyond the limit it is cut off.
+            // A message over the limit is truncated.
             (
                 "21 <1>456789012345678901<2>a",
                 &["<1>45678901234567890", "<2>a"],
             ),
-            // Half a message, and some without a priority.
+            // Incomplete messages, and messages without a priority.
             ("9 <1>a", &["<1>a"]),
             ("4 <1>a8 nonsense4 <2>b", &["<1>a", "nonsense", "<2>b"]),
             ("4 <1>ax", &["<1>a", "x"]),
             ("junk\n<1>a\n", &["junk", "<1>a"]),
             ("Jan  7 10:00:00 a\n  b\n", &["Jan  7 10:00:00 a", "  b"]),
-            // Both ways in one connection.
+            // Both framing methods on one connection.
             ("4 <1>a<2>b\n4 <3>c", &["<1>a", "<2>b", "<3>c"]),
-            // A message goes on up to the next one, over empty lines, too.
+            // A message continues up to the next one, even across empty lines.
             (
                 "<1>panic\n  at a\n\n12 b\n<2>next\n",
                 &["<1>panic\n  at a\n\n12 b", "<2>next"],
@@ -334,7 +338,7 @@ mod tests {
                 );
             }
         }
-        // Ten digits are no length.
+        // Ten digits are not a length.
         assert_eq!(read(FRAMING, b"1234567890 <1>a\n", 99), ["1234567890 <1>a"]);
         let datagram = Framing {
             is_datagram: true,
@@ -344,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_known_that_an_end_was_cut_off() {
+    fn truncation_is_reported() {
         for (bytes, expected) in [
             ("20 <1>45678901234567890", None),
             ("21 <1>456789012345678901", Some(20)),
@@ -359,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn raw_lines_say_each_by_itself_how_they_come() {
+    fn raw_framing_is_detected_per_message() {
         let raw = Framing {
             is_raw: true,
             ..FRAMING
@@ -374,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_cut_off_and_the_next_is_taken() {
+    fn overlong_line_is_truncated_and_next_is_read() {
         let long = "x".repeat(LINE_BYTES_MAX + (1 << 17));
         let bytes = format!("<1>a\n<2>{long}\n<3>b\n");
         let found = read(FRAMING, bytes.as_bytes(), 1 << 16);

@@ -1,13 +1,14 @@
-//! Messages as RFC 5424 and RFC 3164 write them, and as switches, firewalls and appliances do.
+//! Parses syslog messages: RFC 5424, RFC 3164, and the variants that switches, firewalls and
+//! appliances send.
 //!
-//! Nothing is refused: RFC 3164 says in 4.3 what to do with a message that is not in its form. What can be told
-//! apart is, and the rest is text.
+//! Parsing never fails. Following section 4.3 of RFC 3164, recognizable fields are extracted and
+//! the rest is the message text.
 
 use std::{borrow::Cow, net::Ipv6Addr};
 
 use super::stamp::{self, Stamp};
 
-/// The names of severities, from 0 on.
+/// Severity names by number.
 const SEVERITIES: [&str; 8] = [
     "emergency",
     "alert",
@@ -19,92 +20,92 @@ const SEVERITIES: [&str; 8] = [
     "debug",
 ];
 
-/// The names of facilities, from 0 on.
+/// Facility names by number.
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv",
     "ftp", "ntp", "security", "console", "cron2", "local0", "local1", "local2", "local3", "local4",
     "local5", "local6", "local7",
 ];
 
-/// The mark in front of text that is UTF-8.
+/// RFC 5424 prefixes UTF-8 text with this.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// A message, taken apart; what it does not say is empty.
+/// A parsed message. Missing fields are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message<'t> {
-    /// How urgent it is, and of what kind its sender.
+    /// The severity and facility.
     pub priority: Option<Priority>,
-    /// When it was written.
+    /// The timestamp.
     pub time: Option<Stamp>,
-    /// The version of RFC 5424 that it is written by.
+    /// The RFC 5424 version.
     pub version: Option<u16>,
-    /// The machine that sent it.
+    /// The sending host.
     pub hostname: &'t str,
-    /// The program that wrote it.
+    /// The application name.
     pub app_name: &'t str,
-    /// The process of that program.
+    /// The process ID.
     pub proc_id: &'t str,
-    /// What kind of message it is.
+    /// The message type.
     pub msg_id: &'t str,
-    /// How many messages one of Cisco's devices has sent to this receiver.
+    /// Cisco's counter of messages sent to this destination.
     pub msg_counter: &'t str,
-    /// How many it has sent at all.
+    /// Cisco's counter of all messages.
     pub sequence: &'t str,
-    /// Structured data in its brackets, or `-`.
+    /// The structured data including its brackets, or `-`.
     pub data: &'t str,
-    /// What it says.
+    /// The message text.
     pub text: &'t str,
-    /// Whether it is in the form of one of the two standards, as far as that matters.
+    /// Whether the message follows RFC 5424 or RFC 3164 in the essential parts.
     pub is_known: bool,
 }
 
-/// How urgent a message is, and of what kind its sender.
+/// A syslog priority, which combines a severity and a facility.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Priority(u8);
 
-/// Which of the parts are there that Cisco's devices put in front of the time.
+/// The fields that a Cisco device is configured to put before the timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cisco {
-    /// A number that counts messages to this receiver.
+    /// The counter of messages sent to this destination.
     pub message_counter: bool,
-    /// A number that counts all messages.
+    /// The counter of all messages.
     pub sequence_number: bool,
-    /// The name of the device.
+    /// The device's host name.
     pub hostname: bool,
 }
 
 impl Priority {
-    /// The number that stands in front of the message.
+    /// The priority value.
     #[must_use]
     pub fn number(self) -> u8 {
         self.0
     }
 
-    /// How urgent it is: 0 is most.
+    /// The severity number; 0 is the most severe.
     #[must_use]
     pub fn severity_number(self) -> u8 {
         self.0 % 8
     }
 
-    /// The name of that.
+    /// The severity name.
     #[must_use]
     pub fn severity(self) -> &'static str {
         SEVERITIES[usize::from(self.severity_number())]
     }
 
-    /// Of what kind its sender is.
+    /// The facility number.
     #[must_use]
     pub fn facility_number(self) -> u8 {
         self.0 / 8
     }
 
-    /// The name of that.
+    /// The facility name.
     #[must_use]
     pub fn facility(self) -> &'static str {
         FACILITIES[usize::from(self.facility_number())]
     }
 
-    /// The priority in front of a text, and the text.
+    /// Splits off a leading priority.
     fn split(text: &str) -> Option<(Self, &str)> {
         let (digits, rest) = text.strip_prefix('<')?.split_once('>')?;
         let is_number =
@@ -115,7 +116,7 @@ impl Priority {
 }
 
 impl<'t> Message<'t> {
-    /// Reads a message, whichever of the standards it is nearer to.
+    /// Parses a message in whichever format fits it better.
     #[must_use]
     pub fn read(text: &'t str, cisco: Option<Cisco>) -> Self {
         let text = text.trim_start_matches([BYTE_ORDER_MARK, ' ']);
@@ -137,7 +138,7 @@ impl<'t> Message<'t> {
         message
     }
 
-    /// Reads what stands behind the priority in a message of RFC 5424. Whether it is one.
+    /// Parses the part after the priority as RFC 5424. Returns false if it is not in that format.
     fn rfc5424(&mut self, text: &'t str) -> bool {
         let mut rest = text;
         let mut next = || {
@@ -166,7 +167,8 @@ impl<'t> Message<'t> {
             self.time = None;
             return false;
         };
-        // Some leave the structured data out; an id that is none says that the fields before are what they seem.
+        // Some clients omit the structured data. Accept that only with a nil message ID, which
+        // confirms the preceding fields.
         if !rest.starts_with(['-', '[']) && !msg_id.is_empty() {
             self.time = None;
             return false;
@@ -174,7 +176,7 @@ impl<'t> Message<'t> {
         self.version = version.parse().ok();
         (self.hostname, self.app_name) = (hostname, app_name);
         (self.proc_id, self.msg_id) = (proc_id, msg_id);
-        // Some firewalls write what they know in brackets in a way of their own.
+        // Some firewalls put their own syntax in the brackets.
         let length = data_length(rest);
         self.is_known = length.is_some();
         let (data, behind) = rest.split_at(length.unwrap_or_default());
@@ -183,20 +185,21 @@ impl<'t> Message<'t> {
         true
     }
 
-    /// Reads what stands behind the priority in any other message.
+    /// Parses the part after the priority as RFC 3164 or a vendor variant.
     fn rfc3164(&mut self, text: &'t str, cisco: Option<Cisco>) {
         let rest = match cisco.map(|cisco| self.cisco(text, cisco)) {
             Some(Some(rest)) => rest,
             _ => text,
         };
-        // Some write a version, and then a time of their own.
+        // Some clients write a version followed by a non-standard timestamp.
         let rest = rest
             .strip_prefix("1 ")
             .filter(|rest| stamp::read(rest).is_some())
             .unwrap_or(rest);
         let Some((stamp, behind)) = stamp::read(rest).or_else(|| self.counted(rest)) else {
             self.text = text;
-            // Only a process says for certain that what stands before it is a name.
+            // Without a timestamp, only a process ID proves that the first word is an application
+            // name.
             if let Some((tag, proc_id, text)) =
                 tag(text).filter(|(_, proc_id, _)| !proc_id.is_empty())
             {
@@ -210,8 +213,7 @@ impl<'t> Message<'t> {
         self.content(behind.trim_start_matches(' '));
     }
 
-    /// The time of a message in front of which a device of Cisco's counts, says its name, or that its clock is not
-    /// set.
+    /// Parses a timestamp that follows Cisco's counters, host name or unsynchronized-clock marker.
     fn counted(&mut self, text: &'t str) -> Option<(Stamp, &'t str)> {
         const PARTS_MAX: usize = 4;
         let (mut rest, mut numbers, mut name) = (text, Vec::new(), "");
@@ -235,7 +237,7 @@ impl<'t> Message<'t> {
         None
     }
 
-    /// A line of any form, with or without a priority.
+    /// Extracts only the optional priority from a line in any format.
     #[must_use]
     pub fn raw(text: &'t str) -> Self {
         let (priority, rest) = match Priority::split(text) {
@@ -249,7 +251,7 @@ impl<'t> Message<'t> {
         }
     }
 
-    /// Takes what stands in front of the time where a listener was told of it, and gives back the rest.
+    /// Consumes the configured Cisco fields before the timestamp, and returns the rest.
     fn cisco(&mut self, mut rest: &'t str, cisco: Cisco) -> Option<&'t str> {
         let mut next = || {
             let (part, behind) = rest.split_once(':')?;
@@ -261,7 +263,7 @@ impl<'t> Message<'t> {
         let (mut counter, mut sequence) = ("", "");
         if cisco.message_counter {
             counter = next()?;
-            // A device that does not count sends the colon alone.
+            // With its counter disabled, a device sends only the colon.
             if counter.is_empty() {
                 counter = "0";
             }
@@ -269,7 +271,8 @@ impl<'t> Message<'t> {
         if cisco.sequence_number {
             sequence = next().filter(|part| !part.is_empty())?;
         }
-        // The name may be missing; a time begins with a month and a blank, or a star.
+        // The host name may be missing. A timestamp starts with an asterisk, or a month and a
+        // space.
         let is_name = |part: &str| !part.is_empty() && !part.contains([' ', '*']);
         let mut hostname = "";
         if cisco.hostname
@@ -283,7 +286,7 @@ impl<'t> Message<'t> {
         Some(rest)
     }
 
-    /// What stands behind the time: `host app[12]: text`, of which all but the text may be missing.
+    /// Parses `host app[12]: text` after the timestamp. Only the text is required.
     fn content(&mut self, text: &'t str) {
         let mut rest = text;
         if let Some((word, behind)) = text.split_once(' ')
@@ -300,7 +303,7 @@ impl<'t> Message<'t> {
         }
     }
 
-    /// Structured data: the id of an element, a name and its value.
+    /// Iterates over the structured data as element ID, parameter name and value.
     pub fn data(&self) -> impl Iterator<Item = (&'t str, &'t str, Cow<'t, str>)> {
         let mut rest = self.data;
         let mut id = "";
@@ -321,7 +324,7 @@ impl<'t> Message<'t> {
     }
 }
 
-/// The name of a program in front of a text, its process if it is there, and the text: `app[12]: text`.
+/// Splits `app[12]: text` into the application name, optional process ID and text.
 fn tag(text: &str) -> Option<(&str, &str, &str)> {
     let end = text.find([' ', ':', '[']).filter(|end| *end > 0)?;
     let (tag, behind) = text.split_at(end);
@@ -335,7 +338,7 @@ fn tag(text: &str) -> Option<(&str, &str, &str)> {
     Some((tag, proc_id, text))
 }
 
-/// How long the structured data is in front of a text; nothing if it is none.
+/// The length of the structured data at the start of `text`, or `None` if it is invalid.
 fn data_length(text: &str) -> Option<usize> {
     if text.starts_with('-') {
         return Some(1);
@@ -358,7 +361,7 @@ fn data_length(text: &str) -> Option<usize> {
     (at > 0).then_some(at)
 }
 
-/// How long a value is in front of its closing quote.
+/// The length of a parameter value, up to its closing quote.
 fn value_length(text: &str) -> Option<usize> {
     let mut is_escaped = false;
     text.bytes().position(|byte| {
@@ -368,7 +371,7 @@ fn value_length(text: &str) -> Option<usize> {
     })
 }
 
-/// A value without the backslashes in front of `"`, `\` and `]`.
+/// Removes the backslashes that escape `"`, `\` and `]`.
 fn unescaped(value: &str) -> Cow<'_, str> {
     if !value.contains('\\') {
         return Cow::Borrowed(value);
@@ -391,7 +394,7 @@ fn unescaped(value: &str) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    /// Host, app, process, id and text.
+    /// The host, application, process ID, message ID and text.
     fn parts<'t>(message: &Message<'t>) -> [&'t str; 5] {
         let Message {
             hostname,
@@ -415,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_rfc_5424_are_read() {
+    fn rfc5424_messages_are_parsed() {
         let text = "<165>1 2025-12-18T00:33:00.123456Z web01 nginx 12 ID47 \
                     [audit@123 id=\"4\\\"5\\]\" x=\"\"][b] \u{feff}Login [failed]";
         let message = Message::read(text, None);
@@ -443,11 +446,11 @@ mod tests {
         assert_eq!(bare.data().count(), 0);
     }
 
-    /// Messages as devices write them, with what is found out: host, app, process, id and text.
+    /// Real device messages, with the expected host, application, process ID, message ID and text.
     #[test]
-    fn what_can_be_told_apart_is_and_the_rest_is_text() {
+    fn vendor_variants_are_parsed() {
         for (text, expected) in [
-            // To the letter.
+            // Standard RFC 3164.
             (
                 "<13>Dec  2 16:31:03 host sshd[1234]: Failed a: b",
                 ["host", "sshd", "1234", "", "Failed a: b"],
@@ -588,14 +591,14 @@ mod tests {
     }
 
     #[test]
-    fn what_ciscos_devices_add_is_read() {
+    fn cisco_fields_are_parsed() {
         let all = Cisco {
             message_counter: true,
             sequence_number: true,
             hostname: true,
         };
         let text = "<189>643: 000104: sw1: *Jan  8 19:46:03.295: %SYS-5-CONFIG_I: Configured";
-        // It is found out, too, where a listener was not told of it.
+        // The fields are also detected without configuration.
         for cisco in [Some(all), None] {
             let message = Message::read(text, cisco);
             assert_eq!((message.msg_counter, message.sequence), ("643", "000104"));
@@ -611,13 +614,13 @@ mod tests {
         };
         let message = Message::read("<189>: Jan  8 19:46:03: %A: b", Some(counter));
         assert_eq!((message.msg_counter, message.text), ("0", "b"));
-        // What is not as the listener was told is read all the same.
+        // A message that does not match the configuration is still parsed.
         let other = Message::read("<189>5: Jan  8 19:46:03: %A: b", Some(all));
         assert_eq!((other.msg_counter, other.text), ("5", "b"));
     }
 
     #[test]
-    fn raw_lines_keep_all_but_the_priority() {
+    fn raw_mode_removes_only_the_priority() {
         for (text, severity, line) in [
             ("<34> CEF:0|x ", Some("critical"), "CEF:0|x"),
             ("CEF:0|x", None, "CEF:0|x"),

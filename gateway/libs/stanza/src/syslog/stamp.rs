@@ -1,20 +1,19 @@
-//! Times in front of messages, in all the ways in which devices write them: `Jan  7 10:00:00`, with a year before or
-//! behind the clock, with a zone, as RFC 3339 says, or as seconds since 1970.
+//! Parses syslog timestamps: `Jan  7 10:00:00` with an optional year and time zone, RFC 3339, and
+//! Unix seconds.
 
 use jiff::{
     civil::{DateTime, date},
     tz::TimeZone,
 };
 
-/// The months as they are written.
 const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
 ];
 
-/// The days, which may stand in front.
+/// Weekdays, which may precede the date.
 const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 
-/// Zones that devices name, and how many hours they are ahead of UTC.
+/// Time zone abbreviations and their UTC offsets in hours.
 const ZONES: [(&str, i32); 24] = [
     ("UTC", 0),
     ("GMT", 0),
@@ -42,7 +41,7 @@ const ZONES: [(&str, i32); 24] = [
     ("PST", -8),
 ];
 
-/// When a message was written.
+/// A parsed syslog timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     year: Option<i16>,
@@ -51,19 +50,19 @@ pub struct Stamp {
     /// Hours, minutes and seconds.
     clock: [i8; 3],
     nanoseconds: i32,
-    /// How many seconds its clock is ahead of UTC, if it says so.
+    /// The UTC offset in seconds, if the timestamp has one.
     offset: Option<i32>,
 }
 
 impl Stamp {
-    /// In nanoseconds since 1970. Without a year it is the one that makes the time nearest to `now`; if that is not
-    /// given, such a time is not known.
+    /// Converts to Unix nanoseconds. A missing year is chosen to be closest to `now`; without
+    /// `now`, the result is then `None`.
     #[must_use]
     pub fn time(self, now: Option<jiff::Timestamp>) -> Option<i64> {
         self.time_in(now, &TimeZone::UTC)
     }
 
-    /// The same where a time that does not say its zone is told in this one.
+    /// Like [`time`](Self::time), but a timestamp without a zone is interpreted in `zone`.
     #[must_use]
     pub fn time_in(self, now: Option<jiff::Timestamp>, zone: &TimeZone) -> Option<i64> {
         let year = match self.year {
@@ -96,7 +95,7 @@ impl Stamp {
     }
 }
 
-/// The time in front of a text, and what stands behind it.
+/// Splits off a leading timestamp.
 #[must_use]
 pub(super) fn read(text: &str) -> Option<(Stamp, &str)> {
     let text = match word(text, &DAYS) {
@@ -111,7 +110,7 @@ pub(super) fn read(text: &str) -> Option<(Stamp, &str)> {
     }
 }
 
-/// `Jan  7 10:00:00`, and the year anywhere.
+/// `Jan  7 10:00:00`, with an optional year before or after the time.
 fn named(text: &str) -> Option<(Stamp, &str)> {
     let (month, rest) = word(text, &MONTHS)?;
     let (day, rest) = digits(between(rest)?, 1, 2)?;
@@ -180,7 +179,7 @@ fn epoch(text: &str) -> Option<(Stamp, &str)> {
     Some((stamp, rest))
 }
 
-/// `10:00:00.123` of a day.
+/// Parses a time of day such as `10:00:00.123`.
 fn clock(text: &str, month: u32, day: u32) -> Option<(Stamp, &str)> {
     let (hour, rest) = digits(text, 1, 2)?;
     let (minute, rest) = digits(rest.strip_prefix(':')?, 2, 2)?;
@@ -195,7 +194,7 @@ fn clock(text: &str, month: u32, day: u32) -> Option<(Stamp, &str)> {
         nanoseconds,
         offset: None,
     };
-    // A leap year has every day.
+    // Validate against a leap year, which has every date.
     let is_date = date(2024, 1, 1)
         .with()
         .month(stamp.month)
@@ -205,7 +204,7 @@ fn clock(text: &str, month: u32, day: u32) -> Option<(Stamp, &str)> {
     (is_date && hour < 24 && minute < 60 && second <= 60).then_some((stamp, rest))
 }
 
-/// A zone behind a time, if there is one.
+/// Parses an optional time zone after the time.
 fn zone(stamp: Stamp, text: &str) -> (Stamp, &str) {
     let rest = text.strip_prefix(' ').unwrap_or(text);
     let ends = |rest: &str| rest.is_empty() || rest.starts_with([' ', ':']);
@@ -226,8 +225,8 @@ fn zone(stamp: Stamp, text: &str) -> (Stamp, &str) {
     }
 }
 
-/// What stands behind a zone whose name somebody gave to a device of Cisco's: how far it is ahead is not known. Only
-/// what such a device writes next says that it is no program's name.
+/// Skips a custom zone name on a Cisco device, whose offset is unknown. Only the following `: %`
+/// distinguishes it from an application name.
 fn own_zone(text: &str) -> Option<&str> {
     let length = text.bytes().take_while(u8::is_ascii_uppercase).count();
     let rest = &text[length..];
@@ -249,7 +248,7 @@ fn offset(text: &str) -> Option<(i32, &str)> {
     (hours < 24 && minutes < 60).then_some((sign * seconds, rest))
 }
 
-/// `.123456`, in nanoseconds; a comma does it, too.
+/// Parses `.123456` or `,123456` into nanoseconds.
 fn fraction(text: &str) -> (i32, &str) {
     let Some(inside) = text.strip_prefix(['.', ',']) else {
         return (0, text);
@@ -263,7 +262,7 @@ fn fraction(text: &str) -> (i32, &str) {
     (fraction[..9].parse().unwrap_or_default(), rest)
 }
 
-/// What stands between the parts of a date.
+/// Skips the separator between the parts of a date.
 fn between(text: &str) -> Option<&str> {
     match text.strip_prefix(['-', '/']) {
         Some(rest) => Some(rest),
@@ -274,7 +273,7 @@ fn between(text: &str) -> Option<&str> {
     }
 }
 
-/// The number of one of these words in front of a text, from 1 on.
+/// Consumes one of `words` and returns its 1-based index.
 fn word<'t>(text: &'t str, words: &[&str]) -> Option<(u32, &'t str)> {
     let (found, rest) = text.split_at_checked(3)?;
     let ends = rest.starts_with([' ', '/', '-', ',']);
@@ -287,7 +286,7 @@ fn word<'t>(text: &'t str, words: &[&str]) -> Option<(u32, &'t str)> {
         .map(|place| (place, rest))
 }
 
-/// A number of so many digits in front of a text.
+/// Consumes a number of `least` to `most` digits.
 fn digits(text: &str, least: usize, most: usize) -> Option<(u32, &str)> {
     let length = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, rest) = text.split_at(length);
@@ -301,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_of_many_devices_are_read() {
+    fn device_timestamps_are_parsed() {
         let now: Option<jiff::Timestamp> = "2026-01-15T12:00:00Z".parse().ok();
         for (text, expected, rest) in [
             ("Jan  7 10:00:00 web", "2026-01-07T10:00:00Z", " web"),

@@ -22,7 +22,7 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 }
 
 const PATTERNS: &[(&str, &str)] = &[
-    // Words and texts.
+    // Words and strings.
     ("WORD", r"\b\w+\b"),
     ("NOTSPACE", r"\S+"),
     ("SPACE", r"\s*"),
@@ -47,7 +47,7 @@ const PATTERNS: &[(&str, &str)] = &[
     ("POSINT", r"\b[1-9][0-9]*\b"),
     ("NONNEGINT", r"\b[0-9]+\b"),
     ("BOOL", r"true|false"),
-    // Users and machines.
+    // Users and hosts.
     ("USERNAME", r"[a-zA-Z0-9._-]+"),
     ("USER", r"%{USERNAME}"),
     ("EMAILLOCALPART", r"[[:alpha:]][\w+,./:;<=-]+"),
@@ -71,7 +71,7 @@ const PATTERNS: &[(&str, &str)] = &[
     ),
     ("IPORHOST", r"%{IP}|%{HOSTNAME}"),
     ("HOSTPORT", r"%{IPORHOST}:%{POSINT}"),
-    // Paths and addresses.
+    // Paths and URIs.
     ("PATH", r"%{UNIXPATH}|%{WINPATH}"),
     ("UNIXPATH", r"(?:/[\w%!$@:.,+~-]+)+"),
     ("TTY", r"/dev/(?:pts|tty)\w*/?[0-9]+"),

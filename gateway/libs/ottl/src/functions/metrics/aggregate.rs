@@ -1,4 +1,4 @@
-//! Data points that differ only in attributes which nobody needs, as one.
+//! Aggregates data points across attributes.
 
 use std::collections::HashMap;
 
@@ -148,7 +148,8 @@ fn aggregate(
     Ok(())
 }
 
-/// Data points by their attributes, in whatever order, and what else has to be the same.
+/// Groups data points by their attributes, in any order, and by the additional key that `key`
+/// returns.
 fn group<P>(points: Vec<P>, key: impl Fn(&P) -> (&Vec<KeyValue>, Vec<u64>)) -> Vec<Vec<P>> {
     let mut places: HashMap<(Vec<u8>, Vec<u64>), usize> = HashMap::new();
     let mut groups: Vec<Vec<P>> = Vec::new();
@@ -166,7 +167,7 @@ fn group<P>(points: Vec<P>, key: impl Fn(&P) -> (&Vec<KeyValue>, Vec<u64>)) -> V
     groups
 }
 
-/// Makes one data point of a group.
+/// Merges a group into one data point.
 fn merged<P>(merge: impl Fn(&mut P, P)) -> impl Fn(Vec<P>) -> Option<P> {
     move |group| {
         group.into_iter().reduce(|mut first, next| {
@@ -196,7 +197,7 @@ fn numbers(points: Vec<NumberDataPoint>, is_delta: bool, function: &str) -> Vec<
     groups.collect()
 }
 
-/// One number of several. The first one says of which kind it is.
+/// Aggregates numbers. The result has the type of the first one.
 fn combine(values: &[Number], function: &str) -> Option<Number> {
     let count = values.len();
     if count <= 1 {
@@ -281,9 +282,9 @@ fn merge_exponential(
     into.start_time_unix_nano = into.start_time_unix_nano.min(point.start_time_unix_nano);
 }
 
-/// Adds counts bucket by bucket, wherever each of the two begins.
+/// Adds bucket counts, aligning the two offsets.
 fn merge_buckets(into: &mut Option<Buckets>, more: Option<Buckets>) {
-    /// The most buckets that lie between two that have something in them.
+    /// Maximum number of buckets in the merged range.
     const BUCKETS_MAX: i64 = 100_000;
     let Some(more) = more.filter(|more| !more.bucket_counts.is_empty()) else {
         return;

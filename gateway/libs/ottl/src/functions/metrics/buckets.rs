@@ -1,4 +1,4 @@
-//! Other buckets for histograms.
+//! Converts and merges histogram buckets.
 
 use protos::otlp::metrics::v1::{
     ExponentialHistogramDataPoint, Histogram, HistogramDataPoint, metric::Data,
@@ -49,7 +49,7 @@ pub(super) const DATA_POINT: &[Function] = &[editor(
     )),
 })];
 
-/// Puts the counts of exponential buckets into buckets with stated bounds.
+/// Converts an exponential histogram to one with explicit bounds.
 fn convert(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
     let mut metric = context.metric()?;
     let Some(Data::ExponentialHistogram(source)) = metric.data else {
@@ -87,7 +87,7 @@ fn convert(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Fail
     Ok(())
 }
 
-/// The counts of buckets that end with these bounds, and of one above them all.
+/// Distributes the counts over buckets with these upper bounds and an overflow bucket.
 fn distribute(point: &ExponentialHistogramDataPoint, bounds: &[f64], spread: &str) -> Vec<u64> {
     let mut counts = vec![0; bounds.len() + 1];
     let bucket_of = |value: f64| {
@@ -131,7 +131,7 @@ fn distribute(point: &ExponentialHistogramDataPoint, bounds: &[f64], spread: &st
     counts
 }
 
-/// How many buckets a number stands for.
+/// Parses a bucket limit.
 fn limit_of(value: &Value<'_>) -> Result<usize, Failure> {
     let number = coerce::double_like(value)?.unwrap_or_default();
     match number >= 1.0 && number.fract() == 0.0 {
@@ -142,7 +142,7 @@ fn limit_of(value: &Value<'_>) -> Result<usize, Failure> {
     }
 }
 
-/// Fields of a histogram's data point.
+/// Field numbers in a histogram data point.
 const COUNTS: u32 = 6;
 const BOUNDS: u32 = 7;
 
@@ -179,7 +179,7 @@ fn merge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failur
         bounds = bounds.into_iter().skip(step - 1).step_by(step).collect();
         bounds.truncate(counts.len() - 1);
     } else {
-        /// How far a bound may be from the number that means it.
+        /// Tolerance when matching a bound.
         const NEAR: f64 = 1e-12;
         let target = coerce::double_like(&target)?;
         let target = target.ok_or_else(|| Failure::new("target_value must not be nil"))?;
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_is_in_a_bucket() {
+    fn conversion_preserves_all_counts() {
         let buckets = |bucket_counts: &[u64]| {
             let bucket_counts = bucket_counts.to_vec();
             let offset = 0;
@@ -224,7 +224,7 @@ mod tests {
                 bucket_counts,
             })
         };
-        // Up to 2, 4, 8 and 16, and down to -2.
+        // Positive buckets end at 2, 4, 8 and 16; the negative one at -2.
         let point = ExponentialHistogramDataPoint {
             zero_count: 5,
             positive: buckets(&[1, 2, 3, 4]),

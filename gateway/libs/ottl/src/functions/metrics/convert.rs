@@ -1,4 +1,4 @@
-//! Metrics of one kind as another one, copied or scaled.
+//! Converts, copies and scales metrics.
 
 use protos::otlp::common::v1::any_value::Value as Any;
 use protos::otlp::metrics::v1::exemplar::Value as ExemplarValue;
@@ -110,7 +110,7 @@ fn sum_of(
     })
 }
 
-/// A metric beside another one: with its description and unit, and a name of its own.
+/// Creates a metric derived from `metric`, with the same description and unit and a suffixed name.
 pub(super) fn beside(metric: &Metric, suffix: &str, data: Data) -> Metric {
     Metric {
         name: format!("{}{suffix}", metric.name),

@@ -1,4 +1,4 @@
-//! The sums and counts of histograms and summaries as metrics of their own.
+//! Extracts the sum or count of a histogram or summary as a separate metric.
 
 use protos::otlp::common::v1::KeyValue;
 use protos::otlp::metrics::v1::number_data_point::Value as Number;
@@ -25,7 +25,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
 ];
 
-/// What is taken of a data point.
+/// The fields of a data point that extraction needs.
 struct Point<'m> {
     attributes: &'m [KeyValue],
     times: (u64, u64),

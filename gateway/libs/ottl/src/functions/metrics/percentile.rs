@@ -70,7 +70,7 @@ fn extract(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Fail
     add(context, &extracted)
 }
 
-/// The rank of the value that is looked for among all values.
+/// The rank of the percentile among all observations.
 fn rank(count: u64, percentile: f64) -> u64 {
     (count as f64 * (percentile / 100.0)).ceil() as u64
 }
@@ -146,12 +146,12 @@ fn of_exponential(
         let exponent = 2f64.powi(-point.scale);
         (index as f64 * exponent).exp2()
     };
-    // Between the bounds of a bucket values grow exponentially, too.
+    // Interpolate exponentially within a bucket.
     let within = |index: i64, share: f64| {
         between(bound(index).log2(), bound(index + 1).log2(), share).exp2()
     };
     let mut before = 0;
-    // From the lowest value up: large negative ones first.
+    // Visit values in ascending order, starting with the most negative.
     for (index, count) in negative.iter().enumerate().rev() {
         if before + count >= rank {
             let share = (rank - before) as f64 / *count as f64;

@@ -1,4 +1,4 @@
-//! `ParseCSV`: one line, or one value that has been broken into several.
+//! `ParseCSV`, which parses one record. The record may span several lines.
 
 use std::borrow::Cow;
 
@@ -29,7 +29,7 @@ pub(super) const CHECK: Check = |arguments, _| {
 
 const DELIMITER: &str = ",";
 
-/// The names of the columns.
+/// The column names.
 fn names<'v>(inputs: Inputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, Failure> {
     if let Ok(names) = inputs.ready::<Vec<String>>(1) {
         return Ok(names.iter().map(Cow::from).collect());
@@ -68,11 +68,10 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(Map::from_iter(names.into_iter().zip(fields)).into())
 }
 
-/// The fields of a line. Quotes that stand where they must not are letters if `is_lazy`, and an error
-/// otherwise.
+/// Splits a CSV record into fields. With `is_lazy`, misplaced quotes are ordinary characters.
 ///
 /// # Errors
-/// If the quotes are wrong, or there is nothing.
+/// Fails if the input is empty or a quote is misplaced.
 pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, &'static str> {
     let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() {
@@ -83,7 +82,7 @@ pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, 
     let mut is_quoted = false;
     let mut is_start = true;
     while let Some(letter) = letters.next() {
-        // There is always one.
+        // `fields` is never empty.
         let Some(field) = fields.last_mut() else {
             break;
         };
@@ -121,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_hold_a_field_together() {
+    fn quoted_fields_keep_delimiters() {
         for (text, is_lazy, expected) in [
             ("a,b,c", false, Some(vec!["a", "b", "c"])),
             (r#"a,"b,""c""",d"#, false, Some(vec!["a", r#"b,"c""#, "d"])),

@@ -1,10 +1,10 @@
-//! `ParseSeverity`: levels by the texts and numbers that stand for them.
+//! `ParseSeverity`, which maps strings and numbers to severity levels.
 
 use crate::functions::{Check, Inputs, written};
 use crate::value::Map;
 use crate::{Failure, Value};
 
-/// Ranges that have a name.
+/// Named ranges of HTTP status codes.
 const RANGES: [(&str, i64); 4] = [("2xx", 200), ("3xx", 300), ("4xx", 400), ("5xx", 500)];
 
 pub(super) const CHECK: Check = |arguments, _| match written(arguments, 1) {

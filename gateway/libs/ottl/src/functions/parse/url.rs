@@ -1,4 +1,4 @@
-//! `URL`: the parts of an address, by the names of the semantic conventions.
+//! The `URL` converter, which splits a URL into semantic convention attributes.
 
 use crate::functions::Inputs;
 use crate::value::Map;
@@ -89,7 +89,7 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(parts.into())
 }
 
-/// The text with the bytes that `%41` and the like stand for.
+/// Decodes percent-encoding.
 fn unescape(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -1,7 +1,7 @@
-//! `UserAgent`: which program asked, and on which system.
+//! The `UserAgent` converter, which identifies the client and its operating system.
 //!
-//! Both are called as the Collector calls them, which goes by the lists of ua-parser. Here is what most requests come
-//! from: browsers, crawlers, apps and libraries. Who is unknown is `Other`.
+//! Names match those of ua-parser, which the Collector uses. Only common browsers, crawlers, apps
+//! and libraries are recognized; any other client is `Other`.
 
 use crate::functions::Inputs;
 use crate::value::Map;
@@ -9,7 +9,8 @@ use crate::{Failure, Value};
 
 const UNKNOWN: &str = "Other";
 
-/// A program, and what stands before its version. Further names are for agents that have a word, too.
+/// A client and the marker that precedes its version. `others` gives alternative names that apply
+/// if the user agent also contains a keyword.
 struct Program {
     mark: &'static str,
     name: &'static str,
@@ -29,7 +30,7 @@ const fn mobile(
     Program { mark, name, others }
 }
 
-/// The first that is there counts: browsers also name those that they want to be taken for.
+/// The first match wins, because browsers also list the browsers that they are compatible with.
 const PROGRAMS: &[Program] = &[
     program("facebookexternalhit/", "FacebookBot"),
     program("Slackbot-LinkExpanding ", "Slackbot-LinkExpanding"),
@@ -84,10 +85,10 @@ const PROGRAMS: &[Program] = &[
     program("Java/", "Java"),
 ];
 
-/// How the names of crawlers end.
+/// Suffixes of crawler names.
 const CRAWLERS: [&str; 3] = ["bot", "crawler", "spider"];
 
-/// A system, and what stands before its version.
+/// The marker that precedes an operating system's version, and its name.
 const SYSTEMS: &[(&str, &str)] = &[
     ("Windows NT ", "Windows"),
     ("Windows", "Windows"),
@@ -105,7 +106,7 @@ const SYSTEMS: &[(&str, &str)] = &[
     ("linux", "Linux"),
 ];
 
-/// Windows has one number for programs and one for people.
+/// Maps Windows NT versions to product names.
 const WINDOWS: &[(&str, &str)] = &[
     ("10.0", "10"),
     ("6.3", "8.1"),
@@ -131,7 +132,7 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(parts.into())
 }
 
-/// The numbers at the beginning of a text, at most so many, with points between.
+/// Parses up to `most` leading version components and joins them with dots.
 fn version(text: &str, most: usize) -> String {
     let numbers = text.split(['.', '_']).take(most);
     let mut version = String::new();
@@ -152,7 +153,7 @@ fn version(text: &str, most: usize) -> String {
 }
 
 fn program_of(agent: &str) -> (&str, String) {
-    // Apps on Apple's systems name themselves before the library that they ask with.
+    // Apps on Apple platforms put their name before that of the HTTP library.
     if agent.contains(" CFNetwork/")
         && let Some((name, rest)) = agent.split_once('/')
     {
@@ -165,7 +166,7 @@ fn program_of(agent: &str) -> (&str, String) {
         let Some((before, rest)) = agent.split_once(program.mark) else {
             continue;
         };
-        // What a program runs on stands in brackets.
+        // A name in parentheses is the platform, not the client.
         if before.ends_with('(') {
             continue;
         }
@@ -180,7 +181,7 @@ fn program_of(agent: &str) -> (&str, String) {
     }
 }
 
-/// The first word that ends as a crawler's name, with a version behind it or a semicolon.
+/// Finds the first word that has a crawler suffix and is followed by a version or a semicolon.
 fn crawler(agent: &str) -> Option<(&str, String)> {
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
     for word in agent.split([' ', '(', ')', ',', '+']) {
@@ -214,7 +215,8 @@ fn system_of(agent: &str) -> (&'static str, String) {
     }
 }
 
-/// The version of iOS that has this kernel; until iOS 17 only its first number is sure.
+/// Maps a Darwin kernel version to an iOS version. Before iOS 17, only the major version is
+/// certain.
 fn of_kernel(kernel: &str) -> String {
     let kernel = version(kernel, 2);
     let (major, minor) = kernel.split_once('.').unwrap_or((&kernel, "0"));
@@ -229,11 +231,11 @@ fn of_kernel(kernel: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Agents, and what ua-parser says of them.
+    /// User agent strings and ua-parser's results for them.
     const KNOWN: &str = include_str!("user_agents.txt");
 
     #[test]
-    fn programs_and_systems_are_called_as_ua_parser_does() {
+    fn names_match_ua_parser() {
         let mut wrong = Vec::new();
         for line in KNOWN.lines() {
             let (expected, agent) = line.split_once(" # ").unwrap();

@@ -3,7 +3,7 @@
 use crate::Value;
 use crate::value::{Map, MapBuilder};
 
-/// The fields of the header behind the version.
+/// The header fields after the version.
 const FIELDS: [&str; 6] = [
     "cef.device_vendor",
     "cef.device_product",
@@ -43,7 +43,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
     Ok(result.into())
 }
 
-/// The text up to the next bar that is not escaped, and what is behind the bar.
+/// Splits at the next unescaped pipe.
 fn field(text: &str) -> (String, Option<&str>) {
     let mut value = String::new();
     let mut letters = text.char_indices().peekable();
@@ -60,7 +60,8 @@ fn field(text: &str) -> (String, Option<&str>) {
     (value, None)
 }
 
-/// Keys and values. Values may hold blanks: one ends where the next key begins.
+/// Parses the extension pairs. Values may contain spaces, so a value ends where the next key
+/// begins.
 fn extensions(text: &str) -> Map<'static> {
     let is_key = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let key_at = |at: usize| {

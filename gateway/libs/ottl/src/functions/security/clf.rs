@@ -1,4 +1,4 @@
-//! The Common Log Format of web servers, and the combined one with referrer and browser.
+//! The Common Log Format, and the Combined Log Format, which adds the referrer and user agent.
 
 use crate::Value;
 use crate::value::Map;
@@ -65,14 +65,14 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Str
     }
 }
 
-/// Takes what stands before the next blank.
+/// Consumes the text up to the next space.
 fn word<'t>(rest: &mut &'t str) -> Option<&'t str> {
     let (word, behind) = rest.split_once(' ')?;
     *rest = behind;
     (!word.is_empty()).then_some(word)
 }
 
-/// Takes a text in quotes, and the blank behind it.
+/// Consumes a quoted string and the space after it.
 fn quoted(rest: &mut &str) -> Option<String> {
     let text = rest.strip_prefix('"')?;
     let mut out = Vec::new();

@@ -1,9 +1,9 @@
-//! The W3C's Extended Log Format: directives, and lines with the fields that they name.
+//! The W3C Extended Log Format: directives, followed by lines with the fields that they declare.
 
 use crate::Value;
 use crate::value::Map;
 
-/// The directives that have a key of their own.
+/// Directives that are extracted, and their keys.
 const DIRECTIVES: [(&str, &str); 6] = [
     ("version", "elf.version"),
     ("software", "elf.software"),
@@ -43,7 +43,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
         let values = split(line).ok_or_else(|| {
             format!("invalid ELF: unterminated quoted value in data line: {line:?}")
         })?;
-        // What is missing is unknown.
+        // Missing trailing values become `-`.
         let values = values.into_iter().chain(std::iter::repeat("-".to_owned()));
         entries.push(Map::from_iter(fields.iter().cloned().zip(values)).into());
     }
@@ -55,7 +55,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
     Ok(result.into())
 }
 
-/// The values of a line. In quotes, two of them are one.
+/// Splits a line into values. Inside quotes, a doubled quote is a literal one.
 fn split(line: &str) -> Option<Vec<String>> {
     let mut values = Vec::new();
     let mut rest = line.trim_start();

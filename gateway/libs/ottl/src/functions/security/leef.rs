@@ -3,7 +3,7 @@
 use crate::Value;
 use crate::value::Map;
 
-/// The fields of the header behind the version.
+/// The header fields after the version.
 const FIELDS: [&str; 4] = [
     "leef.vendor",
     "leef.product.name",
@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, String> {
     let mut delimiter = '\t';
     if version == "2.0" {
         let (given, behind) = rest.split_once('|').unwrap_or((rest, ""));
-        // Without a delimiter of its own the attributes follow at once.
+        // The delimiter field is optional.
         if !given.contains('=') {
             delimiter = read_delimiter(given)?;
             rest = behind;

@@ -1,20 +1,19 @@
-//! A document as a list of nodes that know their parents.
+//! A mutable XML tree, stored as a vector of nodes.
 
 use quick_xml::{
     Reader,
     events::{BytesStart, Event},
 };
 
-/// A document.
 #[derive(Debug)]
 pub(super) struct Document {
     nodes: Vec<Node>,
 }
 
-/// The node that holds all others.
+/// Index of the document node.
 pub(super) const ROOT: usize = 0;
 
-/// How deep elements may be nested.
+/// Maximum nesting depth of elements.
 const DEPTH_MAX: usize = 1000;
 
 #[derive(Debug)]
@@ -32,7 +31,7 @@ pub(super) enum Kind {
         attributes: Vec<(String, String)>,
     },
     Text(String),
-    /// A text in `<![CDATA[ ]]>`.
+    /// A CDATA section.
     Data(String),
     Comment(String),
     /// `<?name content?>`.
@@ -58,7 +57,7 @@ impl Node {
 }
 
 impl Document {
-    /// Reads a document, or several elements and texts beside each other.
+    /// Parses a document, or a fragment with several top-level nodes.
     pub(super) fn new(text: &str) -> Result<Self, String> {
         let root = Node {
             kind: Kind::Document,
@@ -108,7 +107,7 @@ impl Document {
             }
         }
         if let Some(name) = document.name(open[open.len() - 1]) {
-            return Err(format!("unexpected end, <{name}> is open"));
+            return Err(format!("unexpected end of input: <{name}> is not closed"));
         }
         let mut top = document.nodes[ROOT].children.iter();
         match top.any(|node| document.name(*node).is_some()) {
@@ -136,7 +135,7 @@ impl Document {
         }
     }
 
-    /// The texts in a node and all below it.
+    /// The concatenated text of a node and its descendants.
     pub(super) fn content(&self, node: usize) -> String {
         match &self.nodes[node].kind {
             Kind::Text(text) | Kind::Data(text) | Kind::Comment(text) => text.clone(),
@@ -151,7 +150,7 @@ impl Document {
         }
     }
 
-    /// Adds a node as the last child of another.
+    /// Appends a child to `parent`.
     pub(super) fn add(&mut self, parent: usize, kind: Kind) -> usize {
         let node = self.nodes.len();
         self.nodes.push(Node {
@@ -163,7 +162,7 @@ impl Document {
         node
     }
 
-    /// Adds copies of what another document holds.
+    /// Appends copies of another document's nodes to `parent`.
     pub(super) fn graft(&mut self, parent: usize, other: &Self) {
         let mut open = vec![(ROOT, parent)];
         while let Some((from, to)) = open.pop() {
@@ -191,7 +190,7 @@ impl Document {
         }
     }
 
-    /// Makes a node the only child of a new element in its place.
+    /// Replaces a node with a new element that contains it.
     pub(super) fn wrap(&mut self, node: usize, name: &str) {
         let kind = std::mem::replace(&mut self.nodes[node].kind, Kind::element(name));
         let parent = node;
@@ -204,7 +203,7 @@ impl Document {
         self.nodes[node].children.push(inner);
     }
 
-    /// The document as a text.
+    /// Serializes the document.
     pub(super) fn text(&self) -> String {
         let mut out = String::new();
         for node in &self.nodes[ROOT].children {
@@ -269,7 +268,7 @@ fn unescape(text: &str) -> Result<String, String> {
         .into_owned())
 }
 
-/// Appends a text with what Go escapes in XML.
+/// Appends `text`, escaped as by Go's XML encoder.
 pub(super) fn escape(out: &mut String, text: &str) {
     for letter in text.chars() {
         match letter {

@@ -1,4 +1,4 @@
-//! Documents as maps.
+//! Converts XML documents to maps.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use super::document::{Document, Kind, ROOT};
 use crate::Value;
 use crate::value::{Map, MapBuilder};
 
-/// Each element as a map of its tag, its text, its attributes and its children.
+/// Converts each element to a map of its tag, content, attributes and children.
 pub(super) fn whole(text: &str) -> Result<Value<'static>, String> {
     let document = Document::new(text).map_err(|error| format!("unmarshal xml: {error}"))?;
     let children = &document.node(ROOT).children;
@@ -50,7 +50,7 @@ fn element(document: &Document, node: usize) -> Value<'static> {
     map.into()
 }
 
-/// Elements by their names, without attributes: those that come again become a list.
+/// Converts elements to map entries by name, ignoring attributes. Repeated elements become a list.
 pub(super) fn simplified(document: &Document) -> Result<Value<'static>, String> {
     Ok(fields(document, ROOT).into())
 }
@@ -91,7 +91,7 @@ fn fields(document: &Document, node: usize) -> Map<'static> {
     map.finish()
 }
 
-/// The text of an element that holds no others.
+/// The text of an element that has no child elements.
 fn leaf(document: &Document, node: usize) -> String {
     let children = &document.node(node).children;
     if children.iter().any(|child| document.name(*child).is_some()) {

@@ -1,14 +1,14 @@
-//! The part of XPath that picks nodes by name, attribute, text and position.
+//! The subset of XPath that selects nodes by name, attribute, text and position.
 //!
-//! Known are `/` and `//`, names, `*`, `.`, `..`, `@name`, `@*`, `text()`, `node()` and `comment()`,
-//! unions with `|`, and in brackets a position, `last()`, paths, comparisons of them with texts and
-//! numbers, `contains`, `starts-with`, `not`, `and` and `or`.
+//! It supports `/` and `//`, names, `*`, `.`, `..`, `@name`, `@*`, `text()`, `node()`, `comment()`
+//! and unions with `|`. Predicates may use a position, `last()`, paths, comparisons of paths with
+//! strings and numbers, `contains`, `starts-with`, `not`, `and` and `or`.
 
 use std::collections::HashSet;
 
 use super::document::{Document, Kind, ROOT};
 
-/// A path that has been read.
+/// A parsed XPath expression.
 #[derive(Clone, Debug)]
 pub(super) struct XPath(Vec<Route>);
 
@@ -20,7 +20,7 @@ struct Route {
 
 #[derive(Clone, Debug)]
 struct Step {
-    /// Whether it looks at all levels below.
+    /// Whether the step searches all descendants.
     is_deep: bool,
     test: Test,
     predicates: Vec<Predicate>,
@@ -52,7 +52,7 @@ enum Predicate {
     Any(Vec<Self>),
 }
 
-/// What a path has found.
+/// A selected node or attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Found {
     Node(usize),
@@ -93,7 +93,7 @@ impl XPath {
         }
     }
 
-    /// The nodes in the order of the document.
+    /// Returns the selected nodes in document order.
     pub(super) fn find(&self, document: &Document) -> Vec<Found> {
         let mut seen = HashSet::new();
         let all = self.0.iter().flat_map(|route| route.find(document, ROOT));
@@ -130,7 +130,7 @@ impl Route {
     }
 }
 
-/// A node and all below it.
+/// A node and its descendants.
 fn below(document: &Document, node: usize) -> Vec<usize> {
     let mut all = Vec::new();
     let mut open = vec![node];
@@ -394,7 +394,7 @@ impl<'p> Reader<'p> {
         }
     }
 
-    /// A text in quotes, or a number.
+    /// Parses a quoted string or a number.
     fn literal(&mut self) -> Result<String, String> {
         for quote in ["'", "\""] {
             if self.take(quote) {
@@ -415,7 +415,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_picked() {
+    fn paths_select_nodes() {
         let text = r#"<a><b id="1">x</b><b id="2" k="v">y<c/></b><d>z</d></a>"#;
         let document = Document::new(text).unwrap();
         for (path, expected) in [
