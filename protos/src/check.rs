@@ -14,11 +14,11 @@ mod tally;
 mod text;
 
 use crate::budget::NESTING;
-use crate::error::{Fault, Reason};
+use crate::error::{RawError, Reason};
 use crate::schema::Name;
 use crate::{Budget, Counts, Signal, WireError, varint};
-use table::{Action, Scalar, Shape};
-use tally::Tally;
+use table::{Action, MessageTable, Scalar};
+use tally::Counter;
 
 /// Validates an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
 /// `ExportTraceServiceRequest` and counts its contents without allocating.
@@ -39,16 +39,16 @@ pub(crate) fn check_message(root: Name, body: &[u8], budget: &Budget) -> Result<
 #[derive(Clone, Copy)]
 struct Frame {
     end: usize,
-    shape: &'static Shape,
+    shape: &'static MessageTable,
 }
 
-fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
+fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
     let levels = budget.levels();
-    let mut shape = Shape::of(root);
+    let mut shape = MessageTable::of(root);
     let mut frames = [Frame { end: 0, shape }; NESTING as usize];
     let mut depth = 0;
     let mut window = body;
-    let mut tally = Tally::new(budget);
+    let mut tally = Counter::new(budget);
     let mut at = 0;
     loop {
         let Some(&first) = window.get(at) else {
@@ -78,12 +78,12 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
             }
             Action::OwnId(length) => {
                 let (start, end) = delimited(window, at, value)?;
-                tally.own_id(&window[start..end], length);
+                tally.required_id(&window[start..end], length);
                 end
             }
             Action::OwnName => {
                 let (start, end) = delimited(window, at, value)?;
-                tally.own_name(start < end);
+                tally.required_name(start < end);
                 string(window, at, value)?
             }
             Action::Message(name) => {
@@ -95,10 +95,10 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
                     }
                 }
                 let (start, end) = delimited(window, at, value)?;
-                let inner = Shape::of(name);
+                let inner = MessageTable::of(name);
                 tally.add(inner, at)?;
                 if depth == levels {
-                    return Err(Fault::new(at, Reason::Depth(levels as u32)));
+                    return Err(RawError::new(at, Reason::Depth(levels as u32)));
                 }
                 frames[depth] = Frame {
                     end: window.len(),
@@ -119,13 +119,18 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
 /// Counts a run of simple attributes that starts with the one-byte tag at `at`. Returns the end of
 /// the run, at most `end`.
 #[inline(always)]
-fn attributes(body: &[u8], mut at: usize, end: usize, tally: &mut Tally) -> Result<usize, Fault> {
+fn attributes(
+    body: &[u8],
+    mut at: usize,
+    end: usize,
+    tally: &mut Counter,
+) -> Result<usize, RawError> {
     let key = body[at];
     while let Some(length) = attribute::plain(&body[at..], key)
         && length <= end - at
     {
-        tally.add(Shape::of(Name::KeyValue), at)?;
-        tally.add(Shape::of(Name::AnyValue), at)?;
+        tally.add(MessageTable::of(Name::KeyValue), at)?;
+        tally.add(MessageTable::of(Name::AnyValue), at)?;
         at += length;
     }
     Ok(at)
@@ -135,41 +140,44 @@ fn attributes(body: &[u8], mut at: usize, end: usize, tally: &mut Tally) -> Resu
 // field's tag, `at`.
 
 #[inline(always)]
-fn number(window: &[u8], at: usize, value: usize) -> Result<usize, Fault> {
+fn number(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
     match varint::read(window, value) {
         Some((_, end)) => Ok(end),
-        None => Err(Fault::new(at, Reason::Number)),
+        None => Err(RawError::new(at, Reason::Number)),
     }
 }
 
 #[inline(always)]
-fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, Fault> {
+fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, RawError> {
     if window.len() - value < width {
-        return Err(Fault::new(at, Reason::Truncated));
+        return Err(RawError::new(at, Reason::Truncated));
     }
     Ok(value + width)
 }
 
 /// Returns the start and end offsets of a length-delimited value.
 #[inline(always)]
-fn delimited(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), Fault> {
+fn delimited(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), RawError> {
     let Some((len, start)) = varint::read(window, value) else {
-        return Err(Fault::new(at, Reason::Number));
+        return Err(RawError::new(at, Reason::Number));
     };
     if len > (window.len() - start) as u64 {
-        return Err(Fault::new(at, Reason::Truncated));
+        return Err(RawError::new(at, Reason::Truncated));
     }
     Ok((start, start + len as usize))
 }
 
 #[inline(always)]
-fn string(window: &[u8], at: usize, value: usize) -> Result<usize, Fault> {
+fn string(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
     let (start, end) = delimited(window, at, value)?;
     let content = &window[start..end];
     if text::is_valid(content) {
         Ok(end)
     } else {
-        Err(Fault::new(start + text::valid_len(content), Reason::Utf8))
+        Err(RawError::new(
+            start + text::valid_len(content),
+            Reason::Utf8,
+        ))
     }
 }
 
@@ -179,8 +187,8 @@ fn repeated(
     at: usize,
     value: usize,
     scalar: Scalar,
-    tally: &mut Tally,
-) -> Result<usize, Fault> {
+    tally: &mut Counter,
+) -> Result<usize, RawError> {
     match scalar {
         Scalar::Text => {
             tally.add_string(at)?;
@@ -206,7 +214,7 @@ fn repeated(
         Scalar::PackedFixed64s => {
             let (start, end) = delimited(window, at, value)?;
             if !(end - start).is_multiple_of(8) {
-                return Err(Fault::new(at, Reason::Truncated));
+                return Err(RawError::new(at, Reason::Truncated));
             }
             tally.add_numbers((end - start) as u64 / 8);
             Ok(end)

@@ -24,7 +24,7 @@ pub use self::logs::LogOptions;
 use self::{names::translated, span::DatadogSpan, tree::Tree};
 use crate::{
     Budget,
-    spans::{AttributeMap, Elements, FormatError, ScopeId, Spans},
+    spans::{AttributeMap, ElementCounter, FormatError, RequestBuilder, ScopeId},
 };
 
 /// Instrumentation scope name for all translated data.
@@ -78,10 +78,10 @@ impl TraceIds {
     }
 
     /// Returns the upper half for a trace, and caches it if the request carried one.
-    fn high(&self, low: u64, told: Option<u64>) -> u64 {
+    fn high(&self, low: u64, explicit: Option<u64>) -> u64 {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let found = || known.iter().find_map(|ids| ids.get(&low).copied());
-        let Some(high) = told.or_else(found) else {
+        let Some(high) = explicit.or_else(found) else {
             return 0;
         };
         if self.size > 0 {
@@ -104,8 +104,8 @@ pub fn traces(
     ids: &TraceIds,
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
-    let mut elements = Elements::new(budget);
-    let mut spans = Spans::new(budget);
+    let mut elements = ElementCounter::new(budget);
+    let mut spans = RequestBuilder::new(budget);
     let text: Cow<'_, str>;
     match format {
         Traces::Lists => {
@@ -121,7 +121,7 @@ pub fn traces(
         }
         Traces::Dictionary => {
             let body = Tree::msgpack(body, elements)?;
-            let lists = schema::spelled_out(&body, &mut Elements::new(budget))?;
+            let lists = schema::resolve_strings(&body, &mut ElementCounter::new(budget))?;
             add_lists(&lists, tracer, ids, &mut spans)?;
         }
         Traces::Payload => {
@@ -134,7 +134,7 @@ pub fn traces(
                 add_payload(payload, &agent, tracer, ids, &mut spans)?;
             }
             for payload in agent.get("indexed_payloads").elements() {
-                let payload = indexed::spelled_out(payload, &mut elements)?;
+                let payload = indexed::resolve_strings(payload, &mut elements)?;
                 add_payload(&payload, &agent, tracer, ids, &mut spans)?;
             }
         }
@@ -146,7 +146,7 @@ fn add_lists(
     lists: &[Tree<'_>],
     tracer: &Tracer,
     ids: &TraceIds,
-    items: &mut Spans,
+    items: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
     // These formats carry the environment and version only in span tags.
     let [env, version] = ["env", "version"].map(|name| {
@@ -167,7 +167,7 @@ fn add_lists(
         &Tree::Null,
         tracer,
     );
-    let mut target = Target {
+    let mut target = TracerOutput {
         resource,
         scopes: HashMap::new(),
         version: &tracer.version,
@@ -185,7 +185,7 @@ fn add_payload(
     agent: &Tree<'_>,
     tracer: &Tracer,
     ids: &TraceIds,
-    items: &mut Spans,
+    items: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
     let get = |name: &str| payload.get(name).text();
     let or_agent = |name: &str| match get(name) {
@@ -205,7 +205,7 @@ fn add_payload(
         payload.get("tags"),
         tracer,
     );
-    let mut target = Target {
+    let mut target = TracerOutput {
         resource,
         scopes: HashMap::new(),
         version: get("tracer_version"),
@@ -250,7 +250,7 @@ fn resource<const N: usize>(
 }
 
 /// Output state for the spans of one tracer.
-struct Target<'t> {
+struct TracerOutput<'t> {
     resource: AttributeMap,
     /// The output scope of each service seen so far.
     scopes: HashMap<String, ScopeId>,
@@ -258,19 +258,19 @@ struct Target<'t> {
     ids: &'t TraceIds,
 }
 
-impl Target<'_> {
+impl TracerOutput<'_> {
     /// Adds spans of one trace.
     fn add<'s>(
         &mut self,
         spans: &'s [Tree<'s>],
         priority: Option<f64>,
-        items: &mut Spans,
+        items: &mut RequestBuilder,
     ) -> Result<(), FormatError> {
         let all = || spans.iter().map(DatadogSpan);
         let priority = priority.or_else(|| all().find_map(|span| span.priority()));
-        let told = all().find_map(|span| span.trace_id_high());
+        let explicit = all().find_map(|span| span.trace_id_high());
         let low = spans.first().map_or(0, |span| span.get("trace_id").uint());
-        let high = self.ids.high(low, told);
+        let high = self.ids.high(low, explicit);
         for span in all() {
             items.ensure_capacity(span.embedded_json_memory())?;
             let scope = self.scope(span.service(), items)?;
@@ -279,7 +279,7 @@ impl Target<'_> {
         Ok(())
     }
 
-    fn scope(&mut self, service: &str, items: &mut Spans) -> Result<ScopeId, FormatError> {
+    fn scope(&mut self, service: &str, items: &mut RequestBuilder) -> Result<ScopeId, FormatError> {
         if let Some(scope) = self.scopes.get(service) {
             return Ok(*scope);
         }
@@ -323,8 +323,8 @@ pub fn metrics(
     now: u64,
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
-    let mut elements = Elements::new(budget);
-    let mut items = Spans::new(budget);
+    let mut elements = ElementCounter::new(budget);
+    let mut items = RequestBuilder::new(budget);
     let text: Cow<'_, str>;
     let body = match format {
         Metrics::Series3 => columns::series(body, &mut elements)?,
@@ -365,9 +365,9 @@ pub fn metrics(
 /// Fails if the body is malformed or exceeds `budget`.
 pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let text = String::from_utf8_lossy(body);
-    let mut elements = Elements::new(budget);
+    let mut elements = ElementCounter::new(budget);
     let body = Tree::json(&text, &mut elements)?;
-    let mut items = Spans::new(budget);
+    let mut items = RequestBuilder::new(budget);
     for record in one_or_more(&body)? {
         logs::add(record, options, elements.clone(), &mut items)?;
     }

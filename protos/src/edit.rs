@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use crate::Signal;
 use crate::field::{Field, Fields};
 use crate::metric::MetricKind;
-use crate::outline::leads_on;
+use crate::outline::contains_leaves;
 use splice::Splice;
 
 /// Depth of a message below the request, numbered as in [`outline`](crate::outline).
@@ -98,7 +98,7 @@ impl<'a> Message<'_, 'a> {
         }
         let (mut parts, mut removed) = (0, 0);
         for field in Fields::new(self.content) {
-            let is_part = leads_on(self.level, field.number);
+            let is_part = contains_leaves(self.level, field.number);
             let Some(content) = field.value.bytes().filter(|_| is_part) else {
                 continue;
             };

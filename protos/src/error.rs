@@ -60,12 +60,12 @@ impl fmt::Display for Reason {
 
 /// A validation error before its field path is resolved.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fault {
+pub(crate) struct RawError {
     pub(crate) at: usize,
     pub(crate) reason: Reason,
 }
 
-impl Fault {
+impl RawError {
     #[cold]
     pub(crate) const fn new(at: usize, reason: Reason) -> Self {
         Self { at, reason }
@@ -83,7 +83,7 @@ pub struct WireError {
 impl WireError {
     /// Resolves the field path of an error in `body`, a message of type `root`.
     #[cold]
-    pub(crate) fn locate(root: Name, body: &[u8], fault: Fault) -> Self {
+    pub(crate) fn locate(root: Name, body: &[u8], fault: RawError) -> Self {
         Self {
             reason: fault.reason,
             offset: fault.at,
@@ -93,7 +93,7 @@ impl WireError {
 
     /// An error in a message without a known schema.
     #[cold]
-    pub(crate) fn unnamed(fault: Fault) -> Self {
+    pub(crate) fn unnamed(fault: RawError) -> Self {
         Self {
             reason: fault.reason,
             offset: fault.at,

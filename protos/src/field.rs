@@ -4,7 +4,7 @@
 
 use std::str;
 
-use crate::error::{Fault, Reason};
+use crate::error::{RawError, Reason};
 use crate::{WireError, varint};
 
 /// An encoded field.
@@ -71,7 +71,10 @@ impl<'a> Fields<'a> {
         if self.at == self.message.len() {
             Ok(())
         } else {
-            Err(WireError::unnamed(Fault::new(self.at, Reason::Truncated)))
+            Err(WireError::unnamed(RawError::new(
+                self.at,
+                Reason::Truncated,
+            )))
         }
     }
 

@@ -16,7 +16,7 @@ use crate::{
     Budget,
     lenient::{self, SECOND},
     msgpack::{Head, Reader, head},
-    spans::{Elements, FormatError, ScopeId, Spans, attribute},
+    spans::{ElementCounter, FormatError, RequestBuilder, ScopeId, attribute},
 };
 
 /// Attribute that holds the event's tag.
@@ -93,7 +93,7 @@ pub fn event(
 ) -> Result<Event, FormatError> {
     let mut reader = Reader {
         rest: event,
-        elements: Elements::new(budget),
+        elements: ElementCounter::new(budget),
     };
     // The Forward specification allows nil as a heartbeat.
     if reader.peek()? == Head::Nil {
@@ -105,7 +105,7 @@ pub fn event(
         ));
     };
     let tag = reader.text()?.into_owned();
-    let mut items = Spans::new(budget);
+    let mut items = RequestBuilder::new(budget);
     let mut records = Records {
         tag,
         now,
@@ -116,7 +116,7 @@ pub fn event(
     };
     let mut packed = None;
     let read = match reader.peek()? {
-        Head::List(_) if !reader.is_time_of_record(parts) => {
+        Head::List(_) if !reader.is_time_with_metadata(parts) => {
             let Head::List(entries) = reader.head()? else {
                 return Err(FormatError::new("expected an array of entries"));
             };
@@ -190,7 +190,7 @@ struct Records<'b> {
     now: u64,
     /// Applies to each record separately.
     budget: &'b Budget,
-    items: Spans,
+    items: RequestBuilder,
     scope: ScopeId,
     count: u64,
 }
@@ -213,7 +213,7 @@ impl Records<'_> {
         add: fn(&mut Self, &mut Reader<'_>) -> Result<(), FormatError>,
     ) -> Result<(), FormatError> {
         let start = reader.rest;
-        reader.elements = Elements::new(self.budget);
+        reader.elements = ElementCounter::new(self.budget);
         let Err(error) = add(self, reader) else {
             return Ok(());
         };
@@ -257,7 +257,7 @@ impl Records<'_> {
 impl Reader<'_> {
     /// Whether the next array is Fluent Bit's `[time, metadata]` pair of a single record. If so, a
     /// map follows it and the event has more than two elements.
-    fn is_time_of_record(&self, parts: u64) -> bool {
+    fn is_time_with_metadata(&self, parts: u64) -> bool {
         let mut behind = Scan::default();
         let end = behind.end(self.rest).ok().flatten();
         let next = end.and_then(|end| head(&self.rest[end..]).ok().flatten());

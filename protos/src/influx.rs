@@ -16,14 +16,14 @@ use opentelemetry_proto::tonic::{
 
 use crate::{
     Budget, Translated, lenient,
-    spans::{Elements, FormatError, ScopeId, Spans},
+    spans::{ElementCounter, FormatError, RequestBuilder, ScopeId},
 };
 
 /// The measurement whose fields are Prometheus metric names (Telegraf's `metric_version = 2`).
 const PROMETHEUS: &str = "prometheus";
 
 /// Prefixes of tags that become resource attributes.
-const OF_RESOURCES: [&str; 17] = [
+const RESOURCE_PREFIXES: [&str; 17] = [
     "service.",
     "telemetry.",
     "container.",
@@ -72,11 +72,11 @@ pub fn to_otlp(
 /// Fails if every line is invalid or `budget` is exceeded.
 pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translated, FormatError> {
     let text = &*String::from_utf8_lossy(body);
-    let mut elements = Elements::new(budget);
+    let mut elements = ElementCounter::new(budget);
     let mut metrics = Metrics::new(times, budget);
     let mut reader = Reader { text, at: 0 };
     let (mut first, mut has_lines, mut dropped) = (None, false, 0);
-    while reader.is_there() {
+    while reader.next_line() {
         let start = reader.at;
         elements.release();
         match reader.line(&mut elements, times.unit) {
@@ -84,8 +84,8 @@ pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translate
                 metrics.add(&line)?;
                 has_lines = true;
             }
-            Err(Wrong::Budget(error)) => return Err(error),
-            Err(Wrong::Line(what)) => {
+            Err(LineError::Budget(error)) => return Err(error),
+            Err(LineError::Line(what)) => {
                 let number = || text[..start].matches('\n').count() + 1;
                 first.get_or_insert_with(|| FormatError::new(format!("line {}: {what}", number())));
                 dropped += 1;
@@ -106,13 +106,13 @@ pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translate
 }
 
 /// Why a line cannot be parsed.
-enum Wrong {
+enum LineError {
     Line(&'static str),
     /// The request exceeds its budget.
     Budget(FormatError),
 }
 
-impl From<FormatError> for Wrong {
+impl From<FormatError> for LineError {
     fn from(error: FormatError) -> Self {
         Self::Budget(error)
     }
@@ -173,7 +173,7 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Skips blank lines and comments. Returns whether a line follows.
-    fn is_there(&mut self) -> bool {
+    fn next_line(&mut self) -> bool {
         loop {
             self.skip(|byte| byte.is_ascii_whitespace() || byte == 0);
             match self.peek() {
@@ -184,8 +184,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn line(&mut self, elements: &mut Elements, unit: u64) -> Result<Line<'a>, Wrong> {
-        let wrong = Wrong::Line;
+    fn line(&mut self, elements: &mut ElementCounter, unit: u64) -> Result<Line<'a>, LineError> {
+        let wrong = LineError::Line;
         let mut line = Line {
             measurement: self.name(b", "),
             tags: Vec::new(),
@@ -237,9 +237,9 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, byte: u8) -> bool {
-        let is_there = self.peek() == Some(byte);
-        self.at += usize::from(is_there);
-        is_there
+        let next_line = self.peek() == Some(byte);
+        self.at += usize::from(next_line);
+        next_line
     }
 
     fn until(&mut self, is_end: impl Fn(u8) -> bool) -> &'a str {
@@ -315,7 +315,7 @@ impl<'a> Reader<'a> {
 
 /// The scope and point attributes derived from a line's tags.
 #[derive(Clone, Debug)]
-struct Place {
+struct SeriesContext {
     scope: ScopeId,
     /// The value of the `start_time` field in nanoseconds, or zero.
     start_time: u64,
@@ -323,8 +323,8 @@ struct Place {
     is_delta: bool,
 }
 
-impl Place {
-    fn of(line: &Line<'_>, times: Times, items: &mut Spans) -> Result<Self, FormatError> {
+impl SeriesContext {
+    fn of(line: &Line<'_>, times: Times, items: &mut RequestBuilder) -> Result<Self, FormatError> {
         let (mut resource, mut scope) = (Resource::default(), InstrumentationScope::default());
         let (mut point_attributes, mut is_delta) = (Vec::new(), false);
         for (key, value) in &line.tags {
@@ -342,7 +342,7 @@ impl Place {
                     is_delta = true;
                     continue;
                 }
-                key if OF_RESOURCES.iter().any(|start| key.starts_with(start)) => {
+                key if RESOURCE_PREFIXES.iter().any(|start| key.starts_with(start)) => {
                     &mut resource.attributes
                 }
                 _ => &mut point_attributes,
@@ -376,9 +376,9 @@ impl Place {
 
 /// A histogram or summary, which may be assembled from several lines.
 #[derive(Debug)]
-struct Whole {
+struct Distribution {
     name: String,
-    place: Place,
+    context: SeriesContext,
     time: u64,
     count: Option<f64>,
     sum: Option<f64>,
@@ -390,37 +390,37 @@ struct Whole {
 #[derive(Debug)]
 struct Metrics {
     times: Times,
-    items: Spans,
-    wholes: Vec<Whole>,
-    places: HashMap<String, usize>,
+    items: RequestBuilder,
+    distributions: Vec<Distribution>,
+    indexes: HashMap<String, usize>,
     /// Memory held by `wholes` and `places`.
-    retained: Elements,
+    retained: ElementCounter,
 }
 
 impl Metrics {
     fn new(times: Times, budget: &Budget) -> Self {
         Self {
             times,
-            items: Spans::new(budget),
-            retained: Elements::new(budget),
-            wholes: Vec::new(),
-            places: HashMap::new(),
+            items: RequestBuilder::new(budget),
+            retained: ElementCounter::new(budget),
+            distributions: Vec::new(),
+            indexes: HashMap::new(),
         }
     }
 
     fn add(&mut self, line: &Line<'_>) -> Result<(), FormatError> {
         let time = line.time.unwrap_or(self.times.now);
-        let place = Place::of(line, self.times, &mut self.items)?;
-        let retained = self.wholes.len();
+        let context = SeriesContext::of(line, self.times, &mut self.items)?;
+        let retained = self.distributions.len();
         let is_done = match &*line.measurement {
-            PROMETHEUS => self.add_prometheus(line, &place, time)?,
-            _ => self.add_telegraf(line, &place, time)?,
+            PROMETHEUS => self.add_prometheus(line, &context, time)?,
+            _ => self.add_telegraf(line, &context, time)?,
         };
-        if self.wholes.len() > retained {
+        if self.distributions.len() > retained {
             let tags = line.tags.iter();
             let tags = tags.map(|(key, value)| size_of::<KeyValue>() + key.len() + value.len());
             self.retained
-                .count_copy(size_of::<Whole>() + tags.sum::<usize>())?;
+                .count_copy(size_of::<Distribution>() + tags.sum::<usize>())?;
         }
         if is_done {
             return Ok(());
@@ -428,7 +428,7 @@ impl Metrics {
         for (name, value) in &line.fields {
             if let Some(value) = value.number() {
                 let name = format!("{}_{name}", line.measurement);
-                self.add_number(name, &place, (time, value, false))?;
+                self.add_number(name, &context, (time, value, false))?;
             }
         }
         Ok(())
@@ -439,7 +439,7 @@ impl Metrics {
     fn add_telegraf(
         &mut self,
         line: &Line<'_>,
-        place: &Place,
+        context: &SeriesContext,
         time: u64,
     ) -> Result<bool, FormatError> {
         let get = |wanted: &str| {
@@ -450,7 +450,7 @@ impl Metrics {
         for (field, is_sum) in [("gauge", false), ("counter", true)] {
             if is_single && let Some(value) = get(field).and_then(Field::number) {
                 let name = line.measurement.clone().into_owned();
-                self.add_number(name, place, (time, value, is_sum))?;
+                self.add_number(name, context, (time, value, is_sum))?;
                 return Ok(true);
             }
         }
@@ -468,10 +468,10 @@ impl Metrics {
             .iter()
             .filter_map(|(name, value)| Some((name.parse::<f64>().ok()?, value.double()?)));
         let bounds: Vec<(f64, f64)> = bounds.collect();
-        let is_whole = count.is_some() && sum.is_some();
-        let others = line.fields.len() - bounds.len() - 2 * usize::from(is_whole);
+        let has_count_and_sum = count.is_some() && sum.is_some();
+        let others = line.fields.len() - bounds.len() - 2 * usize::from(has_count_and_sum);
         // Many measurements have a count and a sum among other fields.
-        if !is_whole || others > usize::from(get("start_time").is_some()) {
+        if !has_count_and_sum || others > usize::from(get("start_time").is_some()) {
             return Ok(false);
         }
         let (buckets, quantiles) = if are_quantiles(&bounds) {
@@ -479,9 +479,9 @@ impl Metrics {
         } else {
             (bounds, Vec::new())
         };
-        self.wholes.push(Whole {
+        self.distributions.push(Distribution {
             name: line.measurement.clone().into_owned(),
-            place: place.clone(),
+            context: context.clone(),
             time,
             count,
             sum,
@@ -496,7 +496,7 @@ impl Metrics {
     fn add_prometheus(
         &mut self,
         line: &Line<'_>,
-        place: &Place,
+        context: &SeriesContext,
         time: u64,
     ) -> Result<bool, FormatError> {
         let tag = |wanted: &str| {
@@ -509,13 +509,13 @@ impl Metrics {
         };
         if let (Some(bound), Some((name, count))) = (tag("le"), single) {
             let name = name.strip_suffix("_bucket").unwrap_or(name);
-            self.whole(name, line, place, time)
+            self.distribution(name, line, context, time)
                 .buckets
                 .push((bound, count));
             return Ok(true);
         }
         if let (Some(quantile), Some((name, value))) = (tag("quantile"), single) {
-            self.whole(name, line, place, time)
+            self.distribution(name, line, context, time)
                 .quantiles
                 .push((quantile, value));
             return Ok(true);
@@ -528,32 +528,38 @@ impl Metrics {
             && name == other
             && line.fields.len() == 2
         {
-            let whole = self.whole(name, line, place, time);
-            (whole.count, whole.sum) = (Some(count), Some(sum));
+            let distribution = self.distribution(name, line, context, time);
+            (distribution.count, distribution.sum) = (Some(count), Some(sum));
             return Ok(true);
         }
         let [(name, value)] = &line.fields[..] else {
             return Ok(false);
         };
         if let Some(value) = value.number() {
-            self.add_number(name.clone().into_owned(), place, (time, value, false))?;
+            self.add_number(name.clone().into_owned(), context, (time, value, false))?;
         }
         Ok(true)
     }
 
-    fn whole(&mut self, name: &str, line: &Line<'_>, place: &Place, time: u64) -> &mut Whole {
+    fn distribution(
+        &mut self,
+        name: &str,
+        line: &Line<'_>,
+        context: &SeriesContext,
+        time: u64,
+    ) -> &mut Distribution {
         let mut key = format!("{name}\n{time}");
         for (name, value) in &line.tags {
             if !matches!(&**name, "le" | "quantile") {
                 key.extend(["\n", &**name, "\n", &**value]);
             }
         }
-        let next = self.wholes.len();
-        let at = *self.places.entry(key).or_insert(next);
+        let next = self.distributions.len();
+        let at = *self.indexes.entry(key).or_insert(next);
         if at == next {
-            self.wholes.push(Whole {
+            self.distributions.push(Distribution {
                 name: name.to_owned(),
-                place: place.clone(),
+                context: context.clone(),
                 time,
                 count: None,
                 sum: None,
@@ -561,18 +567,18 @@ impl Metrics {
                 quantiles: Vec::new(),
             });
         }
-        &mut self.wholes[at]
+        &mut self.distributions[at]
     }
 
     fn add_number(
         &mut self,
         name: String,
-        place: &Place,
+        context: &SeriesContext,
         (time, value, is_sum): (u64, number_data_point::Value, bool),
     ) -> Result<(), FormatError> {
         let data_points = vec![NumberDataPoint {
-            attributes: place.attributes.clone(),
-            start_time_unix_nano: place.start_time,
+            attributes: context.attributes.clone(),
+            start_time_unix_nano: context.start_time,
             time_unix_nano: time,
             value: Some(value),
             ..NumberDataPoint::default()
@@ -580,27 +586,32 @@ impl Metrics {
         let data = match is_sum {
             true => Data::Sum(Sum {
                 data_points,
-                aggregation_temporality: place.temporality(),
+                aggregation_temporality: context.temporality(),
                 is_monotonic: true,
             }),
             false => Data::Gauge(Gauge { data_points }),
         };
-        self.push(name, place, data)
+        self.push(name, context, data)
     }
 
-    fn push(&mut self, name: String, place: &Place, data: Data) -> Result<(), FormatError> {
+    fn push(
+        &mut self,
+        name: String,
+        context: &SeriesContext,
+        data: Data,
+    ) -> Result<(), FormatError> {
         let metric = Metric {
             name,
             data: Some(data),
             ..Metric::default()
         };
-        self.items.push(place.scope, &metric)
+        self.items.push(context.scope, &metric)
     }
 
     fn finish(mut self) -> Result<Vec<u8>, FormatError> {
-        for whole in std::mem::take(&mut self.wholes) {
-            let data = whole.data();
-            self.push(whole.name, &whole.place, data)?;
+        for distribution in std::mem::take(&mut self.distributions) {
+            let data = distribution.data();
+            self.push(distribution.name, &distribution.context, data)?;
         }
         Ok(self.items.finish())
     }
@@ -615,9 +626,9 @@ fn are_quantiles(fields: &[(f64, f64)]) -> bool {
     fields.iter().all(|(name, _)| (0.0..=1.0).contains(name)) && (has(0.0) || !has(1.0))
 }
 
-impl Whole {
+impl Distribution {
     fn data(&self) -> Data {
-        let attributes = self.place.attributes.clone();
+        let attributes = self.context.attributes.clone();
         if !self.quantiles.is_empty() {
             let quantiles = self.quantiles.iter();
             let quantile_values = quantiles.map(|(quantile, value)| ValueAtQuantile {
@@ -662,7 +673,7 @@ impl Whole {
         };
         Data::Histogram(Histogram {
             data_points: vec![point],
-            aggregation_temporality: self.place.temporality(),
+            aggregation_temporality: self.context.temporality(),
         })
     }
 }
@@ -693,7 +704,7 @@ mod tests {
             pairs.collect::<Vec<_>>().join(",")
         };
         for resource in request.resource_metrics {
-            let place = show(&resource.resource.unwrap().attributes);
+            let context = show(&resource.resource.unwrap().attributes);
             for metric in resource
                 .scope_metrics
                 .into_iter()
@@ -733,7 +744,7 @@ mod tests {
                     other => panic!("{other:?}"),
                 };
                 shown.push(format!(
-                    "{place}|{}{{{}}} {rest}",
+                    "{context}|{}{{{}}} {rest}",
                     metric.name,
                     show(&attributes)
                 ));

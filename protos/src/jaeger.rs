@@ -19,7 +19,7 @@ use opentelemetry_proto::tonic::{
 };
 
 use crate::spans::{
-    AttributeMap, ERROR, FormatError, OK, ResourceId, Spans, UNSET, status_of_http,
+    AttributeMap, ERROR, FormatError, OK, RequestBuilder, ResourceId, UNSET, status_of_http,
 };
 
 /// Placeholder that the Collector uses for a resource without a service name.
@@ -86,7 +86,11 @@ impl Process {
 }
 
 impl JaegerSpan {
-    fn add_to(mut self, spans: &mut Spans, resource: ResourceId) -> Result<(), FormatError> {
+    fn add_to(
+        mut self,
+        spans: &mut RequestBuilder,
+        resource: ResourceId,
+    ) -> Result<(), FormatError> {
         let scope = match self.tags.remove_text("otel.scope.name") {
             Some(name) => InstrumentationScope {
                 name,

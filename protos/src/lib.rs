@@ -69,12 +69,13 @@ pub use merge::merge;
 pub use metric::{DataPoint, Metric, MetricKind};
 pub use outline::Grain;
 pub use resource::{Resource, Scope, count_items, resource_attribute, resources};
-pub use signal::{Signal, UnknownSignal};
+pub use signal::{ParseSignalError, Signal};
 pub use span::{Span, SpanHead};
 pub use spans::{FormatError, Translated};
 pub use split::{Part, split, split_bytes, split_items};
 pub use temporality::{
-    Begin, Brought, Converted, Deltas, First, Parts, Remembered, Revocable, Starts, Totals, totals,
+    AppliedDeltas, Begin, Converted, Deltas, ExpiringState, First, Parts, Starts, Totals,
+    UndoableState, totals,
 };
 
 /// Helpers for encoding protobuf fields by hand.

@@ -14,18 +14,18 @@ const SECOND: i64 = 1_000_000_000;
 
 /// A malformed push request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed {
+pub struct PushRequestError {
     /// The problem, phrased to follow "the push request".
     pub reason: &'static str,
 }
 
-impl fmt::Display for Malformed {
+impl fmt::Display for PushRequestError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "the push request {}", self.reason)
     }
 }
 
-impl std::error::Error for Malformed {}
+impl std::error::Error for PushRequestError {}
 
 /// The contents of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,24 +50,24 @@ pub struct Entry<'a>(&'a [u8]);
 /// validated request.
 /// # Errors
 /// Fails if a message is truncated or a field has the wrong wire type.
-pub fn check(request: &[u8]) -> Result<Counts, Malformed> {
+pub fn check(request: &[u8]) -> Result<Counts, PushRequestError> {
     let mut counts = Counts::default();
     messages(request, 1, "has a truncated stream", &mut |stream| {
         counts.streams += 1;
         messages(stream, 2, "has a truncated entry", &mut |entry| {
             counts.entries += 1;
-            messages(entry, 1, "has a truncated timestamp", &mut whole)?;
+            messages(entry, 1, "has a truncated timestamp", &mut check_fields)?;
             let cut_off = "has truncated structured metadata";
             messages(entry, 3, cut_off, &mut |pair| {
                 counts.pairs += 1;
-                whole(pair)
+                check_fields(pair)
             })
         })
     })?;
     Ok(counts)
 }
 
-fn whole(message: &[u8]) -> Result<(), Malformed> {
+fn check_fields(message: &[u8]) -> Result<(), PushRequestError> {
     messages(message, 0, "has a truncated message", &mut |_| Ok(()))
 }
 
@@ -75,8 +75,8 @@ fn messages(
     message: &[u8],
     number: u32,
     cut_off: &'static str,
-    each: &mut dyn FnMut(&[u8]) -> Result<(), Malformed>,
-) -> Result<(), Malformed> {
+    each: &mut dyn FnMut(&[u8]) -> Result<(), PushRequestError>,
+) -> Result<(), PushRequestError> {
     let mut fields = Fields::new(message);
     for field in fields.by_ref() {
         if field.number != number {
@@ -85,13 +85,15 @@ fn messages(
         match field.value {
             Value::Bytes(inner) => each(inner)?,
             _ => {
-                return Err(Malformed {
+                return Err(PushRequestError {
                     reason: "has a field with the wrong wire type",
                 });
             }
         }
     }
-    fields.finish().map_err(|_| Malformed { reason: cut_off })
+    fields
+        .finish()
+        .map_err(|_| PushRequestError { reason: cut_off })
 }
 
 /// The streams of a request.
@@ -281,8 +283,8 @@ pub fn select(request: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
 
 /// Returns the entry numbers at which to split a request into parts of at most `bytes_max`, where
 /// possible.
-pub fn joints(request: &[u8], bytes_max: usize) -> Vec<u64> {
-    let mut joints = Vec::new();
+pub fn split_points(request: &[u8], bytes_max: usize) -> Vec<u64> {
+    let mut split_points = Vec::new();
     let (mut length, mut number) = (0, 0);
     for found in streams(request) {
         // Each of a stream's two length prefixes takes at most five bytes.
@@ -290,15 +292,15 @@ pub fn joints(request: &[u8], bytes_max: usize) -> Vec<u64> {
         length += around;
         for run in found.runs() {
             if length + run.len() > bytes_max && length > around && number > 0 {
-                joints.push(number);
+                split_points.push(number);
                 length = around;
             }
             length += run.len();
             number += 1;
         }
     }
-    joints.dedup();
-    joints
+    split_points.dedup();
+    split_points
 }
 
 #[cfg(test)]
@@ -407,10 +409,10 @@ mod tests {
 
     #[test]
     fn select_keeps_only_wanted_entries() {
-        let whole = request(&[("{a}", &["0", "1"]), ("{b}", &["2"]), ("{c}", &["3"])]);
+        let check_fields = request(&[("{a}", &["0", "1"]), ("{b}", &["2"]), ("{c}", &["3"])]);
         for start in 0..4_u64 {
             for end in start + 1..=4 {
-                let cut = select(&whole, |entry| (start..end).contains(&entry));
+                let cut = select(&check_fields, |entry| (start..end).contains(&entry));
                 let lines: Vec<String> = shown(&cut).into_iter().flat_map(|(_, l)| l).collect();
                 let wanted: Vec<String> = (start..end).map(|n| n.to_string()).collect();
                 assert_eq!(lines, wanted);
@@ -422,16 +424,16 @@ mod tests {
     fn split_parts_respect_size_limit() {
         let long = "x".repeat(100);
         let lines = vec![long.as_str(); 50];
-        let whole = request(&[("{a}", &lines), ("{b}", &lines)]);
-        let joints = joints(&whole, 1000);
-        assert!((10..=16).contains(&joints.len()), "{joints:?}");
+        let check_fields = request(&[("{a}", &lines), ("{b}", &lines)]);
+        let split_points = split_points(&check_fields, 1000);
+        assert!((10..=16).contains(&split_points.len()), "{split_points:?}");
         let mut start = 0;
-        for end in joints.into_iter().chain([100]) {
-            let piece = select(&whole, |entry| (start..end).contains(&entry));
+        for end in split_points.into_iter().chain([100]) {
+            let piece = select(&check_fields, |entry| (start..end).contains(&entry));
             assert!(piece.len() <= 1000, "{}", piece.len());
             start = end;
         }
-        let singly = super::joints(&request(&[("{a}", &["x", "y", "z"])]), 1);
+        let singly = super::split_points(&request(&[("{a}", &["x", "y", "z"])]), 1);
         assert_eq!(singly, [1, 2]);
     }
 }

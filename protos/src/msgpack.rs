@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::spans::{Elements, FormatError};
+use crate::spans::{ElementCounter, FormatError};
 
 /// The header of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -91,24 +91,27 @@ pub(crate) fn head(bytes: &[u8]) -> Result<Option<(Head, usize)>, FormatError> {
 /// Reads values in sequence.
 pub(crate) struct Reader<'a> {
     pub(crate) rest: &'a [u8],
-    pub(crate) elements: Elements,
+    pub(crate) elements: ElementCounter,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn peek(&self) -> Result<Head, FormatError> {
-        let found = head(self.rest)?.ok_or_else(cut)?;
+        let found = head(self.rest)?.ok_or_else(unexpected_end)?;
         Ok(found.0)
     }
 
     pub(crate) fn head(&mut self) -> Result<Head, FormatError> {
         self.elements.count()?;
-        let (head, length) = head(self.rest)?.ok_or_else(cut)?;
+        let (head, length) = head(self.rest)?.ok_or_else(unexpected_end)?;
         self.rest = &self.rest[length..];
         Ok(head)
     }
 
     pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8], FormatError> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(cut)?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(length)
+            .ok_or_else(unexpected_end)?;
         self.rest = rest;
         Ok(taken)
     }
@@ -125,6 +128,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn cut() -> FormatError {
+fn unexpected_end() -> FormatError {
     FormatError::new("unexpected end of MessagePack data")
 }

@@ -97,7 +97,7 @@ impl<'a> Outline<'a> {
         let index = self.wrappers.len() as Index;
         let own = self.own.len();
         let mut own_len = 0;
-        for field in Fields::new(content).filter(|field| !leads_on(level, field.number)) {
+        for field in Fields::new(content).filter(|field| !contains_leaves(level, field.number)) {
             let range = self.range(field.raw);
             own_len += range.len();
             self.own.push(range);
@@ -108,7 +108,7 @@ impl<'a> Outline<'a> {
             own: own..self.own.len(),
             own_len,
         });
-        for field in Fields::new(content).filter(|field| leads_on(level, field.number)) {
+        for field in Fields::new(content).filter(|field| contains_leaves(level, field.number)) {
             let Some(inner) = field.value.bytes() else {
                 continue;
             };
@@ -218,7 +218,7 @@ impl<'a> Outline<'a> {
 }
 
 /// Whether field `number` of a message at depth `level` contains leaves.
-pub(crate) fn leads_on(level: usize, number: u32) -> bool {
+pub(crate) fn contains_leaves(level: usize, number: u32) -> bool {
     match level {
         0 => number == RESOURCES,
         1 => number == SCOPES,

@@ -11,8 +11,8 @@ use std::fmt;
 use crate::field::{Fields, Value};
 
 pub use delta::Delta;
-pub use flame::{Flame, Measured, measured};
-pub use maker::{Maker, Mapping, Times};
+pub use flame::{FlameGraph, FlameNode, flame_graph};
+pub use maker::{Mapping, ProfileBuilder, Times};
 
 /// Field numbers of `Profile`.
 const SAMPLE_TYPE: u32 = 1;
@@ -27,49 +27,49 @@ const PERIOD_TYPE: u32 = 11;
 
 /// A malformed profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed {
+pub struct ProfileError {
     /// The problem, phrased to follow "the profile".
     pub reason: &'static str,
 }
 
-impl fmt::Display for Malformed {
+impl fmt::Display for ProfileError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "the profile {}", self.reason)
     }
 }
 
-impl std::error::Error for Malformed {}
+impl std::error::Error for ProfileError {}
 
-const fn malformed<T>(reason: &'static str) -> Result<T, Malformed> {
-    Err(Malformed { reason })
+const fn malformed<T>(reason: &'static str) -> Result<T, ProfileError> {
+    Err(ProfileError { reason })
 }
 
 /// Validates an uncompressed profile. Returns its time in Unix nanoseconds, or 0 if it has none.
 /// # Errors
 /// Fails if a message is truncated or a required field is missing.
-pub fn check(profile: &[u8]) -> Result<u64, Malformed> {
+pub fn check(profile: &[u8]) -> Result<u64, ProfileError> {
     let seen = walk(profile)?;
     match seen {
-        Seen { rest: 1.., .. } => malformed("is truncated or not in pprof format"),
-        Seen {
+        Summary { rest: 1.., .. } => malformed("is truncated or not in pprof format"),
+        Summary {
             has_type: false, ..
         } => malformed("has no sample type"),
-        Seen {
+        Summary {
             has_text: false, ..
         } => malformed("has no string table"),
-        Seen { time, .. } => Ok(time),
+        Summary { time, .. } => Ok(time),
     }
 }
 
 /// Whether `head` looks like the start of a profile: it is mostly complete fields and includes a
 /// sample type. A valid profile can fail this test.
-pub fn begins_well(head: &[u8]) -> bool {
+pub fn is_profile_prefix(head: &[u8]) -> bool {
     walk(head).is_ok_and(|seen| seen.has_type && seen.rest < head.len() / 2)
 }
 
 /// What was found before the first unreadable field.
 #[derive(Default)]
-struct Seen {
+struct Summary {
     has_type: bool,
     has_text: bool,
     time: u64,
@@ -77,14 +77,14 @@ struct Seen {
     rest: usize,
 }
 
-fn walk(mut profile: &[u8]) -> Result<Seen, Malformed> {
-    let mut seen = Seen::default();
+fn walk(mut profile: &[u8]) -> Result<Summary, ProfileError> {
+    let mut seen = Summary::default();
     while let Some((number, value, rest)) = next(profile) {
         profile = rest;
         match (number, value) {
             (SAMPLE_TYPE | SAMPLE | MAPPING | LOCATION | FUNCTION, Value::Bytes(message)) => {
                 seen.has_type |= number == SAMPLE_TYPE;
-                if !is_whole(message) {
+                if !is_well_formed(message) {
                     return malformed("has a truncated message");
                 }
             }
@@ -117,7 +117,7 @@ fn next(profile: &[u8]) -> Option<(u32, Value<'_>, &[u8])> {
 
 /// Whether a message ends on a field boundary. Small varints, which dominate profiles, are skipped
 /// without decoding.
-fn is_whole(mut message: &[u8]) -> bool {
+fn is_well_formed(mut message: &[u8]) -> bool {
     loop {
         message = match message {
             [] => return true,
@@ -155,7 +155,11 @@ mod tests {
             let message = &bytes[..1 + number % 7 % 6];
             let mut fields = Fields::new(message);
             fields.by_ref().for_each(drop);
-            assert_eq!(is_whole(message), fields.finish().is_ok(), "{message:x?}");
+            assert_eq!(
+                is_well_formed(message),
+                fields.finish().is_ok(),
+                "{message:x?}"
+            );
         }
     }
 

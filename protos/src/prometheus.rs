@@ -39,13 +39,13 @@ mod view;
 mod write;
 
 pub use accept::{Accepted, Version, Written, accept, check_write};
-pub use cut::{UpTo, joints, select, series_hashes, up_to, without_metadata};
+pub use cut::{UpTo, select, series_hashes, split_points, up_to, without_metadata};
 pub use edit::{Edit, edit};
 pub use families::{Families, Family};
 pub use float::{format_float, parse_float};
-pub use histogram::{HistogramFault, check_histogram};
+pub use histogram::{HistogramError, check_histogram};
 pub use kind::MetricKind;
-pub use labels::{Duplicate, LabelSet, Labels};
+pub use labels::{DuplicateLabelError, LabelSet, Labels};
 pub use native::{coarser, count_buckets, from_classic, schema_of, without_observations};
 pub use translate::{Translator, families_of};
 pub use view::{ExemplarView, HistogramView, SampleView, SeriesView, metadata, series};

@@ -63,9 +63,9 @@ impl fmt::Display for Signal {
 
 /// An unknown signal name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnknownSignal(String);
+pub struct ParseSignalError(String);
 
-impl fmt::Display for UnknownSignal {
+impl fmt::Display for ParseSignalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -75,16 +75,16 @@ impl fmt::Display for UnknownSignal {
     }
 }
 
-impl std::error::Error for UnknownSignal {}
+impl std::error::Error for ParseSignalError {}
 
 impl FromStr for Signal {
-    type Err = UnknownSignal;
+    type Err = ParseSignalError;
 
-    fn from_str(name: &str) -> Result<Self, UnknownSignal> {
+    fn from_str(name: &str) -> Result<Self, ParseSignalError> {
         Self::ALL
             .into_iter()
             .find(|signal| signal.as_str() == name)
-            .ok_or_else(|| UnknownSignal(name.to_owned()))
+            .ok_or_else(|| ParseSignalError(name.to_owned()))
     }
 }
 

@@ -86,13 +86,13 @@ const ELEMENT_BYTES: u64 = 32;
 
 /// Enforces a [`Budget`] on the intermediate structures of a translator.
 #[derive(Clone, Debug)]
-pub(crate) struct Elements {
+pub(crate) struct ElementCounter {
     budget: Budget,
     count: u64,
     bytes: u64,
 }
 
-impl Elements {
+impl ElementCounter {
     pub(crate) fn new(budget: &Budget) -> Self {
         Self {
             budget: *budget,
@@ -138,7 +138,7 @@ impl Elements {
 
 /// Builds an encoded OTLP request from single spans, log records or metrics, grouped by resource and scope.
 #[derive(Debug)]
-pub(crate) struct Spans {
+pub(crate) struct RequestBuilder {
     /// Encoded items by encoded scope, by encoded resource.
     resources: IndexMap<Vec<u8>, IndexMap<Vec<u8>, Vec<u8>>>,
     bytes: u64,
@@ -158,7 +158,7 @@ pub(crate) struct ScopeId(usize, usize);
 /// Estimated memory of an empty resource or scope, in bytes.
 const GROUP_BYTES: usize = 128;
 
-impl Spans {
+impl RequestBuilder {
     pub(crate) fn new(budget: &Budget) -> Self {
         Self {
             resources: IndexMap::new(),

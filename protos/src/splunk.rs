@@ -15,7 +15,7 @@ use crate::{
     Budget, Signal,
     json::{JsonError, Parser},
     lenient::{self, SECOND},
-    spans::{Elements, FormatError, Spans, attribute},
+    spans::{ElementCounter, FormatError, RequestBuilder, attribute},
 };
 
 /// Prefix of the fields that hold metric values.
@@ -50,7 +50,7 @@ pub struct Events {
 
 /// A rejected request, with Splunk's status code and message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct HecError {
     reason: Reason,
     /// Index of the invalid event, starting at 0.
     event: usize,
@@ -65,7 +65,7 @@ enum Reason {
     Fields,
 }
 
-impl Failure {
+impl HecError {
     /// Whether translation stopped at [`Budget::heap`]. It may succeed with a larger budget.
     pub fn is_memory_limit(&self) -> bool {
         matches!(&self.reason, Reason::Format(error) if error.is_memory_limit())
@@ -99,7 +99,7 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for HecError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} in event {}", self.text(), self.event)?;
         match &self.reason {
@@ -109,10 +109,10 @@ impl fmt::Display for Failure {
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for HecError {}
 
-impl From<Failure> for FormatError {
-    fn from(failure: Failure) -> Self {
+impl From<HecError> for FormatError {
+    fn from(failure: HecError) -> Self {
         Self::new(failure.to_string()).memory_limit_if(failure.is_memory_limit())
     }
 }
@@ -148,12 +148,12 @@ pub fn events(
     body: &[u8],
     options: &Options,
     budget: &Budget,
-) -> Result<Events, Failure> {
-    let fail = |event| move |reason| Failure { reason, event };
+) -> Result<Events, HecError> {
+    let fail = |event| move |reason| HecError { reason, event };
     let body = String::from_utf8_lossy(body);
     let mut parser = Parser::new(body.as_bytes()).map_err(|error| fail(0)(error.into()))?;
-    let mut elements = Elements::new(budget);
-    let (mut items, mut has_others, mut count) = (Spans::new(budget), false, 0);
+    let mut elements = ElementCounter::new(budget);
+    let (mut items, mut has_others, mut count) = (RequestBuilder::new(budget), false, 0);
     let is_list = parser.peek() == Some(b'[');
     if is_list {
         let opened = parser.open(b'[', "a list");
@@ -204,8 +204,8 @@ pub fn raw(
     (origin, time): ([String; 4], Option<u64>),
     options: &Options,
     budget: &Budget,
-) -> Result<Vec<u8>, Failure> {
-    let fail = |reason| Failure { reason, event: 0 };
+) -> Result<Vec<u8>, HecError> {
+    let fail = |reason| HecError { reason, event: 0 };
     let text = String::from_utf8_lossy(body);
     let lines = by_line.then(|| text.lines()).into_iter().flatten();
     let lines = lines.chain((!by_line).then_some(&*text));
@@ -219,8 +219,8 @@ pub fn raw(
         ..Event::default()
     };
     let translate = || {
-        let mut elements = Elements::new(budget);
-        let mut items = Spans::new(budget);
+        let mut elements = ElementCounter::new(budget);
+        let mut items = RequestBuilder::new(budget);
         let scope = items.group(&event.resource(options), &InstrumentationScope::default())?;
         for line in lines {
             elements.release();
@@ -234,7 +234,7 @@ pub fn raw(
 }
 
 impl Event {
-    fn read(parser: &mut Parser<'_>, elements: &mut Elements) -> Result<Self, Reason> {
+    fn read(parser: &mut Parser<'_>, elements: &mut ElementCounter) -> Result<Self, Reason> {
         elements.count()?;
         let mut event = Self::default();
         parser.open(b'{', "an object")?;
@@ -295,7 +295,7 @@ impl Event {
         }
     }
 
-    fn add_record(mut self, items: &mut Spans, options: &Options) -> Result<(), Reason> {
+    fn add_record(mut self, items: &mut RequestBuilder, options: &Options) -> Result<(), Reason> {
         let body = match self.event.take() {
             None => return Err(Reason::EventMissing),
             Some(Value::StringValue(text)) if text.is_empty() => return Err(Reason::EventBlank),
@@ -313,7 +313,11 @@ impl Event {
     }
 
     /// Adds a gauge for each value. Missing and non-numeric values are counted as dropped.
-    fn add_metrics(&self, items: &mut Spans, options: &Options) -> Result<(), FormatError> {
+    fn add_metrics(
+        &self,
+        items: &mut RequestBuilder,
+        options: &Options,
+    ) -> Result<(), FormatError> {
         let get = |wanted: &str| {
             let found = self.fields.iter().find(|(name, _)| name == wanted);
             found.map(|(_, value)| value)
@@ -449,7 +453,7 @@ pub fn nanoseconds(text: &str) -> Option<u64> {
 /// Reads any value. Returns `None` for `null`.
 fn value(
     parser: &mut Parser<'_>,
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
     levels: u32,
 ) -> Result<Option<Value>, Reason> {
     elements.count()?;
@@ -493,7 +497,7 @@ fn value(
 /// Reads the non-null members of an object.
 fn object(
     parser: &mut Parser<'_>,
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
     levels: u32,
 ) -> Result<Vec<(String, Value)>, Reason> {
     parser.open(b'{', "an object")?;

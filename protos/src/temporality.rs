@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 pub use deltas::{Deltas, First, Parts};
 pub use starts::{Begin, Starts};
-pub use totals::{Brought, Totals};
+pub use totals::{AppliedDeltas, Totals};
 
 use crate::edit::edit;
 use crate::field::{Fields, write_bytes, write_varint};
@@ -26,7 +26,7 @@ const CUMULATIVE: i32 = 2;
 const NO_VALUE: u32 = 1;
 
 /// Per-series state that can expire.
-pub trait Remembered: Default {
+pub trait ExpiringState: Default {
     /// Evicts series last seen before `before`, in Unix nanoseconds.
     fn forget(&mut self, before: u64);
 
@@ -35,7 +35,7 @@ pub trait Remembered: Default {
 }
 
 /// State whose changes can be undone when a request is not accepted.
-pub trait Revocable: Remembered {
+pub trait UndoableState: ExpiringState {
     /// The changes made by one request.
     type Parts: Default;
 

@@ -152,7 +152,10 @@ impl<'a> Reader<'a> {
         let length = usize::try_from(length)
             .ok()
             .filter(|length| *length <= self.rest.len());
-        Ok((Kind::new(self.protocol, code)?, length.ok_or_else(cut_off)?))
+        Ok((
+            Kind::new(self.protocol, code)?,
+            length.ok_or_else(unexpected_end)?,
+        ))
     }
 
     /// Reads a list of structs.
@@ -215,7 +218,7 @@ impl<'a> Reader<'a> {
             Protocol::Binary => usize::try_from(self.i32()?).ok(),
             Protocol::Compact => usize::try_from(self.varint()?).ok(),
         };
-        self.take(length.ok_or_else(cut_off)?)
+        self.take(length.ok_or_else(unexpected_end)?)
     }
 
     pub(crate) fn text(&mut self) -> Result<String, FormatError> {
@@ -256,7 +259,7 @@ impl<'a> Reader<'a> {
         let length = length.filter(|length| *length <= self.rest.len() as u64);
         let [keys, values] = [keys, values].map(|code| Kind::new(self.protocol, code));
         let (keys, values) = (keys?, values?);
-        (0..length.ok_or_else(cut_off)?).try_for_each(|_| {
+        (0..length.ok_or_else(unexpected_end)?).try_for_each(|_| {
             self.skip(keys, levels)?;
             self.skip(values, levels)
         })
@@ -272,26 +275,29 @@ impl<'a> Reader<'a> {
     }
 
     fn varint(&mut self) -> Result<u64, FormatError> {
-        let (number, end) = varint::read(self.rest, 0).ok_or_else(cut_off)?;
+        let (number, end) = varint::read(self.rest, 0).ok_or_else(unexpected_end)?;
         self.rest = &self.rest[end..];
         Ok(number)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], FormatError> {
-        let (array, rest) = self.rest.split_first_chunk().ok_or_else(cut_off)?;
+        let (array, rest) = self.rest.split_first_chunk().ok_or_else(unexpected_end)?;
         self.rest = rest;
         Ok(*array)
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], FormatError> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(cut_off)?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(length)
+            .ok_or_else(unexpected_end)?;
         self.rest = rest;
         Ok(taken)
     }
 }
 
 #[cold]
-fn cut_off() -> FormatError {
+fn unexpected_end() -> FormatError {
     FormatError::new("invalid thrift: unexpected end of data")
 }
 

@@ -21,7 +21,7 @@ use opentelemetry_proto::tonic::{
 
 use crate::{
     Budget, Translated, lenient,
-    spans::{AttributeMap, ERROR, Elements, FormatError, OK, Spans, UNSET},
+    spans::{AttributeMap, ERROR, ElementCounter, FormatError, OK, RequestBuilder, UNSET},
 };
 
 /// Attribute that marks a span without a start time.
@@ -84,13 +84,13 @@ pub fn translate(
     options: Options,
     budget: &Budget,
 ) -> Result<Translated, FormatError> {
-    let mut elements = Elements::new(budget);
-    let mut spans = Spans::new(budget);
-    let add_v1 = |spans: &mut Spans, span: Result<v1::V1Span, FormatError>| match span {
+    let mut elements = ElementCounter::new(budget);
+    let mut spans = RequestBuilder::new(budget);
+    let add_v1 = |spans: &mut RequestBuilder, span: Result<v1::V1Span, FormatError>| match span {
         Ok(span) => span.add_to(spans, options),
         Err(error) => spans.drop_item(error),
     };
-    let add_v2 = |spans: &mut Spans, span: Result<ZipkinSpan, FormatError>| match span {
+    let add_v2 = |spans: &mut RequestBuilder, span: Result<ZipkinSpan, FormatError>| match span {
         Ok(span) => span.add_to(spans, options),
         Err(error) => spans.drop_item(error),
     };
@@ -148,7 +148,7 @@ impl Endpoint {
 }
 
 impl ZipkinSpan {
-    fn add_to(mut self, spans: &mut Spans, options: Options) -> Result<(), FormatError> {
+    fn add_to(mut self, spans: &mut RequestBuilder, options: Options) -> Result<(), FormatError> {
         let pairs = std::mem::take(&mut self.tags).into_iter();
         let pairs = pairs.map(|(key, text)| (key, Value::StringValue(text)));
         let mut tags = AttributeMap::new(pairs.collect());

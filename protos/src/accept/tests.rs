@@ -27,7 +27,7 @@ fn is_good_span(span: &Span) -> bool {
 }
 
 /// Keeps only the valid data points of a metric.
-fn sift(metric: &mut Metric) {
+fn retain_valid_points(metric: &mut Metric) {
     let is_good = |exemplars: &[Exemplar]| {
         exemplars
             .iter()
@@ -45,7 +45,7 @@ fn sift(metric: &mut Metric) {
 }
 
 /// Returns the decoded accepted request and the number of rejected items.
-fn taken<R: Message + Default>(signal: Signal, request: &R) -> (R, u64) {
+fn accepted_part<R: Message + Default>(signal: Signal, request: &R) -> (R, u64) {
     let body = request.encode_to_vec();
     let accepted = accept(signal, &body, &Budget::default()).unwrap();
     assert_eq!(accepted.rejected > 0, accepted.reason.is_some());
@@ -58,19 +58,19 @@ fn taken<R: Message + Default>(signal: Signal, request: &R) -> (R, u64) {
 proptest! {
     #[test]
     fn invalid_spans_are_dropped(request in arbitrary::traces()) {
-        let (taken, rejected) = taken(Signal::Traces, &request);
+        let (accepted_part, rejected) = accepted_part(Signal::Traces, &request);
         let all = |request: &ExportTraceServiceRequest| -> Vec<Span> {
             let scopes = request.resource_spans.iter().flat_map(|resource| &resource.scope_spans);
             scopes.flat_map(|scope| scope.spans.clone()).collect()
         };
         let (good, bad): (Vec<_>, Vec<_>) = all(&request).into_iter().partition(is_good_span);
-        prop_assert_eq!(all(&taken), good);
+        prop_assert_eq!(all(&accepted_part), good);
         prop_assert_eq!(rejected, bad.len() as u64);
     }
 
     #[test]
     fn invalid_log_records_are_dropped(request in arbitrary::logs()) {
-        let (taken, rejected) = taken(Signal::Logs, &request);
+        let (accepted_part, rejected) = accepted_part(Signal::Logs, &request);
         let all = |request: &ExportLogsServiceRequest| {
             let scopes = request.resource_logs.iter().flat_map(|resource| &resource.scope_logs);
             scopes.flat_map(|scope| scope.log_records.clone()).collect::<Vec<_>>()
@@ -78,28 +78,28 @@ proptest! {
         let (good, bad): (Vec<_>, Vec<_>) = all(&request)
             .into_iter()
             .partition(|record| is_id(&record.trace_id, 16) && is_id(&record.span_id, 8));
-        prop_assert_eq!(all(&taken), good);
+        prop_assert_eq!(all(&accepted_part), good);
         prop_assert_eq!(rejected, bad.len() as u64);
     }
 
     #[test]
     fn invalid_data_points_are_dropped(request in arbitrary::metrics()) {
-        let (taken, rejected) = taken(Signal::Metrics, &request);
+        let (accepted_part, rejected) = accepted_part(Signal::Metrics, &request);
         let mut good = request.clone();
         for scope in good.resource_metrics.iter_mut().flat_map(|one| &mut one.scope_metrics) {
             scope.metrics.retain(|metric| !metric.name.is_empty());
-            scope.metrics.iter_mut().for_each(sift);
+            scope.metrics.iter_mut().for_each(retain_valid_points);
         }
         let count = arbitrary::count_points;
         prop_assert_eq!(rejected, count(&request) - count(&good));
-        prop_assert_eq!(count(&taken), count(&good));
+        prop_assert_eq!(count(&accepted_part), count(&good));
         let names = |request: &ExportMetricsServiceRequest| -> Vec<String> {
             let scopes = request.resource_metrics.iter().flat_map(|one| &one.scope_metrics);
             let metrics = scopes.flat_map(|scope| &scope.metrics);
             let metrics = metrics.filter(|metric| metric.data.as_ref().is_some_and(has_points));
             metrics.map(|metric| metric.name.clone()).collect()
         };
-        prop_assert_eq!(names(&taken), names(&good));
+        prop_assert_eq!(names(&accepted_part), names(&good));
     }
 
     #[test]
@@ -110,8 +110,8 @@ proptest! {
             *old = byte;
         }
         if let Ok(accepted) = accept(Signal::Logs, &body, &Budget::default()) {
-            let taken = accepted.body.as_deref().unwrap_or(&body);
-            prop_assert!(ExportLogsServiceRequest::decode(taken).is_ok());
+            let accepted_part = accepted.body.as_deref().unwrap_or(&body);
+            prop_assert!(ExportLogsServiceRequest::decode(accepted_part).is_ok());
         }
     }
 }

@@ -6,13 +6,13 @@
 use super::text;
 
 /// Window size for one attribute: the longest field with a one-byte length, plus one word.
-const SIGHT: usize = 144;
+const WINDOW_BYTES: usize = 144;
 
 /// Returns the length of the field at the start of `bytes` if it has this tag and is a `KeyValue`
 /// with a valid simple scalar. Bytes after the field are read but ignored.
 #[inline(always)]
 pub(super) fn plain(bytes: &[u8], key: u8) -> Option<usize> {
-    let field = bytes.first_chunk::<SIGHT>()?;
+    let field = bytes.first_chunk::<WINDOW_BYTES>()?;
     let [first, length, 0x0a, name, ..] = *field else {
         return None;
     };

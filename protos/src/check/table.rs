@@ -5,7 +5,7 @@
 use std::mem::size_of;
 
 use super::tally::GROWTH;
-use crate::error::{Fault, Reason};
+use crate::error::{RawError, Reason};
 use crate::otlp::{common, logs, metrics, resource, trace};
 use crate::prometheus::messages::{self as prometheus, v1, v2};
 use crate::schema::{Field, Kind, Label, Name};
@@ -48,7 +48,7 @@ pub(super) enum Scalar {
 
 /// What the validator needs to know about a message type.
 #[derive(Clone, Copy)]
-pub(super) struct Shape {
+pub(super) struct MessageTable {
     pub(super) actions: [Action; KEYS],
     /// Estimated decoded size in bytes.
     pub(super) heap: u32,
@@ -57,26 +57,26 @@ pub(super) struct Shape {
     pub(super) marks: u64,
 }
 
-/// One resource in [`Shape::marks`].
+/// One resource in [`MessageTable::marks`].
 const RESOURCE: u64 = 1;
 
-/// One message with required fields in [`Shape::marks`].
+/// One message with required fields in [`MessageTable::marks`].
 pub(super) const IDENTIFIABLE: u64 = 1 << 32;
 
-static SHAPES: [Shape; Name::ALL.len()] = {
-    let mut shapes = [Shape::new(Name::ALL[0]); Name::ALL.len()];
+static TABLES: [MessageTable; Name::ALL.len()] = {
+    let mut shapes = [MessageTable::new(Name::ALL[0]); Name::ALL.len()];
     let mut index = 1;
     while index < shapes.len() {
-        shapes[index] = Shape::new(Name::ALL[index]);
+        shapes[index] = MessageTable::new(Name::ALL[index]);
         index += 1;
     }
     shapes
 };
 
-impl Shape {
+impl MessageTable {
     #[inline(always)]
     pub(super) fn of(name: Name) -> &'static Self {
-        &SHAPES[name as usize]
+        &TABLES[name as usize]
     }
 
     const fn new(name: Name) -> Self {
@@ -109,9 +109,9 @@ impl Shape {
 
     /// Returns the action and value offset for the multi-byte tag at `at`.
     #[inline(never)]
-    pub(super) fn long_key(&self, window: &[u8], at: usize) -> Result<(Action, usize), Fault> {
+    pub(super) fn long_key(&self, window: &[u8], at: usize) -> Result<(Action, usize), RawError> {
         let Some((key, value)) = varint::read(window, at) else {
-            return Err(Fault::new(at, Reason::Number));
+            return Err(RawError::new(at, Reason::Number));
         };
         let action = usize::try_from(key)
             .ok()

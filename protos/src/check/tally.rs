@@ -2,17 +2,17 @@
 
 use std::mem::size_of;
 
-use super::table::{IDENTIFIABLE, Shape};
-use crate::error::{Fault, Reason};
+use super::table::{IDENTIFIABLE, MessageTable};
+use crate::error::{RawError, Reason};
 use crate::{Budget, Counts};
 
 /// Vectors grow by doubling, so each element may cost twice its size.
 pub(super) const GROWTH: u64 = 2;
 
-/// Value of [`Tally::seen`] once all required fields were seen.
+/// Value of [`Counter::seen`] once all required fields were seen.
 const ALL: u8 = 3;
 
-pub(super) struct Tally {
+pub(super) struct Counter {
     counts: Counts,
     elements: u64,
     heap: u64,
@@ -26,7 +26,7 @@ pub(super) struct Tally {
     since: u64,
 }
 
-impl Tally {
+impl Counter {
     pub(super) fn new(budget: &Budget) -> Self {
         Self {
             counts: Counts::default(),
@@ -41,7 +41,7 @@ impl Tally {
 
     /// Counts a message whose tag is at `at`.
     #[inline(always)]
-    pub(super) fn add(&mut self, shape: &Shape, at: usize) -> Result<(), Fault> {
+    pub(super) fn add(&mut self, shape: &MessageTable, at: usize) -> Result<(), RawError> {
         // Cannot wrap: each message takes at least one byte of the body and weighs less than a
         // megabyte.
         self.counts.items = self.counts.items.wrapping_add(u64::from(shape.is_item));
@@ -54,7 +54,7 @@ impl Tally {
     }
 
     /// Counts one string of a repeated field.
-    pub(super) fn add_string(&mut self, at: usize) -> Result<(), Fault> {
+    pub(super) fn add_string(&mut self, at: usize) -> Result<(), RawError> {
         self.counts.heap_estimate += GROWTH * size_of::<String>() as u64;
         self.element(at)
     }
@@ -74,7 +74,7 @@ impl Tally {
 
     /// Checks a required trace or span ID of `length` bytes.
     #[inline(always)]
-    pub(super) fn own_id(&mut self, id: &[u8], length: u8) {
+    pub(super) fn required_id(&mut self, id: &[u8], length: u8) {
         let bits = match (id.first_chunk(), id.last_chunk()) {
             (Some(first), Some(last)) => u64::from_ne_bytes(*first) | u64::from_ne_bytes(*last),
             _ => 0,
@@ -84,7 +84,7 @@ impl Tally {
     }
 
     /// Records a required name.
-    pub(super) fn own_name(&mut self, is_good: bool) {
+    pub(super) fn required_name(&mut self, is_good: bool) {
         self.identify(is_good, ALL);
     }
 
@@ -105,21 +105,21 @@ impl Tally {
     }
 
     #[inline(always)]
-    fn element(&mut self, at: usize) -> Result<(), Fault> {
+    fn element(&mut self, at: usize) -> Result<(), RawError> {
         self.counts.elements = self.counts.elements.wrapping_add(1);
         if self.counts.elements > self.elements {
-            return Err(Fault::new(at, Reason::Elements(self.elements)));
+            return Err(RawError::new(at, Reason::Elements(self.elements)));
         }
         Ok(())
     }
 
     /// Returns the final counts for a body of `len` bytes, assuming all of it is copied as strings.
-    pub(super) fn finish(mut self, len: usize) -> Result<Counts, Fault> {
+    pub(super) fn finish(mut self, len: usize) -> Result<Counts, RawError> {
         self.counts.heap_estimate += len as u64;
         self.counts.resources = self.marks as u32;
         self.counts.invalid += self.marks / IDENTIFIABLE - self.identified;
         if self.counts.heap_estimate > self.heap {
-            return Err(Fault::new(len, Reason::Heap(self.heap)));
+            return Err(RawError::new(len, Reason::Heap(self.heap)));
         }
         Ok(self.counts)
     }

@@ -49,7 +49,7 @@ fn agree_on(body: &[u8]) -> Result<(), TestCaseError> {
 
 /// A mutation of a body, at a position given as a fraction of its length.
 #[derive(Clone, Debug)]
-enum Damage {
+enum Mutation {
     Cut(f64),
     Set(f64, u8),
     Insert(f64, Vec<u8>),
@@ -57,38 +57,38 @@ enum Damage {
     Repeat(f64, usize),
 }
 
-fn damage() -> impl Strategy<Value = Damage> {
+fn mutation() -> impl Strategy<Value = Mutation> {
     let place = 0.0..1.0;
     prop_oneof![
-        place.clone().prop_map(Damage::Cut),
-        (place.clone(), any::<u8>()).prop_map(|(at, byte)| Damage::Set(at, byte)),
+        place.clone().prop_map(Mutation::Cut),
+        (place.clone(), any::<u8>()).prop_map(|(at, byte)| Mutation::Set(at, byte)),
         (place.clone(), prop::collection::vec(any::<u8>(), 1..12))
-            .prop_map(|(at, bytes)| Damage::Insert(at, bytes)),
-        (place.clone(), 1usize..12).prop_map(|(at, len)| Damage::Remove(at, len)),
-        (place, 1usize..200).prop_map(|(at, len)| Damage::Repeat(at, len)),
+            .prop_map(|(at, bytes)| Mutation::Insert(at, bytes)),
+        (place.clone(), 1usize..12).prop_map(|(at, len)| Mutation::Remove(at, len)),
+        (place, 1usize..200).prop_map(|(at, len)| Mutation::Repeat(at, len)),
     ]
 }
 
-fn suffer(mut body: Vec<u8>, damage: &[Damage]) -> Vec<u8> {
-    for one in damage {
+fn mutate(mut body: Vec<u8>, mutation: &[Mutation]) -> Vec<u8> {
+    for one in mutation {
         let place = |fraction: f64| (body.len() as f64 * fraction) as usize;
         match one {
-            Damage::Cut(at) => body.truncate(place(*at)),
-            Damage::Set(at, byte) => {
+            Mutation::Cut(at) => body.truncate(place(*at)),
+            Mutation::Set(at, byte) => {
                 let at = place(*at);
                 if let Some(old) = body.get_mut(at) {
                     *old = *byte;
                 }
             }
-            Damage::Insert(at, bytes) => {
+            Mutation::Insert(at, bytes) => {
                 let at = place(*at);
                 body.splice(at..at, bytes.iter().copied());
             }
-            Damage::Remove(at, len) => {
+            Mutation::Remove(at, len) => {
                 let at = place(*at);
                 body.drain(at..body.len().min(at + len));
             }
-            Damage::Repeat(at, len) => {
+            Mutation::Repeat(at, len) => {
                 let at = place(*at);
                 let copy = body[at..body.len().min(at + len)].to_vec();
                 body.splice(at..at, copy);
@@ -152,18 +152,18 @@ proptest! {
     }
 
     #[test]
-    fn corrupt_logs_match_decoder(request in arbitrary::logs(), damage in prop::collection::vec(damage(), 0..4)) {
-        agree(&suffer(request.encode_to_vec(), &damage))?;
+    fn corrupt_logs_match_decoder(request in arbitrary::logs(), mutation in prop::collection::vec(mutation(), 0..4)) {
+        agree(&mutate(request.encode_to_vec(), &mutation))?;
     }
 
     #[test]
-    fn corrupt_metrics_match_decoder(request in arbitrary::metrics(), damage in prop::collection::vec(damage(), 0..4)) {
-        agree(&suffer(request.encode_to_vec(), &damage))?;
+    fn corrupt_metrics_match_decoder(request in arbitrary::metrics(), mutation in prop::collection::vec(mutation(), 0..4)) {
+        agree(&mutate(request.encode_to_vec(), &mutation))?;
     }
 
     #[test]
-    fn corrupt_traces_match_decoder(request in arbitrary::traces(), damage in prop::collection::vec(damage(), 0..4)) {
-        agree(&suffer(request.encode_to_vec(), &damage))?;
+    fn corrupt_traces_match_decoder(request in arbitrary::traces(), mutation in prop::collection::vec(mutation(), 0..4)) {
+        agree(&mutate(request.encode_to_vec(), &mutation))?;
     }
 
     #[test]

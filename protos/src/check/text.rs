@@ -9,13 +9,13 @@ const STEP: usize = 32;
 const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
 
 /// Bytes read regardless of the string's length.
-const GLANCE: usize = 64;
+const PREFIX_BYTES: usize = 64;
 
 /// High bits followed by as many zeros. A window into it masks a prefix of any length.
-static MASK: [u8; 2 * GLANCE] = {
-    let mut mask = [0; 2 * GLANCE];
+static MASK: [u8; 2 * PREFIX_BYTES] = {
+    let mut mask = [0; 2 * PREFIX_BYTES];
     let mut at = 0;
-    while at < GLANCE {
+    while at < PREFIX_BYTES {
         mask[at] = 0x80;
         at += 1;
     }
@@ -27,15 +27,17 @@ pub(super) fn is_valid(text: &[u8]) -> bool {
     is_ascii(text) || str::from_utf8(text).is_ok()
 }
 
-/// Whether the first `length` bytes are ASCII. Branch-free for up to [`GLANCE`] bytes.
+/// Whether the first `length` bytes are ASCII. Branch-free for up to [`PREFIX_BYTES`] bytes.
 #[inline(always)]
 pub(super) fn begins_with_ascii(bytes: &[u8], length: usize) -> bool {
-    let mask = GLANCE.checked_sub(length).map(|hidden| &MASK[hidden..]);
+    let mask = PREFIX_BYTES
+        .checked_sub(length)
+        .map(|hidden| &MASK[hidden..]);
     let (Some(bytes), Some(mask)) = (bytes.first_chunk(), mask.and_then(<[u8]>::first_chunk))
     else {
         return is_ascii(&bytes[..length]);
     };
-    let (bytes, mask): (&[u8; GLANCE], &[u8; GLANCE]) = (bytes, mask);
+    let (bytes, mask): (&[u8; PREFIX_BYTES], &[u8; PREFIX_BYTES]) = (bytes, mask);
     let words = bytes.as_chunks().0.iter().zip(mask.as_chunks().0);
     words.fold(0, |bits, (bytes, mask)| bits | word(bytes) & word(mask)) == 0
 }

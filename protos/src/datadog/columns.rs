@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use super::tree::Tree;
 use crate::{
     field::{Fields, Value, all, bytes, varints},
-    spans::{Elements, FormatError},
+    spans::{ElementCounter, FormatError},
     varint,
 };
 
@@ -30,12 +30,12 @@ const SOURCES: u32 = 8;
 
 /// Columns with one value per series.
 const TYPES: u32 = 10;
-const NAME_PLACES: u32 = 11;
-const TAG_SET_PLACES: u32 = 12;
-const RESOURCE_SET_PLACES: u32 = 13;
+const NAME_REFS: u32 = 11;
+const TAG_SET_REFS: u32 = 12;
+const RESOURCE_SET_REFS: u32 = 13;
 const INTERVALS: u32 = 14;
 const POINT_COUNTS: u32 = 15;
-const SOURCE_PLACES: u32 = 23;
+const SOURCE_REFS: u32 = 23;
 
 /// Columns with one value per point.
 const TIMES: u32 = 16;
@@ -50,7 +50,7 @@ const VALUES: u64 = 0xf0;
 /// # Errors
 /// Fails if a column is too short, an index is out of range, or the expanded series exceed the
 /// budget.
-pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<Tree<'a>> {
+pub(super) fn series<'a>(payload: &'a [u8], elements: &mut ElementCounter) -> Result<Tree<'a>> {
     let mut fields = Fields::new(payload);
     fields.by_ref().for_each(drop);
     fields.finish()?;
@@ -59,19 +59,19 @@ pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<T
     let dictionaries = Dictionaries::new(data, common, elements)?;
 
     let number = |column| varints(data, column).map(Ok);
-    let place = |column| {
+    let index = |column| {
         let differences = varints(data, column).map(signed);
-        differences.scan(0_i64, |place, difference| {
-            *place = place.wrapping_add(difference);
-            Some(Ok(*place))
+        differences.scan(0_i64, |index, difference| {
+            *index = index.wrapping_add(difference);
+            Some(Ok(*index))
         })
     };
-    let mut names = place(NAME_PLACES);
-    let mut tag_sets = place(TAG_SET_PLACES);
-    let mut resource_sets = place(RESOURCE_SET_PLACES);
-    let mut sources = place(SOURCE_PLACES);
+    let mut names = index(NAME_REFS);
+    let mut tag_sets = index(TAG_SET_REFS);
+    let mut resource_sets = index(RESOURCE_SET_REFS);
+    let mut sources = index(SOURCE_REFS);
     let (mut intervals, mut counts) = (number(INTERVALS), number(POINT_COUNTS));
-    let mut times = place(TIMES);
+    let mut times = index(TIMES);
     let mut integers = varints(data, INTEGERS).map(|value| Ok(signed(value) as f64));
     let mut floats = fixed(data, FLOATS);
     let mut doubles = fixed(data, DOUBLES);
@@ -135,9 +135,9 @@ fn signed(zigzag: u64) -> i64 {
 }
 
 /// Looks up a dictionary entry.
-fn found<'t, 'a>(dictionary: &'t [Tree<'a>], place: i64) -> Result<&'t Tree<'a>> {
-    let found = usize::try_from(place).ok();
-    let found = found.and_then(|place| dictionary.get(place));
+fn found<'t, 'a>(dictionary: &'t [Tree<'a>], index: i64) -> Result<&'t Tree<'a>> {
+    let found = usize::try_from(index).ok();
+    let found = found.and_then(|index| dictionary.get(index));
     found.ok_or_else(|| FormatError::new("dictionary index is out of range"))
 }
 
@@ -182,7 +182,7 @@ struct Dictionaries<'a> {
 
 impl<'a> Dictionaries<'a> {
     /// Reads the dictionaries of `data` and adds the `common` tags and resources to every set.
-    fn new(data: &'a [u8], common: &'a [u8], elements: &mut Elements) -> Result<Self> {
+    fn new(data: &'a [u8], common: &'a [u8], elements: &mut ElementCounter) -> Result<Self> {
         let mut read = |dictionary| texts(bytes(data, dictionary).unwrap_or_default(), elements);
         let (names, tags) = (read(NAMES)?, read(TAGS)?);
         let (resources, sources) = (read(RESOURCES)?, read(SOURCES)?);
@@ -199,7 +199,7 @@ impl<'a> Dictionaries<'a> {
 }
 
 /// Reads a dictionary of length-prefixed strings.
-fn texts<'a>(mut rest: &'a [u8], elements: &mut Elements) -> Result<Vec<Tree<'a>>> {
+fn texts<'a>(mut rest: &'a [u8], elements: &mut ElementCounter) -> Result<Vec<Tree<'a>>> {
     let mut texts = vec![Tree::Text(Cow::Borrowed(""))];
     while !rest.is_empty() {
         elements.count()?;
@@ -219,17 +219,17 @@ fn tag_sets<'a>(
     data: &[u8],
     tags: &[Tree<'a>],
     common: &[Tree<'a>],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
 ) -> Result<Vec<Tree<'a>>> {
     let mut numbers = varints(data, TAG_SETS).map(|number| Ok(signed(number)));
     let mut sets = vec![Tree::List(Vec::new())];
     while let Some(length) = numbers.next().transpose()? {
-        let (mut set, mut place) = (Vec::new(), 0_i64);
+        let (mut set, mut index) = (Vec::new(), 0_i64);
         for _ in 0..length {
-            place = place.wrapping_add(next(&mut numbers)?);
-            let added = match place {
-                ..0 => found(&sets, place.wrapping_neg())?.elements(),
-                place => std::slice::from_ref(found(tags, place)?),
+            index = index.wrapping_add(next(&mut numbers)?);
+            let added = match index {
+                ..0 => found(&sets, index.wrapping_neg())?.elements(),
+                index => std::slice::from_ref(found(tags, index)?),
             };
             for tag in added {
                 elements.take(weight(tag))?;
@@ -253,7 +253,7 @@ fn resource_sets<'a>(
     data: &[u8],
     texts: &[Tree<'a>],
     common: &[Tree<'a>],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
 ) -> Result<Vec<Tree<'a>>> {
     let resource =
         |kind: &Tree<'a>, name: &Tree<'a>| map([("type", kind.clone()), ("name", name.clone())]);

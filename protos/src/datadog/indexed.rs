@@ -1,12 +1,12 @@
 //! The indexed span format with a string table, which agents send since version 7.73.
 
 use super::tree::Tree;
-use crate::spans::{Elements, FormatError};
+use crate::spans::{ElementCounter, FormatError};
 
 type Result<T> = std::result::Result<T, FormatError>;
 
 /// Tracer metadata fields, named as in `TracerPayload`.
-const OF_TRACER: [&str; 7] = [
+const TRACER_FIELDS: [&str; 7] = [
     "container_id",
     "language_name",
     "language_version",
@@ -16,7 +16,7 @@ const OF_TRACER: [&str; 7] = [
     "app_version",
 ];
 
-const OF_SPAN: [&str; 4] = ["service", "name", "resource", "type"];
+const SPAN_FIELDS: [&str; 4] = ["service", "name", "resource", "type"];
 
 /// Tags that are dedicated span fields in this format.
 const TAGS: [&str; 3] = ["env", "version", "component"];
@@ -30,12 +30,15 @@ const TRACE_ID_HIGH: &str = "_dd.p.tid";
 /// Resolves string indexes, producing the structure of `TracerPayload`.
 /// # Errors
 /// Fails if an index is out of range or the expanded strings exceed the budget.
-pub(super) fn spelled_out<'a>(payload: &Tree<'a>, elements: &mut Elements) -> Result<Tree<'a>> {
-    let mut texts = Texts {
+pub(super) fn resolve_strings<'a>(
+    payload: &Tree<'a>,
+    elements: &mut ElementCounter,
+) -> Result<Tree<'a>> {
+    let mut texts = StringTable {
         all: payload.get("texts").elements(),
         elements,
     };
-    let mut members = texts.of(payload, &OF_TRACER)?;
+    let mut members = texts.of(payload, &TRACER_FIELDS)?;
     let tags = texts.attributes(payload.get("attributes"))?;
     members.push(named("tags", Tree::Map(tags)));
     let chunks = payload.get("chunks").elements().iter();
@@ -50,20 +53,20 @@ fn named<'a>(name: &'static str, value: Tree<'a>) -> (Tree<'a>, Tree<'a>) {
 }
 
 /// The string table of a payload.
-struct Texts<'t, 'a> {
+struct StringTable<'t, 'a> {
     all: &'t [Tree<'a>],
-    elements: &'t mut Elements,
+    elements: &'t mut ElementCounter,
 }
 
-impl<'a> Texts<'_, 'a> {
+impl<'a> StringTable<'_, 'a> {
     /// Returns the string at an index. Index 0 is the empty string and marks an absent field.
-    fn at(&mut self, place: &Tree<'a>) -> Result<Tree<'a>> {
-        let place = place.uint();
-        if place == 0 {
+    fn at(&mut self, index: &Tree<'a>) -> Result<Tree<'a>> {
+        let index = index.uint();
+        if index == 0 {
             return Ok(Tree::Text("".into()));
         }
-        let (all, place) = (self.all, usize::try_from(place).ok());
-        let found = place.and_then(|place| all.get(place));
+        let (all, index) = (self.all, usize::try_from(index).ok());
+        let found = index.and_then(|index| all.get(index));
         let found = found.ok_or_else(|| FormatError::new("string table index is out of range"))?;
         self.elements.count_copy(found.text().len())?;
         Ok(found.clone())
@@ -119,9 +122,9 @@ impl<'a> Texts<'_, 'a> {
         let mut spans = spans
             .map(|span| self.span(span, low.clone()))
             .collect::<Result<Vec<_>>>()?;
-        let is_told = spans.iter().any(|span| span.tag(TRACE_ID_HIGH).is_some());
+        let has_high_tag = spans.iter().any(|span| span.tag(TRACE_ID_HIGH).is_some());
         if high.uint() > 0
-            && !is_told
+            && !has_high_tag
             && let Some(first) = spans.first_mut()
         {
             let high = format!("{:016x}", high.uint());
@@ -139,7 +142,7 @@ impl<'a> Texts<'_, 'a> {
     }
 
     fn span(&mut self, span: &Tree<'a>, trace_id: Tree<'a>) -> Result<Span<'a>> {
-        let mut fields = self.of(span, &OF_SPAN)?;
+        let mut fields = self.of(span, &SPAN_FIELDS)?;
         fields.push(named("trace_id", trace_id));
         for name in ["span_id", "parent_id", "start", "duration", "error"] {
             fields.push(named(name, span.get(name).clone()));

@@ -7,13 +7,13 @@ use opentelemetry_proto::tonic::{
 
 use super::{
     metrics::resource_of,
-    names::{of_tags, translated},
-    span::wide,
+    names::{split_tags, translated},
+    span::full_trace_id,
     tree::Tree,
 };
 use crate::{
     lenient::{self, MILLISECOND},
-    spans::{Elements, FormatError, Spans},
+    spans::{ElementCounter, FormatError, RequestBuilder},
 };
 
 /// Timestamp field names in order of preference.
@@ -30,8 +30,8 @@ const RESERVED: [(&str, &[&str]); 6] = [
 ];
 
 /// Fields that identify the record's trace and service.
-const OF_TRACE: [&str; 3] = ["dd.trace_id", "dd.span_id", "_dd.p.tid"];
-const OF_SERVICE: [(&str, &str); 3] = [
+const TRACE_FIELDS: [&str; 3] = ["dd.trace_id", "dd.span_id", "_dd.p.tid"];
+const SERVICE_FIELDS: [(&str, &str); 3] = [
     ("dd.service", "service.name"),
     ("dd.env", "deployment.environment.name"),
     ("dd.version", "service.version"),
@@ -52,8 +52,8 @@ pub struct LogOptions {
 pub(super) fn add(
     record: &Tree<'_>,
     options: LogOptions,
-    mut elements: Elements,
-    items: &mut Spans,
+    mut elements: ElementCounter,
+    items: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
     if record.members().is_empty() {
         return Ok(());
@@ -72,13 +72,13 @@ pub(super) fn add(
         outer: record,
     };
     let tags = record.get("ddtags").text().split(',');
-    let (mut resource, mut attributes) = of_tags(&fields.reserved("hostname"), tags);
+    let (mut resource, mut attributes) = split_tags(&fields.reserved("hostname"), tags);
     let service = fields.reserved("service");
     if !service.is_empty() {
         resource.put_text("service.name", service);
     }
-    for (name, translated) in OF_SERVICE {
-        let value = fields.get(name).shown();
+    for (name, translated) in SERVICE_FIELDS {
+        let value = fields.get(name).to_text();
         if !value.is_empty() {
             resource.put_text(translated, value);
         }
@@ -92,7 +92,7 @@ pub(super) fn add(
         attributes.put(&name, value);
     }
     let status = fields.reserved("status");
-    let high = fields.get("_dd.p.tid").shown();
+    let high = fields.get("_dd.p.tid").to_text();
     let high = u64::from_str_radix(&high, 16).unwrap_or_default();
     let record = LogRecord {
         time_unix_nano: fields.time(options.date).unwrap_or_default(),
@@ -103,12 +103,12 @@ pub(super) fn add(
             value: Some(Value::StringValue(fields.reserved("message"))),
         }),
         attributes: attributes.into_inner(),
-        trace_id: match id(&fields.get("dd.trace_id").shown()) {
+        trace_id: match id(&fields.get("dd.trace_id").to_text()) {
             0 => Vec::new(),
-            id if id >> 64 == 0 => wide(high, id as u64),
+            id if id >> 64 == 0 => full_trace_id(high, id as u64),
             id => id.to_be_bytes().to_vec(),
         },
-        span_id: match id(&fields.get("dd.span_id").shown()) as u64 {
+        span_id: match id(&fields.get("dd.span_id").to_text()) as u64 {
             0 => Vec::new(),
             id => id.to_be_bytes().to_vec(),
         },
@@ -146,10 +146,10 @@ impl<'t> Fields<'t> {
         let names = RESERVED.iter().find(|(reserved, _)| *reserved == name);
         let mut names = names.into_iter().flat_map(|(_, names)| names.iter());
         let inner = names.find_map(|name| {
-            let found = self.inner.get(name).shown();
+            let found = self.inner.get(name).to_text();
             Some(found).filter(|found| !found.is_empty())
         });
-        let text = inner.unwrap_or_else(|| self.outer.get(name).shown());
+        let text = inner.unwrap_or_else(|| self.outer.get(name).to_text());
         text.into_owned()
     }
 
@@ -175,9 +175,9 @@ impl<'t> Fields<'t> {
                 true => names.contains(&name),
                 false => *reserved == name,
             });
-            let is_known = OF_TRACE.contains(&name)
+            let is_known = TRACE_FIELDS.contains(&name)
                 || TIMES.contains(&name)
-                || OF_SERVICE.iter().any(|(known, _)| *known == name);
+                || SERVICE_FIELDS.iter().any(|(known, _)| *known == name);
             !name.is_empty() && !is_reserved && !is_known
         };
         let outer = self.outer.members().iter().map(|pair| (pair, false));

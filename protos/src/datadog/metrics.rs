@@ -10,10 +10,10 @@ use opentelemetry_proto::tonic::{
 };
 use prost::Message;
 
-use super::{SCOPE, names::of_tags, sketch::point, tree::Tree};
+use super::{SCOPE, names::split_tags, sketch::point, tree::Tree};
 use crate::{
     lenient::{self, SECOND},
-    spans::{AttributeMap, Elements, FormatError, Spans},
+    spans::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
 };
 
 // Field numbers of the metric types in `Metric`.
@@ -24,15 +24,15 @@ const EXPONENTIAL_HISTOGRAM: u32 = 10;
 type Result<T> = std::result::Result<T, FormatError>;
 
 /// The resource and attributes of a series.
-struct Place {
+struct SeriesIdentity {
     resource: Resource,
     attributes: Vec<KeyValue>,
 }
 
-impl Place {
+impl SeriesIdentity {
     fn new(host: &str, tags: &Tree<'_>, more: impl IntoIterator<Item = (String, String)>) -> Self {
         let tags = tags.elements().iter().map(Tree::text);
-        let (mut resource, attributes) = of_tags(host, tags);
+        let (mut resource, attributes) = split_tags(host, tags);
         for (name, value) in more {
             resource.put_text(&name, value);
         }
@@ -49,7 +49,7 @@ impl Place {
         name: &str,
         (number, data): (u32, impl Message),
         points: impl Iterator<Item = Result<impl Message>>,
-        items: &mut Spans,
+        items: &mut RequestBuilder,
     ) -> Result<()> {
         let mut content = Vec::new();
         for point in points {
@@ -96,8 +96,8 @@ enum Type {
 /// Adds a v1 series.
 pub(super) fn add_series(
     series: &Tree<'_>,
-    elements: &mut Elements,
-    items: &mut Spans,
+    elements: &mut ElementCounter,
+    items: &mut RequestBuilder,
 ) -> Result<()> {
     let kind = match series.get("type").text() {
         "count" => Type::Count,
@@ -105,20 +105,20 @@ pub(super) fn add_series(
         // A series without a type is a gauge.
         _ => Type::Gauge,
     };
-    let place = Place::new(series.get("host").text(), series.get("tags"), None);
+    let index = SeriesIdentity::new(series.get("host").text(), series.get("tags"), None);
     let points = series.get("points").elements().iter();
     let points = points.filter_map(|point| match point.elements() {
         [time, value] => Some((time.uint(), value.double()?)),
         _ => None,
     });
-    add(series, (kind, &place), points, elements, items)
+    add(series, (kind, &index), points, elements, items)
 }
 
 /// Adds a v2 series.
 pub(super) fn add_series_2(
     series: &Tree<'_>,
-    elements: &mut Elements,
-    items: &mut Spans,
+    elements: &mut ElementCounter,
+    items: &mut RequestBuilder,
 ) -> Result<()> {
     let kind = match series.get("type").uint() {
         1 => Type::Count,
@@ -137,22 +137,22 @@ pub(super) fn add_series_2(
     if !source.is_empty() {
         more.push(("source".to_owned(), source.to_owned()));
     }
-    let place = Place::new(host, series.get("tags"), more);
+    let index = SeriesIdentity::new(host, series.get("tags"), more);
     let points = series.get("points").elements().iter();
     // Protobuf omits zero values.
     let points = points.map(|point| {
         let value = point.get("value").double().unwrap_or_default();
         (point.get("timestamp").uint(), value)
     });
-    add(series, (kind, &place), points, elements, items)
+    add(series, (kind, &index), points, elements, items)
 }
 
 fn add(
     series: &Tree<'_>,
-    (kind, place): (Type, &Place),
+    (kind, index): (Type, &SeriesIdentity),
     points: impl Iterator<Item = (u64, f64)>,
-    elements: &mut Elements,
-    items: &mut Spans,
+    elements: &mut ElementCounter,
+    items: &mut RequestBuilder,
 ) -> Result<()> {
     let interval = series.get("interval").uint();
     let points = points.map(|(time, value)| {
@@ -163,7 +163,7 @@ fn add(
             _ => value,
         };
         Ok(NumberDataPoint {
-            attributes: place.attributes.clone(),
+            attributes: index.attributes.clone(),
             start_time_unix_nano: match (kind, interval) {
                 (Type::Gauge, _) | (_, 0) => 0,
                 _ => time.saturating_sub(interval.saturating_mul(SECOND)),
@@ -175,7 +175,7 @@ fn add(
     });
     let name = series.get("metric").text();
     if kind == Type::Gauge {
-        return place.add(name, (GAUGE, Gauge::default()), points, items);
+        return index.add(name, (GAUGE, Gauge::default()), points, items);
     }
     let sum = Sum {
         aggregation_temporality: AggregationTemporality::Delta.into(),
@@ -183,29 +183,29 @@ fn add(
         is_monotonic: false,
         ..Sum::default()
     };
-    place.add(name, (SUM, sum), points, items)
+    index.add(name, (SUM, sum), points, items)
 }
 
 /// Adds a service check as a gauge: 0 is OK, 1 warning, 2 critical, 3 unknown.
-pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut Spans) -> Result<()> {
-    let mut place = Place::new(check.get("host_name").text(), check.get("tags"), None);
+pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut RequestBuilder) -> Result<()> {
+    let mut index = SeriesIdentity::new(check.get("host_name").text(), check.get("tags"), None);
     let name = check.get("check").text();
     if !name.is_empty() {
         let mut attributes = AttributeMap::default();
         attributes.put("check", Value::StringValue(name.to_owned()));
-        place.attributes.extend(attributes.into_inner());
+        index.attributes.extend(attributes.into_inner());
     }
     let time = match check.get("timestamp").uint() {
         0 => now,
         time => lenient::timestamp(time, SECOND),
     };
     let point = NumberDataPoint {
-        attributes: place.attributes.clone(),
+        attributes: index.attributes.clone(),
         time_unix_nano: time,
         value: Some(number_data_point::Value::AsInt(check.get("status").int())),
         ..NumberDataPoint::default()
     };
-    place.add(
+    index.add(
         "service_check",
         (GAUGE, Gauge::default()),
         [Ok(point)].into_iter(),
@@ -216,15 +216,15 @@ pub(super) fn add_check(check: &Tree<'_>, now: u64, items: &mut Spans) -> Result
 /// Adds the sketches of a series as exponential histograms.
 pub(super) fn add_sketches(
     series: &Tree<'_>,
-    elements: &mut Elements,
-    items: &mut Spans,
+    elements: &mut ElementCounter,
+    items: &mut RequestBuilder,
 ) -> Result<()> {
-    let place = Place::new(series.get("host").text(), series.get("tags"), None);
+    let index = SeriesIdentity::new(series.get("host").text(), series.get("tags"), None);
     let sketches = series.get("dogsketches").elements().iter();
     let points = sketches.filter_map(|sketch| {
         let point = point(sketch, elements).transpose()?;
         Some(point.map(|mut point| {
-            point.attributes = place.attributes.clone();
+            point.attributes = index.attributes.clone();
             point.time_unix_nano = lenient::timestamp(sketch.get("ts").uint(), SECOND);
             point
         }))
@@ -233,7 +233,7 @@ pub(super) fn add_sketches(
         aggregation_temporality: AggregationTemporality::Delta.into(),
         ..ExponentialHistogram::default()
     };
-    place.add(
+    index.add(
         series.get("metric").text(),
         (EXPONENTIAL_HISTOGRAM, histogram),
         points,

@@ -85,7 +85,7 @@ pub(super) fn translated(name: &str) -> Cow<'_, str> {
 }
 
 /// Splits tags into resource attributes and item attributes.
-pub(super) fn of_tags<'t>(
+pub(super) fn split_tags<'t>(
     host: &str,
     tags: impl Iterator<Item = &'t str>,
 ) -> (AttributeMap, AttributeMap) {

@@ -5,7 +5,7 @@ use super::tree::{
     Scalar::{Double, Fixed, Id, Int, Message, Text, Zigzag},
     Schema, Tree,
 };
-use crate::spans::{Elements, FormatError};
+use crate::spans::{ElementCounter, FormatError};
 
 /// `AgentPayload`. Field names match those of `TracerPayload`.
 pub(super) const AGENT: &Schema = &[
@@ -250,18 +250,18 @@ const ORDER: [&str; 12] = [
 /// Resolves a v0.5 payload into lists of spans with named fields.
 /// # Errors
 /// Fails if an index is out of range or the expanded strings exceed the budget.
-pub(super) fn spelled_out<'a>(
+pub(super) fn resolve_strings<'a>(
     body: &Tree<'a>,
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
 ) -> Result<Vec<Tree<'a>>, FormatError> {
     let [texts, lists] = body.elements() else {
         return Err(FormatError::new(
             "expected an array of a string table and traces",
         ));
     };
-    let mut text = |place: &Tree<'a>| {
-        let found = usize::try_from(place.uint()).ok();
-        let found = found.and_then(|place| texts.elements().get(place));
+    let mut text = |index: &Tree<'a>| {
+        let found = usize::try_from(index.uint()).ok();
+        let found = found.and_then(|index| texts.elements().get(index));
         let found = found.ok_or_else(|| FormatError::new("string table index is out of range"))?;
         elements.count_copy(found.text().len())?;
         Ok::<_, FormatError>(found.clone())

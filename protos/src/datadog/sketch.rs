@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 };
 
 use super::tree::Tree;
-use crate::spans::{Elements, FormatError};
+use crate::spans::{ElementCounter, FormatError};
 
 /// Ratio of a Datadog bucket's upper bound to its lower bound.
 const GROWTH: f64 = 1.0 + 1.0 / 64.0;
@@ -26,7 +26,7 @@ const BUCKET_MAX: u64 = i16::MAX as u64;
 /// Converts a sketch. Returns `None` if it is invalid.
 pub(super) fn point(
     sketch: &Tree<'_>,
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
 ) -> Result<Option<ExponentialHistogramDataPoint>, FormatError> {
     let (mut below, mut above, mut zeros) = (BTreeMap::new(), BTreeMap::new(), 0);
     let counts = sketch.get("n").elements().iter();
@@ -35,8 +35,8 @@ pub(super) fn point(
         match bucket.int() {
             0 => zeros += count,
             bucket if bucket.unsigned_abs() >= BUCKET_MAX => return Ok(None),
-            bucket if bucket < 0 => share(-bucket as i32, count, &mut below),
-            bucket => share(bucket as i32, count, &mut above),
+            bucket if bucket < 0 => distribute(-bucket as i32, count, &mut below),
+            bucket => distribute(bucket as i32, count, &mut above),
         }
     }
     for counts in [&below, &above] {
@@ -68,27 +68,27 @@ fn lower(bucket: i32) -> f64 {
     (f64::from(bucket) * LN_2 / f64::from(1 << SCALE)).exp()
 }
 
-fn place(value: f64) -> i32 {
+fn index(value: f64) -> i32 {
     (value.ln() / LN_2 * f64::from(1 << SCALE)).floor() as i32
 }
 
 /// Distributes a bucket's count among the buckets it overlaps. The rounding remainder goes to the
 /// largest overlap.
-fn share(bucket: i32, count: u64, buckets: &mut BTreeMap<i32, u64>) {
+fn distribute(bucket: i32, count: u64, buckets: &mut BTreeMap<i32, u64>) {
     let (from, to) = (bound(bucket), bound(bucket + 1));
-    let (mut left, mut largest) = (count, (0.0, place(from)));
-    for place in place(from)..=place(to) {
-        let overlap = lower(place + 1).min(to) - lower(place).max(from);
+    let (mut left, mut largest) = (count, (0.0, index(from)));
+    for index in index(from)..=index(to) {
+        let overlap = lower(index + 1).min(to) - lower(index).max(from);
         let part = overlap / (to - from);
         if part <= 0.0 {
             continue;
         }
         if part > largest.0 {
-            largest = (part, place);
+            largest = (part, index);
         }
         let whole = ((part * count as f64) as u64).min(left);
         left -= whole;
-        *buckets.entry(place).or_default() += whole;
+        *buckets.entry(index).or_default() += whole;
     }
     *buckets.entry(largest.1).or_default() += left;
 }

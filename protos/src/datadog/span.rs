@@ -13,7 +13,7 @@ use opentelemetry_proto::tonic::{
 use super::{names::translated, tree::Tree};
 use crate::{
     Budget,
-    spans::{AttributeMap, ERROR, Elements, OK},
+    spans::{AttributeMap, ERROR, ElementCounter, OK},
 };
 
 /// Tags that hold JSON arrays, used by tracers without dedicated fields.
@@ -67,7 +67,7 @@ impl DatadogSpan<'_> {
         let has_error = span.get("error").int() > 0;
         let kind = self.kind();
         let mut converted = Span {
-            trace_id: wide(trace_id_high, trace_id),
+            trace_id: full_trace_id(trace_id_high, trace_id),
             span_id: id.to_be_bytes().to_vec(),
             parent_span_id: match parent_id {
                 0 => Vec::new(),
@@ -99,13 +99,13 @@ impl DatadogSpan<'_> {
         let plain_events = events(span.get("events"), plain);
         converted.events.extend(plain_events);
         for (name, value) in span.get("meta").members() {
-            if is_taken(name.text(), value.text(), &mut converted) {
+            if consume_special_tag(name.text(), value.text(), &mut converted) {
                 continue;
             }
             let name = translated(name.text());
             attributes.push(match (value, value.value()) {
                 (Tree::List(_) | Tree::Map(_), Some(value)) => (name.into_owned(), value),
-                _ => text(&name, value.shown()),
+                _ => text(&name, value.to_text()),
             });
         }
         for (name, value) in span.get("metrics").members() {
@@ -127,7 +127,7 @@ impl DatadogSpan<'_> {
         {
             attributes.put_text("server.address", peer);
         }
-        self.by_name(&mut converted, &mut attributes);
+        self.apply_naming_conventions(&mut converted, &mut attributes);
         converted.attributes = attributes.into_inner();
         converted
     }
@@ -149,7 +149,7 @@ impl DatadogSpan<'_> {
 
     /// Datadog span names identify the instrumentation library. For known libraries, derives the
     /// conventional span name.
-    fn by_name(&self, span: &mut Span, attributes: &mut AttributeMap) {
+    fn apply_naming_conventions(&self, span: &mut Span, attributes: &mut AttributeMap) {
         let tag = |name: &str| self.tag(name);
         let name = match self.0.get("name").text() {
             "servlet.request" | "http.request" | "web.request" => {
@@ -162,11 +162,11 @@ impl DatadogSpan<'_> {
             }
             "postgresql.query" | "redis.query" => {
                 let places = ["db.instance", "db.namespace", "peer.hostname"];
-                let place = places
+                let index = places
                     .into_iter()
                     .filter_map(tag)
-                    .find(|place| !place.is_empty());
-                let operation = tag("db.operation").map(|operation| joined(operation, ' ', place));
+                    .find(|index| !index.is_empty());
+                let operation = tag("db.operation").map(|operation| joined(operation, ' ', index));
                 let summary = tag("db.query.summary").map(str::to_owned);
                 let kind = || tag("db.type").map(str::to_owned);
                 summary.or(operation).or_else(kind)
@@ -216,15 +216,15 @@ impl DatadogSpan<'_> {
 
 /// Returns true if a tag should not become an attribute, because it is internal or was converted to
 /// links or events.
-fn is_taken(name: &str, text: &str, span: &mut Span) -> bool {
+fn consume_special_tag(name: &str, text: &str, span: &mut Span) -> bool {
     match name {
         "" | "_dd.span_events.has_exception" => true,
         LINKS if span.links.is_empty() => {
-            let found = in_json(text, links);
+            let found = parse_embedded_json(text, links);
             found.map(|found| span.links = found).is_some()
         }
         EVENTS if span.events.is_empty() => {
-            let found = in_json(text, |list| events(list, plain));
+            let found = parse_embedded_json(text, |list| events(list, plain));
             found.map(|found| span.events = found).is_some()
         }
         LINKS | EVENTS => true,
@@ -244,14 +244,14 @@ fn text<'t>(name: &str, value: impl Into<Cow<'t, str>>) -> (String, Value) {
     (name.to_owned(), value)
 }
 
-pub(super) fn wide(high: u64, low: u64) -> Vec<u8> {
+pub(super) fn full_trace_id(high: u64, low: u64) -> Vec<u8> {
     [high.to_be_bytes(), low.to_be_bytes()].concat()
 }
 
 /// Parses a JSON array embedded in a tag.
-fn in_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<T>> {
+fn parse_embedded_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<T>> {
     // The caller's budget was checked against `embedded_json_memory`.
-    let mut elements = Elements::new(&Budget::default());
+    let mut elements = ElementCounter::new(&Budget::default());
     let list = Tree::json(json, &mut elements).ok()?;
     Some(read(&list))
 }
@@ -264,7 +264,7 @@ fn links(list: &Tree<'_>) -> Vec<Link> {
                 let id = u128::from_str_radix(id, 16).unwrap_or_default();
                 id.to_be_bytes().to_vec()
             }
-            id => wide(link.get("trace_id_high").uint(), id.uint()),
+            id => full_trace_id(link.get("trace_id_high").uint(), id.uint()),
         },
         span_id: match link.get("span_id") {
             Tree::Text(id) => u64::from_str_radix(id, 16).unwrap_or_default(),

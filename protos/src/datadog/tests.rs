@@ -152,7 +152,7 @@ fn all_span_formats_translate_equally() {
     assert_eq!(spans(Traces::Lists, &msgpack(&lists)), expected);
 
     let mut texts = vec![json!("")];
-    let mut place = |text: &Json| {
+    let mut index = |text: &Json| {
         texts.push(text.clone());
         texts.len() - 1
     };
@@ -161,20 +161,20 @@ fn all_span_formats_translate_equally() {
         let mut map = |name: &str, is_text: bool| {
             let pairs = span[name].as_object().unwrap().iter().map(|(key, value)| {
                 let value = if is_text {
-                    json!(place(value))
+                    json!(index(value))
                 } else {
                     value.clone()
                 };
-                (place(&json!(key)).to_string(), value)
+                (index(&json!(key)).to_string(), value)
             });
             Json::Object(pairs.collect())
         };
         let (meta, metrics) = (map("meta", true), map("metrics", false));
         let get = |name: &str| span[name].clone();
         short.push(json!([
-            place(&get("service")),
-            place(&get("name")),
-            place(&get("resource")),
+            index(&get("service")),
+            index(&get("name")),
+            index(&get("resource")),
             get("trace_id"),
             get("span_id"),
             get("parent_id"),
@@ -183,7 +183,7 @@ fn all_span_formats_translate_equally() {
             get("error"),
             meta,
             metrics,
-            place(&get("type")),
+            index(&get("type")),
         ]));
     }
     let body = msgpack(&json!([texts, [short]]));
@@ -279,33 +279,33 @@ fn agent_payload_is_translated() {
 }
 
 /// A string table whose first entry is empty.
-struct Texts(Vec<String>);
+struct StringTable(Vec<String>);
 
-impl Texts {
-    fn place(&mut self, text: &str) -> u64 {
+impl StringTable {
+    fn index(&mut self, text: &str) -> u64 {
         let found = self.0.iter().position(|known| known == text);
-        let place = found.unwrap_or_else(|| {
+        let index = found.unwrap_or_else(|| {
             self.0.push(text.to_owned());
             self.0.len() - 1
         });
-        place as u64
+        index as u64
     }
 
     /// Encodes a string or number attribute.
     fn attribute(&mut self, name: &str, value: &Json) -> Vec<u8> {
         use Part::{Bytes, Double, Int};
         let value = match value {
-            Json::String(text) => message(&[(1, Int(self.place(text)))]),
+            Json::String(text) => message(&[(1, Int(self.index(text)))]),
             value => message(&[(3, Double(value.as_f64().unwrap()))]),
         };
-        message(&[(1, Int(self.place(name))), (2, Bytes(&value))])
+        message(&[(1, Int(self.index(name))), (2, Bytes(&value))])
     }
 }
 
 #[test]
 fn indexed_payload_is_translated() {
     use Part::{Bytes, Int};
-    let mut texts = Texts(vec![String::new()]);
+    let mut texts = StringTable(vec![String::new()]);
     let id = (5_u128 << 64 | 1).to_be_bytes();
     let attributes_of_span = [("http.method", json!("GET")), ("n", json!(1.5))];
     let attributes_of_span = attributes_of_span.map(|(name, value)| texts.attribute(name, &value));
@@ -313,13 +313,13 @@ fn indexed_payload_is_translated() {
         let element = message(&[(4, Int((-3_i64).cast_unsigned()))]);
         message(&[(6, Bytes(&message(&[(1, Bytes(&element))])))])
     };
-    let list = message(&[(1, Int(texts.place("list"))), (2, Bytes(&list))]);
-    let event = message(&[(2, Int(texts.place("e"))), (3, Bytes(&list))]);
+    let list = message(&[(1, Int(texts.index("list"))), (2, Bytes(&list))]);
+    let event = message(&[(2, Int(texts.index("e"))), (3, Bytes(&list))]);
     let link = message(&[(1, Bytes(&id)), (5, Int(1))]);
     let span = [
         message(&[
-            (1, Int(texts.place("shop"))),
-            (2, Int(texts.place("web.request"))),
+            (1, Int(texts.index("shop"))),
+            (2, Int(texts.index("web.request"))),
             (5, Int(4)),
             (7, Int(500)),
             (8, Int(1)),
@@ -327,7 +327,7 @@ fn indexed_payload_is_translated() {
             (9, Bytes(&attributes_of_span[1])),
             (11, Bytes(&link)),
             (12, Bytes(&event)),
-            (13, Int(texts.place("dev"))),
+            (13, Int(texts.index("dev"))),
             (16, Int(2)),
         ]),
         write_fixed(4, 2),
@@ -335,7 +335,7 @@ fn indexed_payload_is_translated() {
     ]
     .concat();
     let chunk = message(&[(1, Int(2)), (4, Bytes(&span)), (6, Bytes(&id))]);
-    let fields = message(&[(8, Int(texts.place("h"))), (11, Bytes(&chunk))]);
+    let fields = message(&[(8, Int(texts.index("h"))), (11, Bytes(&chunk))]);
     let texts: Vec<u8> = texts
         .0
         .iter()
@@ -569,7 +569,7 @@ fn zigzag(number: i64) -> u64 {
 
 fn sketch(buckets: &[(i64, u64)]) -> Vec<u8> {
     use Part::{Bytes, Double, Int};
-    let places = packed(&mut buckets.iter().map(|(place, _)| zigzag(*place)));
+    let places = packed(&mut buckets.iter().map(|(index, _)| zigzag(*index)));
     let counts = packed(&mut buckets.iter().map(|(_, count)| *count));
     let all = buckets.iter().map(|(_, count)| count).sum();
     let sketch = message(&[

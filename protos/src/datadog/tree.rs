@@ -11,7 +11,7 @@ use crate::{
     Fields, field,
     json::{Parser, Problem},
     msgpack::{Head, Reader},
-    spans::{Elements, FormatError},
+    spans::{ElementCounter, FormatError},
     varint,
 };
 
@@ -67,7 +67,7 @@ impl<'a> Tree<'a> {
     }
 
     /// Formats a scalar as a string.
-    pub(super) fn shown(&self) -> Cow<'_, str> {
+    pub(super) fn to_text(&self) -> Cow<'_, str> {
         match self {
             Self::Text(text) => Cow::Borrowed(text),
             Self::Bool(value) => value.to_string().into(),
@@ -121,7 +121,7 @@ impl<'a> Tree<'a> {
             }
             Self::Map(members) => {
                 let values = members.iter().map(|(key, value)| KeyValue {
-                    key: key.shown().into_owned(),
+                    key: key.to_text().into_owned(),
                     value: Some(AnyValue {
                         value: value.value(),
                     }),
@@ -135,27 +135,27 @@ impl<'a> Tree<'a> {
     }
 
     /// Parses JSON.
-    pub(super) fn json(text: &'a str, elements: &mut Elements) -> Result<Self> {
+    pub(super) fn json(text: &'a str, elements: &mut ElementCounter) -> Result<Self> {
         let mut parser = Parser::new(text.as_bytes())?;
-        let read = of_json(&mut parser, elements, LEVELS)?;
+        let read = read_json(&mut parser, elements, LEVELS)?;
         parser.end()?;
         Ok(read)
     }
 
     /// Parses MessagePack.
-    pub(super) fn msgpack(body: &'a [u8], elements: Elements) -> Result<Self> {
+    pub(super) fn msgpack(body: &'a [u8], elements: ElementCounter) -> Result<Self> {
         let mut reader = Reader {
             rest: body,
             elements,
         };
-        of_msgpack(&mut reader, LEVELS)
+        read_msgpack(&mut reader, LEVELS)
     }
 
     /// Parses a protobuf message.
     pub(super) fn protobuf(
         message: &'a [u8],
         schema: &Schema,
-        elements: &mut Elements,
+        elements: &mut ElementCounter,
     ) -> Result<Self> {
         let mut members: Vec<(Self, Self)> = Vec::new();
         let mut fields = Fields::new(message);
@@ -214,12 +214,12 @@ fn member<'m, 'a>(
     name: &'static str,
     empty: Tree<'a>,
 ) -> &'m mut Tree<'a> {
-    let place = members.iter().position(|(key, _)| key.text() == name);
-    let place = place.unwrap_or_else(|| {
+    let index = members.iter().position(|(key, _)| key.text() == name);
+    let index = index.unwrap_or_else(|| {
         members.push((named(name), empty));
         members.len() - 1
     });
-    &mut members[place].1
+    &mut members[index].1
 }
 
 /// The fields of a message: number, JSON name and type.
@@ -247,7 +247,7 @@ pub(super) enum Scalar {
 }
 
 impl Scalar {
-    fn read<'a>(self, value: field::Value<'a>, elements: &mut Elements) -> Result<Tree<'a>> {
+    fn read<'a>(self, value: field::Value<'a>, elements: &mut ElementCounter) -> Result<Tree<'a>> {
         use field::Value::{Bytes, Fixed64, Varint};
         Ok(match (self, value) {
             (Self::Text, Bytes(text)) => Tree::Text(String::from_utf8_lossy(text)),
@@ -274,7 +274,11 @@ fn deeper(levels: u32) -> Result<u32> {
     levels.checked_sub(1).ok_or_else(why)
 }
 
-fn of_json<'a>(parser: &mut Parser<'a>, elements: &mut Elements, levels: u32) -> Result<Tree<'a>> {
+fn read_json<'a>(
+    parser: &mut Parser<'a>,
+    elements: &mut ElementCounter,
+    levels: u32,
+) -> Result<Tree<'a>> {
     elements.count()?;
     if parser.null()? {
         return Ok(Tree::Null);
@@ -289,7 +293,7 @@ fn of_json<'a>(parser: &mut Parser<'a>, elements: &mut Elements, levels: u32) ->
             parser.open(b'[', "a list")?;
             let mut list = Vec::new();
             while parser.element(list.is_empty())? {
-                list.push(of_json(parser, elements, levels)?);
+                list.push(read_json(parser, elements, levels)?);
             }
             Ok(Tree::List(list))
         }
@@ -298,7 +302,7 @@ fn of_json<'a>(parser: &mut Parser<'a>, elements: &mut Elements, levels: u32) ->
             parser.open(b'{', "an object")?;
             let mut members = Vec::new();
             while let Some(key) = parser.key(members.is_empty())? {
-                members.push((Tree::Text(key), of_json(parser, elements, levels)?));
+                members.push((Tree::Text(key), read_json(parser, elements, levels)?));
             }
             Ok(Tree::Map(members))
         }
@@ -312,7 +316,7 @@ fn of_json<'a>(parser: &mut Parser<'a>, elements: &mut Elements, levels: u32) ->
     }
 }
 
-fn of_msgpack<'a>(reader: &mut Reader<'a>, levels: u32) -> Result<Tree<'a>> {
+fn read_msgpack<'a>(reader: &mut Reader<'a>, levels: u32) -> Result<Tree<'a>> {
     Ok(match reader.head()? {
         Head::Nil => Tree::Null,
         Head::Bool(value) => Tree::Bool(value),
@@ -327,15 +331,15 @@ fn of_msgpack<'a>(reader: &mut Reader<'a>, levels: u32) -> Result<Tree<'a>> {
         Head::List(length) => {
             let (levels, mut list) = (deeper(levels)?, Vec::new());
             for _ in 0..length {
-                list.push(of_msgpack(reader, levels)?);
+                list.push(read_msgpack(reader, levels)?);
             }
             Tree::List(list)
         }
         Head::Map(length) => {
             let (levels, mut members) = (deeper(levels)?, Vec::new());
             for _ in 0..length {
-                let key = of_msgpack(reader, levels)?;
-                members.push((key, of_msgpack(reader, levels)?));
+                let key = read_msgpack(reader, levels)?;
+                members.push((key, read_msgpack(reader, levels)?));
             }
             Tree::Map(members)
         }

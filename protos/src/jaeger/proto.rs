@@ -5,15 +5,15 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value as Attribute;
 use super::{JaegerSpan, Process, Reference, SAMPLED};
 use crate::{
     Budget, Fields, Value,
-    spans::{AttributeMap, Elements, FormatError, Spans},
+    spans::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
 };
 
 /// Translates a request to OTLP.
 /// # Errors
 /// Fails if it is malformed or exceeds `budget`.
 pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
-    let mut reader = Reader(Elements::new(budget));
-    let mut spans = Spans::new(budget);
+    let mut reader = Reader(ElementCounter::new(budget));
+    let mut spans = RequestBuilder::new(budget);
     each(request, |number, value| match (number, value) {
         (1, Value::Bytes(batch)) => reader.batch(batch, &mut spans),
         _ => Ok(()),
@@ -21,7 +21,7 @@ pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatErro
     Ok(spans.finish())
 }
 
-struct Reader(Elements);
+struct Reader(ElementCounter);
 
 fn each<'a>(
     message: &'a [u8],
@@ -52,7 +52,7 @@ fn nanoseconds(message: &[u8]) -> Result<u64, FormatError> {
 }
 
 impl Reader {
-    fn batch(&mut self, batch: &[u8], spans: &mut Spans) -> Result<(), FormatError> {
+    fn batch(&mut self, batch: &[u8], spans: &mut RequestBuilder) -> Result<(), FormatError> {
         // The process is encoded after the spans, so it takes a separate pass.
         let mut process = Process::default();
         each(batch, |number, value| match (number, value) {

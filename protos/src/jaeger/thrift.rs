@@ -5,7 +5,7 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use super::{JaegerSpan, Process, Reference, SAMPLED};
 use crate::{
     Budget, lenient,
-    spans::{AttributeMap, Elements, FormatError, Spans},
+    spans::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
     thrift::{Kind, Protocol, Reader},
 };
 
@@ -14,8 +14,8 @@ use crate::{
 /// Fails if it is malformed or exceeds `budget`.
 pub fn from_thrift(batch: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let reader = &mut Reader::new(Protocol::Binary, batch);
-    let mut spans = Spans::new(budget);
-    read_batch(reader, &mut Elements::new(budget), &mut spans)?;
+    let mut spans = RequestBuilder::new(budget);
+    read_batch(reader, &mut ElementCounter::new(budget), &mut spans)?;
     Ok(spans.finish())
 }
 
@@ -37,7 +37,7 @@ pub fn from_agent(
         );
         return Err(FormatError::new(why));
     }
-    let (mut elements, mut spans) = (Elements::new(budget), Spans::new(budget));
+    let (mut elements, mut spans) = (ElementCounter::new(budget), RequestBuilder::new(budget));
     reader.fields(|reader, number, kind| {
         let is_batch = number == 1 && kind == Kind::Struct;
         if is_batch {
@@ -50,8 +50,8 @@ pub fn from_agent(
 
 fn read_batch(
     reader: &mut Reader<'_>,
-    elements: &mut Elements,
-    spans: &mut Spans,
+    elements: &mut ElementCounter,
+    spans: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
     let (mut process, mut read) = (Process::default(), Vec::new());
     reader.fields(|reader, number, kind| {
@@ -73,7 +73,10 @@ fn read_batch(
     Ok(())
 }
 
-fn read_process(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<Process, FormatError> {
+fn read_process(
+    reader: &mut Reader<'_>,
+    elements: &mut ElementCounter,
+) -> Result<Process, FormatError> {
     let mut process = Process::default();
     reader.fields(|reader, number, kind| {
         match (number, kind) {
@@ -86,7 +89,7 @@ fn read_process(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<Proc
     Ok(process)
 }
 
-fn span(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<JaegerSpan, FormatError> {
+fn span(reader: &mut Reader<'_>, elements: &mut ElementCounter) -> Result<JaegerSpan, FormatError> {
     elements.count()?;
     let mut span = JaegerSpan::default();
     let (mut trace_id, mut start, mut duration) = ([0; 2], 0, 0);
@@ -125,7 +128,10 @@ fn span(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<JaegerSpan, 
     Ok(span)
 }
 
-fn reference(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<Reference, FormatError> {
+fn reference(
+    reader: &mut Reader<'_>,
+    elements: &mut ElementCounter,
+) -> Result<Reference, FormatError> {
     elements.count()?;
     let (mut kind_of, mut trace_id, mut span_id) = (0, [0; 2], 0);
     reader.fields(|reader, number, kind| {
@@ -147,7 +153,7 @@ fn reference(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<Referen
 
 fn log(
     reader: &mut Reader<'_>,
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
 ) -> Result<(u64, AttributeMap), FormatError> {
     elements.count()?;
     let (mut time, mut fields) = (0, AttributeMap::default());
@@ -162,7 +168,10 @@ fn log(
     Ok((nanoseconds(time), fields))
 }
 
-fn tags(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<AttributeMap, FormatError> {
+fn tags(
+    reader: &mut Reader<'_>,
+    elements: &mut ElementCounter,
+) -> Result<AttributeMap, FormatError> {
     let mut tags = Vec::new();
     reader.structs(|reader| {
         elements.count()?;

@@ -109,7 +109,7 @@ impl Reader<'_> {
                 .map_err(|error| error.within(field.camel()))?;
             self.marks.push((field.number, mark));
         }
-        self.put_in_order(start, first_mark);
+        self.sort_fields(start, first_mark);
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl Reader<'_> {
     }
 
     /// Sorts the fields of the object at `start` by number and removes replaced ones.
-    fn put_in_order(&mut self, start: usize, first_mark: usize) {
+    fn sort_fields(&mut self, start: usize, first_mark: usize) {
         let marks = &mut self.marks[first_mark..];
         let is_whole = marks.first().is_none_or(|(number, _)| *number != REPLACED);
         if !is_whole || !marks.is_sorted() {

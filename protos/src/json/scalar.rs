@@ -34,19 +34,19 @@ pub(super) fn integer(
     if quoted && number_len(text.as_bytes()) != Some(text.len()) {
         return Err(JsonError::new(start, Problem::Type(name)));
     }
-    whole(&text)
+    integral(&text)
         .filter(|value| (low..=high).contains(value))
         .ok_or_else(|| JsonError::new(start, Problem::Range(name)))
 }
 
 /// Parses a JSON number if it is integral and has at most 38 digits.
-fn whole(text: &str) -> Option<i128> {
+fn integral(text: &str) -> Option<i128> {
     if let Ok(value) = text.parse() {
         return Some(value);
     }
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = format!("{whole}{fraction}");
+    let (integral, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = format!("{integral}{fraction}");
     let kept = digits.trim_end_matches('0');
     if kept.is_empty() || kept == "-" {
         return Some(0);

@@ -13,7 +13,7 @@ use crate::otlp::{
 };
 
 /// Round-trips a request through JSON, also with reordered fields and snake_case names.
-fn there_and_back<R: Message + Default + PartialEq + std::fmt::Debug>(
+fn round_trip<R: Message + Default + PartialEq + std::fmt::Debug>(
     signal: Signal,
     request: &R,
 ) -> Result<(), TestCaseError> {
@@ -29,7 +29,7 @@ fn there_and_back<R: Message + Default + PartialEq + std::fmt::Debug>(
 
     // An independent parser validates the JSON and reorders the fields.
     let tree: Json = serde_json::from_str(&quote_fractions(&text)).unwrap();
-    let turned = serde_json::to_string_pretty(&turn(&tree)).unwrap();
+    let turned = serde_json::to_string_pretty(&reorder(&tree)).unwrap();
     let again = to_protobuf(signal, turned.as_bytes(), &Budget::default()).unwrap();
     prop_assert_eq!(&again, &body, "the bytes are canonical");
 
@@ -78,18 +78,18 @@ fn quote_fractions(text: &str) -> String {
 }
 
 /// Reverses the members of each object, converts names to snake_case and adds unknown members.
-fn turn(json: &Json) -> Json {
+fn reorder(json: &Json) -> Json {
     match json {
         Json::Object(members) => {
             let turned = members
                 .iter()
                 .rev()
-                .map(|(key, value)| (snake(key), turn(value)));
+                .map(|(key, value)| (snake(key), reorder(value)));
             let unknown = ("unknown".to_owned(), json!({"a": [1, null, {"b": "}"}]}));
             let null = ("droppedAttributesCount_".to_owned(), Json::Null);
             Json::Object(turned.chain([unknown, null]).collect())
         }
-        Json::Array(elements) => Json::Array(elements.iter().map(turn).collect()),
+        Json::Array(elements) => Json::Array(elements.iter().map(reorder).collect()),
         other => other.clone(),
     }
 }
@@ -110,17 +110,17 @@ proptest! {
 
     #[test]
     fn logs_round_trip(request in arbitrary::logs()) {
-        there_and_back(Signal::Logs, &request)?;
+        round_trip(Signal::Logs, &request)?;
     }
 
     #[test]
     fn metrics_round_trip(request in arbitrary::metrics()) {
-        there_and_back(Signal::Metrics, &request)?;
+        round_trip(Signal::Metrics, &request)?;
     }
 
     #[test]
     fn traces_round_trip(request in arbitrary::traces()) {
-        there_and_back(Signal::Traces, &request)?;
+        round_trip(Signal::Traces, &request)?;
     }
 
     #[test]

@@ -4,8 +4,8 @@ use hashbrown::{HashMap, hash_map::Entry};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{
-    DURATION, FUNCTION, LOCATION, MAPPING, Malformed, PERIOD_TYPE, SAMPLE, SAMPLE_TYPE, TEXT, TIME,
-    malformed,
+    DURATION, FUNCTION, LOCATION, MAPPING, PERIOD_TYPE, ProfileError, SAMPLE, SAMPLE_TYPE, TEXT,
+    TIME, malformed,
 };
 use crate::{
     field::{self, Fields, Value, write_bytes, write_varint},
@@ -23,7 +23,7 @@ const ENTRY_BYTES: u64 = 64;
 
 /// Profile fields that are string indexes: drop frames, keep frames, comments, default sample type
 /// and documentation URL.
-const TEXT_NUMBERS: [u32; 5] = [7, 8, 13, 14, 15];
+const STRING_FIELDS: [u32; 5] = [7, 8, 13, 14, 15];
 
 /// Keeps a target's last profile and subtracts it from the next.
 /// If every cumulative total falls below half, the process is assumed to have restarted and nothing
@@ -32,11 +32,11 @@ const TEXT_NUMBERS: [u32; 5] = [7, 8, 13, 14, 15];
 pub struct Delta {
     /// Names and units of the cumulative sample types. Others pass through unchanged.
     counted: &'static [(&'static str, &'static str)],
-    last: Option<Last>,
+    last: Option<Baseline>,
 }
 
 #[derive(Debug, Default)]
-struct Last {
+struct Baseline {
     time: u64,
     /// Values by stack and labels.
     stacks: HashMap<u128, Vec<i64>>,
@@ -63,7 +63,7 @@ impl Delta {
     /// Returns the difference from the previous profile, or `None` for the first.
     /// # Errors
     /// Fails if the profile has a dangling reference. The state is then unchanged.
-    pub fn since_last(&mut self, profile: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
+    pub fn since_last(&mut self, profile: &[u8]) -> Result<Option<Vec<u8>>, ProfileError> {
         let tables = Tables::read(profile)?;
         let is_counted = tables.counted(self.counted)?;
         let samples = tables.samples(is_counted.len())?;
@@ -73,7 +73,7 @@ impl Delta {
                 *sum = sum.saturating_add(*value);
             }
         }
-        let now = Last {
+        let now = Baseline {
             time: tables.time,
             stacks: samples
                 .iter()
@@ -85,7 +85,7 @@ impl Delta {
             self.last = Some(now);
             return Ok(None);
         };
-        let is_anew = last.is_followed_by_another(&now, &is_counted);
+        let is_anew = last.has_restarted(&now, &is_counted);
         let mut kept = Vec::new();
         for mut sample in samples {
             if let Some(before) = last.stacks.get(&sample.key).filter(|_| !is_anew) {
@@ -105,9 +105,9 @@ impl Delta {
     }
 }
 
-impl Last {
+impl Baseline {
     /// Whether the process restarted, meaning that every cumulative total fell below half.
-    fn is_followed_by_another(&self, next: &Self, is_counted: &[bool]) -> bool {
+    fn has_restarted(&self, next: &Self, is_counted: &[bool]) -> bool {
         let sums = self.sums.iter().zip(&next.sums).zip(is_counted);
         let mut counted = sums.filter(|(_, is_counted)| **is_counted).peekable();
         counted.peek().is_some() && counted.all(|((before, now), _)| *now < before / 2)
@@ -132,7 +132,7 @@ pub(super) struct Tables<'a> {
 }
 
 impl<'a> Tables<'a> {
-    pub(super) fn read(profile: &'a [u8]) -> Result<Self, Malformed> {
+    pub(super) fn read(profile: &'a [u8]) -> Result<Self, ProfileError> {
         let mut tables = Self {
             types: Vec::new(),
             samples: Vec::new(),
@@ -163,16 +163,16 @@ impl<'a> Tables<'a> {
         }
     }
 
-    pub(super) fn text(&self, number: u64) -> Result<&'a [u8], Malformed> {
+    pub(super) fn text(&self, number: u64) -> Result<&'a [u8], ProfileError> {
         let text = usize::try_from(number).ok();
         let text = text.and_then(|number| self.texts.get(number).copied());
-        text.ok_or(Malformed {
+        text.ok_or(ProfileError {
             reason: "refers to a missing string",
         })
     }
 
     /// Returns which sample types are cumulative.
-    fn counted(&self, counted: &[(&str, &str)]) -> Result<Vec<bool>, Malformed> {
+    fn counted(&self, counted: &[(&str, &str)]) -> Result<Vec<bool>, ProfileError> {
         let each = self.types.iter().map(|kind| {
             let name = self.text(field::varint(kind, 1))?;
             let unit = self.text(field::varint(kind, 2))?;
@@ -183,7 +183,7 @@ impl<'a> Tables<'a> {
     }
 
     /// Returns the samples, merging those with the same stack and labels.
-    fn samples(&self, values: usize) -> Result<Vec<Sample<'a>>, Malformed> {
+    fn samples(&self, values: usize) -> Result<Vec<Sample<'a>>, ProfileError> {
         let mut samples: Vec<Sample<'a>> = Vec::with_capacity(self.samples.len());
         let mut places = HashMap::with_capacity(self.samples.len());
         let mut identities = HashMap::with_capacity(self.locations.len());
@@ -231,7 +231,7 @@ impl<'a> Tables<'a> {
 
     /// Identifies a location across profiles of one process, by address or else by functions and
     /// lines.
-    fn identity(&self, location: u64) -> Result<u64, Malformed> {
+    fn identity(&self, location: u64) -> Result<u64, ProfileError> {
         let Some(message) = self.locations.get(&location) else {
             return malformed("refers to a missing location");
         };
@@ -249,7 +249,7 @@ impl<'a> Tables<'a> {
         Ok(xxh3_64(&scratch))
     }
 
-    fn label(&self, label: &[u8]) -> Result<u64, Malformed> {
+    fn label(&self, label: &[u8]) -> Result<u64, ProfileError> {
         let mut scratch = field::varint(label, 3).to_le_bytes().to_vec();
         for text in [1, 2, 4] {
             let text = self.text(field::varint(label, text))?;
@@ -265,8 +265,8 @@ impl<'a> Tables<'a> {
         profile: &[u8],
         samples: &[Sample<'_>],
         duration: u64,
-    ) -> Result<Vec<u8>, Malformed> {
-        let needed = Needed::of(self, profile, samples)?;
+    ) -> Result<Vec<u8>, ProfileError> {
+        let needed = References::of(self, profile, samples)?;
         let mut out = Vec::with_capacity(profile.len() / 4);
         let (mut text, mut has_samples) = (0, false);
         for field in Fields::new(profile) {
@@ -319,14 +319,18 @@ impl Sample<'_> {
 }
 
 /// The table entries that a set of samples refers to.
-struct Needed {
+struct References {
     locations: HashMap<u64, ()>,
     functions: HashMap<u64, ()>,
     texts: Vec<bool>,
 }
 
-impl Needed {
-    fn of(tables: &Tables<'_>, profile: &[u8], samples: &[Sample<'_>]) -> Result<Self, Malformed> {
+impl References {
+    fn of(
+        tables: &Tables<'_>,
+        profile: &[u8],
+        samples: &[Sample<'_>],
+    ) -> Result<Self, ProfileError> {
         let mut needed = Self {
             locations: HashMap::new(),
             functions: HashMap::new(),
@@ -359,7 +363,7 @@ impl Needed {
                     needed.texts_of(kind, &[1, 2])?
                 }
                 (MAPPING, Value::Bytes(mapping)) => needed.texts_of(mapping, &[5, 6])?,
-                (number, _) if TEXT_NUMBERS.contains(&number) => {
+                (number, _) if STRING_FIELDS.contains(&number) => {
                     field::varints(field.raw, number).try_for_each(|text| needed.text(text))?;
                 }
                 _ => {}
@@ -368,12 +372,12 @@ impl Needed {
         Ok(needed)
     }
 
-    fn texts_of(&mut self, message: &[u8], fields: &[u32]) -> Result<(), Malformed> {
+    fn texts_of(&mut self, message: &[u8], fields: &[u32]) -> Result<(), ProfileError> {
         let mut fields = fields.iter();
         fields.try_for_each(|number| self.text(field::varint(message, *number)))
     }
 
-    fn text(&mut self, number: u64) -> Result<(), Malformed> {
+    fn text(&mut self, number: u64) -> Result<(), ProfileError> {
         let text = usize::try_from(number).ok();
         match text.and_then(|number| self.texts.get_mut(number)) {
             Some(is_needed) => {

@@ -3,14 +3,14 @@
 use hashbrown::HashMap;
 
 use super::{
-    Malformed,
+    ProfileError,
     delta::{STACK, Tables, VALUES, signed},
     malformed,
 };
 use crate::field;
 
 /// Field number of `default_sample_type`.
-const SHOWN_FIRST: u32 = 14;
+const DEFAULT_SAMPLE_TYPE: u32 = 14;
 
 /// Maximum depth. Deeper frames are attributed to their ancestor at this depth.
 const DEPTH_MAX: usize = 128;
@@ -20,7 +20,7 @@ const PARTS: u64 = 1000;
 
 /// A node of a flame graph.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Flame<'a> {
+pub struct FlameNode<'a> {
     /// The function name, or empty if it is not symbolised.
     pub name: &'a str,
     /// Total value, including callees.
@@ -31,29 +31,29 @@ pub struct Flame<'a> {
 
 /// The flame graph of one sample type.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Measured<'a> {
+pub struct FlameGraph<'a> {
     /// The sample type, such as `cpu` or `inuse_space`.
     pub kind: &'a str,
     /// The unit, such as `nanoseconds` or `bytes`.
     pub unit: &'a str,
     /// The unnamed root node.
-    pub whole: Flame<'a>,
+    pub whole: FlameNode<'a>,
 }
 
 /// Builds the flame graph of the default sample type, or else the last one. Nodes below 0.1% of the
 /// total are omitted.
 /// # Errors
 /// Fails if the profile has a dangling reference.
-pub fn measured(profile: &[u8]) -> Result<Measured<'_>, Malformed> {
+pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {
     let tables = Tables::read(profile)?;
     let text = |number: u64| tables.text(number).map(field::utf8);
-    let first = field::varint(profile, SHOWN_FIRST);
+    let first = field::varint(profile, DEFAULT_SAMPLE_TYPE);
     let mut types = tables.types.iter();
     let found = types.rposition(|kind| first != 0 && field::varint(kind, 1) == first);
     let Some(shown) = found.or_else(|| tables.types.len().checked_sub(1)) else {
         return malformed("has no sample type");
     };
-    let (mut sums, mut stack) = (Sums::default(), Vec::new());
+    let (mut sums, mut stack) = (CallTree::default(), Vec::new());
     for sample in &tables.samples {
         let value = field::varints(sample, VALUES).nth(shown).map(signed);
         let Some(value) = value.and_then(|value| u64::try_from(value).ok()) else {
@@ -75,7 +75,7 @@ pub fn measured(profile: &[u8]) -> Result<Measured<'_>, Malformed> {
         sums.add(stack.iter().rev().take(DEPTH_MAX).copied(), value);
     }
     let kind = tables.types[shown];
-    Ok(Measured {
+    Ok(FlameGraph {
         kind: text(field::varint(kind, 1))?,
         unit: text(field::varint(kind, 2))?,
         whole: sums.tree(0, &text)?,
@@ -83,7 +83,7 @@ pub fn measured(profile: &[u8]) -> Result<Measured<'_>, Malformed> {
 }
 
 /// A call tree whose names are string indexes.
-struct Sums {
+struct CallTree {
     /// The root is at index 0.
     calls: Vec<Call>,
     /// Node index by parent index and name.
@@ -97,7 +97,7 @@ struct Call {
     calls: Vec<usize>,
 }
 
-impl Default for Sums {
+impl Default for CallTree {
     fn default() -> Self {
         Self {
             calls: vec![Call::default()],
@@ -106,7 +106,7 @@ impl Default for Sums {
     }
 }
 
-impl Sums {
+impl CallTree {
     /// Adds a stack, root first.
     fn add(&mut self, stack: impl Iterator<Item = u64>, value: u64) {
         let mut at = 0;
@@ -129,12 +129,12 @@ impl Sums {
     fn tree<'a>(
         &self,
         at: usize,
-        text: &impl Fn(u64) -> Result<&'a str, Malformed>,
-    ) -> Result<Flame<'a>, Malformed> {
+        text: &impl Fn(u64) -> Result<&'a str, ProfileError>,
+    ) -> Result<FlameNode<'a>, ProfileError> {
         let call = &self.calls[at];
         let is_seen = |at: &&usize| self.calls[**at].value > self.calls[0].value / PARTS;
         let calls = call.calls.iter().filter(is_seen);
-        Ok(Flame {
+        Ok(FlameNode {
             name: text(call.name)?,
             value: call.value,
             calls: calls
@@ -158,14 +158,14 @@ mod tests {
                 (&["read", "main"], [0, 0, 0, 4]),
             ],
         );
-        let found = measured(&bytes).unwrap();
+        let found = flame_graph(&bytes).unwrap();
         assert_eq!((found.kind, found.unit), ("inuse_space", "bytes"));
-        let call = |name, value| Flame {
+        let call = |name, value| FlameNode {
             name,
             value,
             calls: Vec::new(),
         };
-        let main = Flame {
+        let main = FlameNode {
             calls: vec![call("parse", 3), call("read", 4)],
             ..call("main", 8)
         };
@@ -177,7 +177,7 @@ mod tests {
     fn depth_is_limited() {
         let stack = vec!["again"; 10_000];
         let bytes = profile(1, &[(stack.as_slice(), [1; 4])]);
-        let found = measured(&bytes).unwrap();
+        let found = flame_graph(&bytes).unwrap();
         let (mut at, mut depth) = (&found.whole, 0);
         while let Some(call) = at.calls.first() {
             (at, depth) = (call, depth + 1);

@@ -13,7 +13,7 @@ const PERIOD: u32 = 12;
 
 /// A profile builder. Mappings, functions and locations get IDs starting at 1.
 #[derive(Debug, Default)]
-pub struct Maker {
+pub struct ProfileBuilder {
     out: Vec<u8>,
     texts: HashMap<String, u64>,
     functions: HashMap<u64, u64>,
@@ -49,16 +49,16 @@ pub struct Times {
     pub period: u64,
 }
 
-impl Maker {
+impl ProfileBuilder {
     /// Creates a profile with this sample type and unit, which also apply to the period.
     pub fn new(kind: &str, unit: &str) -> Self {
-        let mut maker = Self::default();
+        let mut builder = Self::default();
         let mut pair = Vec::new();
-        write_varint(&mut pair, 1, maker.text(kind));
-        write_varint(&mut pair, 2, maker.text(unit));
-        write_bytes(&mut maker.out, SAMPLE_TYPE, &pair);
-        write_bytes(&mut maker.out, PERIOD_TYPE, &pair);
-        maker
+        write_varint(&mut pair, 1, builder.text(kind));
+        write_varint(&mut pair, 2, builder.text(unit));
+        write_bytes(&mut builder.out, SAMPLE_TYPE, &pair);
+        write_bytes(&mut builder.out, PERIOD_TYPE, &pair);
+        builder
     }
 
     /// Interns a string and returns its index.
@@ -172,19 +172,19 @@ mod tests {
 
     #[test]
     fn built_profile_is_valid() {
-        let mut maker = Maker::new("cpu", "nanoseconds");
-        let binary = maker.mapping(Mapping {
+        let mut builder = ProfileBuilder::new("cpu", "nanoseconds");
+        let binary = builder.mapping(Mapping {
             path: "/bin/a",
             ..Mapping::default()
         });
-        let main = maker.function("main");
-        assert_eq!(maker.function("main"), main);
+        let main = builder.function("main");
+        assert_eq!(builder.function("main"), main);
         let places = [
-            maker.location(binary, 0x10, Some(main)),
-            maker.location(binary, 0x20, None),
+            builder.location(binary, 0x10, Some(main)),
+            builder.location(binary, 0x20, None),
         ];
-        maker.sample(&places, 7, &[("pid", "1")]);
-        let profile = maker.finish(Times {
+        builder.sample(&places, 7, &[("pid", "1")]);
+        let profile = builder.finish(Times {
             taken: 5,
             ..Times::default()
         });

@@ -113,7 +113,7 @@ pub fn accept(version: Version, body: &[u8], budget: &Budget) -> Result<Accepted
 
 /// Why a series is invalid.
 #[derive(Clone, Debug)]
-enum Fault {
+enum SeriesError {
     NoName,
     Empty,
     Text,
@@ -123,9 +123,9 @@ enum Fault {
     EmptyLabelName,
 }
 
-impl Fault {
+impl SeriesError {
     /// Formats the error with the series' labels.
-    fn sentence(&self, series: &[u8]) -> String {
+    fn message(&self, series: &[u8]) -> String {
         let what = match self {
             Self::NoName => "the series has no name".to_owned(),
             Self::Empty => "the series has neither samples nor histograms".to_owned(),
@@ -138,25 +138,25 @@ impl Fault {
             Self::EmptyLabelName => "a label has no name".to_owned(),
         };
         let labels = &series[..labels_len(series)];
-        let mut sentence = format!("{what}: {}", show(labels));
-        if sentence.len() > MESSAGE_BYTES {
-            let end = sentence.floor_char_boundary(MESSAGE_BYTES);
-            sentence.truncate(end);
-            sentence.push_str("...");
+        let mut message = format!("{what}: {}", show(labels));
+        if message.len() > MESSAGE_BYTES {
+            let end = message.floor_char_boundary(MESSAGE_BYTES);
+            message.truncate(end);
+            message.push_str("...");
         }
-        sentence
+        message
     }
 }
 
 impl Accepted {
-    fn reject(&mut self, items: u64, fault: &Fault, series: &[u8]) {
+    fn reject(&mut self, items: u64, error: &SeriesError, series: &[u8]) {
         self.rejected += items;
-        self.reason.get_or_insert_with(|| fault.sentence(series));
+        self.reason.get_or_insert_with(|| error.message(series));
     }
 }
 
 /// The result of inspecting a series' labels.
-enum Order {
+enum LabelOrder {
     /// The labels are canonical.
     Good,
     /// The labels are unsorted, have empty values, or follow samples.
@@ -179,29 +179,32 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
             (1, Value::Bytes(series)) => {
                 let written = count_v1(series);
                 let looked = if is_text {
-                    look(series)
+                    check_labels(series)
                 } else {
-                    Err(Fault::Text)
+                    Err(SeriesError::Text)
                 };
-                match (looked, field::all(series, 4).try_for_each(check_one)) {
+                match (
+                    looked,
+                    field::all(series, 4).try_for_each(validate_histogram),
+                ) {
                     // Empty series are legal in 1.0 but carry nothing.
                     _ if written == Written::default() => false,
-                    (Ok(Order::Good), Ok(())) => {
+                    (Ok(LabelOrder::Good), Ok(())) => {
                         accepted.written += written;
                         true
                     }
-                    (Ok(Order::Careless), Ok(())) => {
+                    (Ok(LabelOrder::Careless), Ok(())) => {
                         let out = writer.get_or_insert_with(|| body[..start].to_vec());
                         match rewrite(series, &mut set, out) {
                             Ok(()) => accepted.written += written,
-                            Err(fault) => {
-                                accepted.reject(written.items(), &fault, series);
+                            Err(error) => {
+                                accepted.reject(written.items(), &error, series);
                             }
                         }
                         continue;
                     }
-                    (Err(fault), _) | (_, Err(fault)) => {
-                        accepted.reject(written.items(), &fault, series);
+                    (Err(error), _) | (_, Err(error)) => {
+                        accepted.reject(written.items(), &error, series);
                         false
                     }
                 }
@@ -258,8 +261,8 @@ pub(super) fn count_v1(series: &[u8]) -> Written {
 }
 
 /// Checks the labels of a 1.0 series.
-fn look(series: &[u8]) -> Result<Order, Fault> {
-    let mut order = Order::Good;
+fn check_labels(series: &[u8]) -> Result<LabelOrder, SeriesError> {
+    let mut order = LabelOrder::Good;
     let mut before = "";
     let mut named = false;
     let mut are_first = true;
@@ -272,36 +275,36 @@ fn look(series: &[u8]) -> Result<Order, Fault> {
             continue;
         };
         if name.is_empty() {
-            return Err(Fault::EmptyLabelName);
+            return Err(SeriesError::EmptyLabelName);
         }
         if name == before {
-            return Err(Fault::Duplicate(name.to_owned()));
+            return Err(SeriesError::Duplicate(name.to_owned()));
         }
         if name < before || value.is_empty() || !are_first {
-            order = Order::Careless;
+            order = LabelOrder::Careless;
         }
         named |= name == NAME && !value.is_empty();
         before = name;
     }
     match named {
         true => Ok(order),
-        false => Err(Fault::NoName),
+        false => Err(SeriesError::NoName),
     }
 }
 
-fn check_one(histogram: &[u8]) -> Result<(), Fault> {
-    check_histogram(histogram).map_err(|fault| Fault::Histogram(fault.as_str()))
+fn validate_histogram(histogram: &[u8]) -> Result<(), SeriesError> {
+    check_histogram(histogram).map_err(|error| SeriesError::Histogram(error.as_str()))
 }
 
 /// Appends a 1.0 series with canonical labels.
-fn rewrite(series: &[u8], set: &mut LabelSet, out: &mut Vec<u8>) -> Result<(), Fault> {
+fn rewrite(series: &[u8], set: &mut LabelSet, out: &mut Vec<u8>) -> Result<(), SeriesError> {
     set.clear();
     for (name, value) in field::all(series, 1).filter_map(pair) {
         set.push(name, value);
     }
     let mut whole = Vec::with_capacity(series.len());
     set.encode(&mut whole)
-        .map_err(|duplicate| Fault::Duplicate(duplicate.0))?;
+        .map_err(|duplicate| SeriesError::Duplicate(duplicate.0))?;
     for field in Fields::new(series).filter(|field| field.number != 1) {
         whole.extend_from_slice(field.raw);
     }

@@ -105,8 +105,8 @@ fn part(series: &[u8], items: Range<u64>, wanted: &impl Fn(u64) -> bool) -> Vec<
 
 /// Returns the item numbers at which to split `body` into parts of at most `bytes_max`, where
 /// possible. Metadata is not counted.
-pub fn joints(body: &[u8], bytes_max: usize) -> Vec<u64> {
-    let mut joints = Vec::new();
+pub fn split_points(body: &[u8], bytes_max: usize) -> Vec<u64> {
+    let mut split_points = Vec::new();
     let (mut item, mut bytes) = (0, 0);
     for series in field::all(body, 1) {
         let is_item = |field: &Field<'_>| matches!(field.number, 2 | 4);
@@ -119,7 +119,7 @@ pub fn joints(body: &[u8], bytes_max: usize) -> Vec<u64> {
         for field in Fields::new(series).filter(is_item) {
             let more = field.raw.len() + if is_begun { 0 } else { around };
             if bytes > 0 && bytes + more > bytes_max {
-                joints.push(item);
+                split_points.push(item);
                 bytes = field.raw.len() + around;
             } else {
                 bytes += more;
@@ -128,7 +128,7 @@ pub fn joints(body: &[u8], bytes_max: usize) -> Vec<u64> {
             item += 1;
         }
     }
-    joints
+    split_points
 }
 
 /// Hashes the labels of each series. Equal series have equal hashes across requests.

@@ -10,7 +10,7 @@ use super::histogram::write_bytes;
 use crate::field::{self, Fields, Value};
 
 /// A series and the exemplars to add to it.
-struct Whole<'a> {
+struct JoinedSeries<'a> {
     series: SeriesView<'a>,
     exemplars: Vec<&'a [u8]>,
 }
@@ -18,21 +18,21 @@ struct Whole<'a> {
 /// Moves exemplars to the preceding series with the same labels, or else the next one. Exemplars
 /// without such a series are kept separately. Returns `None` if nothing changed.
 pub(super) fn join_exemplars(body: &[u8]) -> Option<Vec<u8>> {
-    if !super::series(body).any(is_bare) {
+    if !super::series(body).any(is_exemplar_only) {
         return None;
     }
-    let mut all: Vec<Whole<'_>> = Vec::new();
+    let mut all: Vec<JoinedSeries<'_>> = Vec::new();
     // By labels: the index of each series with samples, and exemplars still waiting for one.
     let mut places: HashMap<&[u8], usize> = HashMap::new();
     let mut waiting: HashMap<&[u8], Vec<SeriesView<'_>>> = HashMap::new();
     let mut is_changed = false;
     for series in super::series(body) {
         let labels = series.labels().encoded();
-        if !is_bare(series) {
+        if !is_exemplar_only(series) {
             places.insert(labels, all.len());
             let waited = waiting.remove(labels).unwrap_or_default();
             is_changed |= !waited.is_empty();
-            all.push(Whole {
+            all.push(JoinedSeries {
                 series,
                 exemplars: waited.into_iter().flat_map(exemplars).collect(),
             });
@@ -50,8 +50,9 @@ pub(super) fn join_exemplars(body: &[u8]) -> Option<Vec<u8>> {
     for whole in all {
         whole.write(&mut out);
     }
-    let others = super::series(body)
-        .filter(|series| is_bare(*series) && waiting.contains_key(series.labels().encoded()));
+    let others = super::series(body).filter(|series| {
+        is_exemplar_only(*series) && waiting.contains_key(series.labels().encoded())
+    });
     for series in others {
         write_bytes(&mut out, 1, series.message);
     }
@@ -62,7 +63,7 @@ pub(super) fn join_exemplars(body: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Whether a series has exemplars and nothing else.
-fn is_bare(series: SeriesView<'_>) -> bool {
+fn is_exemplar_only(series: SeriesView<'_>) -> bool {
     let parts = Fields::new(&series.message[labels_len(series.message)..]);
     // Usually a sample comes first and ends the search.
     let mut parts = parts.filter(|field| matches!(field.number, 2..=4));
@@ -73,7 +74,7 @@ fn exemplars(series: SeriesView<'_>) -> impl Iterator<Item = &[u8]> {
     field::all(series.message, 3)
 }
 
-impl Whole<'_> {
+impl JoinedSeries<'_> {
     fn write(mut self, out: &mut Vec<u8>) {
         if self.exemplars.is_empty() {
             return write_bytes(out, 1, self.series.message);

@@ -34,7 +34,7 @@ pub use entry::{Entry, Exemplar, Exemplars, Histogram, Sample, Series, Text};
 pub use fault::{ParseError, Place, Problem};
 pub use write::{Exposition, FamilyWriter};
 
-use fault::Fault;
+use fault::LineError;
 use line::{Content, Line};
 use lines::Lines;
 use protobuf::Protobuf;
@@ -170,7 +170,9 @@ impl TextForm {
                 return self.end();
             };
             if self.ended {
-                return Err(self.lines.error(Fault::new(0, Problem::BehindEnd), &range));
+                return Err(self
+                    .lines
+                    .error(LineError::new(0, Problem::BehindEnd), &range));
             }
             let bytes = self.lines.bytes(&range);
             let line = match self.dialect {

@@ -96,7 +96,7 @@ impl Dropped {
 #[error(
     "request is too large after conversion to Prometheus series; send fewer data points per request"
 )]
-pub struct TooLarge;
+pub struct OutputLimitError;
 
 /// State kept between requests, keyed by encoded labels.
 pub trait SeriesState {
@@ -162,7 +162,7 @@ impl Converter {
         options: Options,
         now: i64,
         state: &mut dyn SeriesState,
-    ) -> Result<Converted, TooLarge> {
+    ) -> Result<Converted, OutputLimitError> {
         self.writer.take();
         self.dropped = Dropped::default();
         for resource in resources(body) {
@@ -186,7 +186,11 @@ impl Converter {
         })
     }
 
-    fn resource(&mut self, request: &mut Request<'_, '_>, now: i64) -> Result<(), TooLarge> {
+    fn resource(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        now: i64,
+    ) -> Result<(), OutputLimitError> {
         self.identify(request.resource);
         if request.options.target_info {
             self.set.clear();
@@ -230,7 +234,7 @@ impl Converter {
         request: &mut Request<'_, '_>,
         scope: Scope<'_>,
         now: i64,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         let labels = [
             ("otel_scope_name", scope.name()),
             ("otel_scope_version", scope.version()),
@@ -261,7 +265,7 @@ impl Converter {
         help: &str,
         request: &mut Request<'_, '_>,
         now: i64,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         self.encode(name)?;
         if !request.state.is_due(&self.labels) {
             return Ok(());
@@ -282,7 +286,7 @@ impl Converter {
         &mut self,
         request: &mut Request<'_, '_>,
         metric: Metric<'_>,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         let name = metric_name(metric, request.options.suffixes);
         let points = metric.count_points();
         let kind = match metric.kind() {
@@ -376,14 +380,14 @@ impl Converter {
     }
 
     /// Encodes the normalised label set with this metric name.
-    fn encode(&mut self, name: &str) -> Result<(), TooLarge> {
+    fn encode(&mut self, name: &str) -> Result<(), OutputLimitError> {
         self.set.set(super::NAME, name);
         self.labels.clear();
         // A normalised set has no duplicates.
         let _ = self.set.encode(&mut self.labels);
         match self.writer.len() + self.labels.len() > self.output_limit.unwrap_or(OUTPUT_BYTES_MAX)
         {
-            true => Err(TooLarge),
+            true => Err(OutputLimitError),
             false => Ok(()),
         }
     }

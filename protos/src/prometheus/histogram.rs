@@ -24,7 +24,7 @@ const BUCKETS_MAX: u64 = 2560;
 /// Why a native histogram is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum HistogramFault {
+pub enum HistogramError {
     /// The message is malformed.
     Malformed,
     /// The schema is unknown.
@@ -45,7 +45,7 @@ pub enum HistogramFault {
     Buckets,
 }
 
-impl HistogramFault {
+impl HistogramError {
     /// A short description.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -62,13 +62,13 @@ impl HistogramFault {
     }
 }
 
-impl fmt::Display for HistogramFault {
+impl fmt::Display for HistogramError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.as_str())
     }
 }
 
-impl std::error::Error for HistogramFault {}
+impl std::error::Error for HistogramError {}
 
 /// Whether an encoded `io.prometheus.client.Histogram` has a native part: a span, or a zero bucket.
 pub(super) fn is_native(client: &[u8]) -> bool {
@@ -124,9 +124,9 @@ pub(super) fn write_double(out: &mut Vec<u8>, number: u32, value: f64) {
 /// `Histogram.Validate`.
 /// # Errors
 /// Returns the first violated rule.
-pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramFault> {
+pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramError> {
     check_message(Name::NativeHistogram, encoded, &Budget::UNLIMITED)
-        .map_err(|_| HistogramFault::Malformed)?;
+        .map_err(|_| HistogramError::Malformed)?;
     let schema = unzigzag32(field::varint(encoded, 4));
     let zero_threshold = f64::from_bits(field::fixed64(encoded, 5));
     let is_float = Fields::new(encoded).any(|field| field.number == 2);
@@ -138,10 +138,10 @@ pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramFault> {
     let positive_buckets = tally.add(encoded, have.0, is_float)?;
     let negative_buckets = tally.add(encoded, have.1, is_float)?;
     if positive.length != positive_buckets || negative.length != negative_buckets {
-        return Err(HistogramFault::Spans);
+        return Err(HistogramError::Spans);
     }
     if positive_buckets + negative_buckets > BUCKETS_MAX {
-        return Err(HistogramFault::Buckets);
+        return Err(HistogramError::Buckets);
     }
     let zero = if is_float {
         f64::from_bits(field::fixed64(encoded, 7))
@@ -150,13 +150,13 @@ pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramFault> {
     };
     if schema == CUSTOM {
         if negative.count > 0 || negative_buckets > 0 || zero != 0.0 || zero_threshold != 0.0 {
-            return Err(HistogramFault::Mixed);
+            return Err(HistogramError::Mixed);
         }
         check_bounds(bounds, &positive)?;
     } else if !EXPONENTIAL.contains(&schema) {
-        return Err(HistogramFault::Schema);
+        return Err(HistogramError::Schema);
     } else if bounds.count() > 0 {
-        return Err(HistogramFault::Mixed);
+        return Err(HistogramError::Mixed);
     }
     tally.check(encoded, is_float, zero)
 }
@@ -172,14 +172,14 @@ struct Spans {
     first: i32,
 }
 
-fn spans(encoded: &[u8], number: u32) -> Result<Spans, HistogramFault> {
+fn spans(encoded: &[u8], number: u32) -> Result<Spans, HistogramError> {
     let mut spans = Spans::default();
     for span in field::all(encoded, number) {
         let offset = unzigzag32(field::varint(span, 1));
         let length = field::varint(span, 2) & u64::from(u32::MAX);
         match spans.count {
             0 => spans.first = offset,
-            _ if offset < 0 => return Err(HistogramFault::Offset),
+            _ if offset < 0 => return Err(HistogramError::Offset),
             _ => {}
         }
         spans.count += 1;
@@ -190,18 +190,18 @@ fn spans(encoded: &[u8], number: u32) -> Result<Spans, HistogramFault> {
     Ok(spans)
 }
 
-fn check_bounds(bounds: impl Iterator<Item = f64>, spans: &Spans) -> Result<(), HistogramFault> {
+fn check_bounds(bounds: impl Iterator<Item = f64>, spans: &Spans) -> Result<(), HistogramError> {
     let mut before = f64::NEG_INFINITY;
     let mut count = 0;
     for bound in bounds {
         if bound.is_nan() || (count > 0 && bound <= before) {
-            return Err(HistogramFault::Bounds);
+            return Err(HistogramError::Bounds);
         }
         before = bound;
         count += 1;
     }
     if before == f64::INFINITY || spans.first < 0 || count + 1 < spans.reach {
-        return Err(HistogramFault::Bounds);
+        return Err(HistogramError::Bounds);
     }
     Ok(())
 }
@@ -214,13 +214,13 @@ struct Tally {
 
 impl Tally {
     /// Adds the buckets in a field and returns their number.
-    fn add(&mut self, encoded: &[u8], number: u32, is_float: bool) -> Result<u64, HistogramFault> {
+    fn add(&mut self, encoded: &[u8], number: u32, is_float: bool) -> Result<u64, HistogramError> {
         let mut buckets = 0;
         if is_float {
             for count in doubles(encoded, number) {
                 buckets += 1;
                 if count < 0.0 {
-                    return Err(HistogramFault::Negative);
+                    return Err(HistogramError::Negative);
                 }
             }
             return Ok(buckets);
@@ -231,20 +231,20 @@ impl Tally {
             count = count
                 .checked_add(unzigzag64(delta))
                 .filter(|count| *count >= 0)
-                .ok_or(HistogramFault::Negative)?;
+                .ok_or(HistogramError::Negative)?;
             let sum = self.integers.checked_add(count as u64);
-            self.integers = sum.ok_or(HistogramFault::Count)?;
+            self.integers = sum.ok_or(HistogramError::Count)?;
         }
         Ok(buckets)
     }
 
     /// Integer counts must add up exactly; float counts are exempt because of rounding.
-    fn check(&self, encoded: &[u8], is_float: bool, zero: f64) -> Result<(), HistogramFault> {
+    fn check(&self, encoded: &[u8], is_float: bool, zero: f64) -> Result<(), HistogramError> {
         let count = field::varint(encoded, 1);
         if is_float {
             let count = f64::from_bits(field::fixed64(encoded, 2));
             return match count < 0.0 || zero < 0.0 {
-                true => Err(HistogramFault::Negative),
+                true => Err(HistogramError::Negative),
                 false => Ok(()),
             };
         }
@@ -252,12 +252,12 @@ impl Tally {
         let sum = self
             .integers
             .checked_add(zero)
-            .ok_or(HistogramFault::Count)?;
+            .ok_or(HistogramError::Count)?;
         // NaN observations are counted but fall in no bucket.
         let may_be_more = f64::from_bits(field::fixed64(encoded, 3)).is_nan();
         match sum == count || (may_be_more && sum < count) {
             true => Ok(()),
-            false => Err(HistogramFault::Count),
+            false => Err(HistogramError::Count),
         }
     }
 }

@@ -107,15 +107,15 @@ pub(super) fn write_label(out: &mut Vec<u8>, number: u32, name: &str, value: &st
 
 /// A duplicate label name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Duplicate(pub String);
+pub struct DuplicateLabelError(pub String);
 
-impl fmt::Display for Duplicate {
+impl fmt::Display for DuplicateLabelError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "duplicate label {:?}", self.0)
     }
 }
 
-impl std::error::Error for Duplicate {}
+impl std::error::Error for DuplicateLabelError {}
 
 /// A mutable label set. Reusing one avoids allocations.
 #[derive(Clone, Debug, Default)]
@@ -240,16 +240,20 @@ impl LabelSet {
     /// Appends the encoded labels, omitting empty values.
     /// # Errors
     /// Fails on a duplicate name, without appending anything.
-    pub fn encode(&mut self, out: &mut Vec<u8>) -> Result<(), Duplicate> {
+    pub fn encode(&mut self, out: &mut Vec<u8>) -> Result<(), DuplicateLabelError> {
         self.encode_as(1, out)
     }
 
     /// Like [`encode`](Self::encode), with another field number.
-    pub(super) fn encode_as(&mut self, number: u32, out: &mut Vec<u8>) -> Result<(), Duplicate> {
+    pub(super) fn encode_as(
+        &mut self,
+        number: u32,
+        out: &mut Vec<u8>,
+    ) -> Result<(), DuplicateLabelError> {
         self.sort();
         let name_of = |index: usize| self.at(index).map_or("", |(name, _)| name);
         if let Some(index) = (1..self.len()).find(|index| name_of(index - 1) == name_of(*index)) {
-            return Err(Duplicate(name_of(index).to_owned()));
+            return Err(DuplicateLabelError(name_of(index).to_owned()));
         }
         for (name, value) in self.iter().filter(|(_, value)| !value.is_empty()) {
             write_label(out, number, name, value);
@@ -327,7 +331,10 @@ mod tests {
         assert_eq!(labels.to_string(), r#"{__name__="up", job="other"}"#);
         assert_eq!(labels.hash(), set.hash());
         set.push("job", "twice");
-        assert_eq!(set.encode(&mut bytes), Err(Duplicate("job".to_owned())));
+        assert_eq!(
+            set.encode(&mut bytes),
+            Err(DuplicateLabelError("job".to_owned()))
+        );
     }
 
     /// Golden value from Prometheus's `labels.StableHash`.

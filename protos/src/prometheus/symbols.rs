@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 
 /// A string interner. Reusing one avoids allocations.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Symbols {
+pub(super) struct SymbolTable {
     text: String,
     places: Vec<Range<usize>>,
     index: HashTable<u32>,
@@ -15,7 +15,7 @@ pub(super) struct Symbols {
     hasher: RandomState,
 }
 
-impl Symbols {
+impl SymbolTable {
     /// Removes all symbols except the empty string at index 0.
     pub(super) fn clear(&mut self) {
         self.text.clear();
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn strings_are_interned_once() {
-        let mut symbols = Symbols::default();
+        let mut symbols = SymbolTable::default();
         for _ in 0..2 {
             symbols.clear();
             let places: Vec<u32> = ["a", "", "b", "a"].map(|text| symbols.place(text)).into();

@@ -13,7 +13,7 @@ use std::collections::HashMap;
 
 use super::{Families, Labels, MetricKind, NAME, SeriesView, is_stale, series};
 use crate::field;
-use family::{Family, Form};
+use family::{Family, OtlpType};
 use resource::Resource;
 
 pub use resource::Origin;
@@ -58,16 +58,16 @@ impl Dropped {
 /// Converts a request in the internal format. `origin` describes the scraped target, if any, and
 /// `version` is the version of the default scope.
 pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
-    let described = described(body);
+    let request_metadata = request_metadata(body);
     let mut conversion = Conversion {
         origin,
-        described: &described,
+        request_metadata: &request_metadata,
         resources: Vec::new(),
         index: HashMap::new(),
         dropped: Dropped::default(),
         created: HashMap::new(),
     };
-    conversion.note_created(body);
+    conversion.collect_created(body);
     for series in series(body) {
         conversion.series(series);
     }
@@ -82,7 +82,7 @@ pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
 }
 
 /// Reads the metric metadata in a request.
-fn described(body: &[u8]) -> Families {
+fn request_metadata(body: &[u8]) -> Families {
     let mut families = Families::new();
     for metadata in field::all(body, 3) {
         let name = field::text(metadata, 2);
@@ -96,7 +96,7 @@ fn described(body: &[u8]) -> Families {
 /// State of one conversion.
 struct Conversion<'a> {
     origin: &'a Origin,
-    described: &'a Families,
+    request_metadata: &'a Families,
     resources: Vec<Resource<'a>>,
     /// Resource index by job and instance.
     index: HashMap<(&'a str, &'a str), usize>,
@@ -107,7 +107,7 @@ struct Conversion<'a> {
 
 /// The labels that determine a series' metric, resource and scope.
 #[derive(Clone, Copy, Default)]
-struct Place<'a> {
+struct SeriesKey<'a> {
     name: &'a str,
     job: &'a str,
     instance: &'a str,
@@ -115,7 +115,7 @@ struct Place<'a> {
     scope: [&'a str; 3],
 }
 
-impl<'a> Place<'a> {
+impl<'a> SeriesKey<'a> {
     fn of(labels: Labels<'a>) -> Self {
         let mut place = Self::default();
         for (name, value) in labels.iter() {
@@ -139,12 +139,15 @@ impl<'a> Conversion<'a> {
     /// Looks up a series' metadata, preferring the target's over the request's.
     fn family_of(&self, name: &'a str) -> Option<(&'a str, &'a super::Family)> {
         let origin: &'a Origin = self.origin;
-        let described: &'a Families = self.described;
-        origin.families.of(name).or_else(|| described.of(name))
+        let request_metadata: &'a Families = self.request_metadata;
+        origin
+            .families
+            .of(name)
+            .or_else(|| request_metadata.of(name))
     }
 
     /// Collects start times from `_created` series.
-    fn note_created(&mut self, body: &'a [u8]) {
+    fn collect_created(&mut self, body: &'a [u8]) {
         for series in series(body) {
             let labels = series.labels();
             let name = labels.get(NAME);
@@ -152,7 +155,7 @@ impl<'a> Conversion<'a> {
                 continue;
             };
             if let Some(sample) = series.samples().last().filter(|last| !is_stale(last.value)) {
-                let key = (stem, group::attributes(labels, Form::Gauge));
+                let key = (stem, group::attributes(labels, OtlpType::Gauge));
                 self.created.insert(key, (sample.value * 1000.0) as i64);
             }
         }
@@ -162,13 +165,13 @@ impl<'a> Conversion<'a> {
     fn created_stem(&self, name: &'a str) -> Option<&'a str> {
         let stem = name.strip_suffix("_created")?;
         let known = self.origin.families.get(stem);
-        let known = known.or_else(|| self.described.get(stem))?;
+        let known = known.or_else(|| self.request_metadata.get(stem))?;
         known.kind.has_start().then_some(stem)
     }
 
     fn series(&mut self, series: SeriesView<'a>) {
         let labels = series.labels();
-        let place = Place::of(labels);
+        let place = SeriesKey::of(labels);
         if place.name.is_empty() {
             self.dropped.unnamed += series.items();
             return;
@@ -184,7 +187,7 @@ impl<'a> Conversion<'a> {
         }
         let known = self.family_of(place.name);
         for histogram in series.histograms() {
-            let family = self.family(resource, place, known, Form::of_native(histogram));
+            let family = self.family(resource, place, known, OtlpType::of_native(histogram));
             family.native(series, histogram);
         }
         let mut exemplars = Some(series);
@@ -195,8 +198,8 @@ impl<'a> Conversion<'a> {
                 && known.is_some_and(|(family, _)| family == place.name);
             let created = self.created_of(place.name, labels);
             let form = match is_native {
-                true => Form::Exponential,
-                false => Form::of(kind),
+                true => OtlpType::Exponential,
+                false => OtlpType::of(kind),
             };
             let family = self.family(resource, place, known, form);
             let is_taken = match is_native {
@@ -213,17 +216,17 @@ impl<'a> Conversion<'a> {
         }
         let key = (
             super::families::stem(name),
-            group::attributes(labels, Form::Gauge),
+            group::attributes(labels, OtlpType::Gauge),
         );
         let created = self.created.get(&key).or_else(|| {
-            let without = group::attributes(labels, Form::Histogram);
+            let without = group::attributes(labels, OtlpType::Histogram);
             self.created.get(&(key.0, without))
         });
         created.copied().unwrap_or_default()
     }
 
     /// Returns the index of a series' resource.
-    fn resource(&mut self, place: Place<'a>) -> usize {
+    fn resource(&mut self, place: SeriesKey<'a>) -> usize {
         let origin: &'a Origin = self.origin;
         let or = |value: &'a str, name: &str| match value {
             "" => origin.label(name),
@@ -245,13 +248,13 @@ impl<'a> Conversion<'a> {
     fn family(
         &mut self,
         resource: usize,
-        place: Place<'a>,
+        place: SeriesKey<'a>,
         known: Option<(&'a str, &'a super::Family)>,
-        form: Form,
+        form: OtlpType,
     ) -> &mut Family<'a> {
         let name = match form {
             // Each series name becomes its own metric.
-            Form::Gauge => place.name,
+            OtlpType::Gauge => place.name,
             _ => known.map_or(place.name, |(family, _)| family),
         };
         let known = known.map(|(_, family)| family);

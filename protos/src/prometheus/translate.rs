@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::exemplars::join_exemplars;
 use super::histogram::{write_bytes, write_varint};
 use super::labels::pair;
-use super::symbols::Symbols;
+use super::symbols::SymbolTable;
 use super::{Labels, MetricKind, NAME};
 use crate::field::{self, Fields, Value};
 use crate::varint;
@@ -16,7 +16,7 @@ const SUFFIXES: [&str; 4] = ["_bucket", "_count", "_sum", "_total"];
 /// Builds remote write 2.0 requests, reusing its buffers.
 #[derive(Clone, Debug, Default)]
 pub struct Translator {
-    symbols: Symbols,
+    symbols: SymbolTable,
     series: Vec<u8>,
     one: Vec<u8>,
     refs: Vec<u8>,

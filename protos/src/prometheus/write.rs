@@ -101,11 +101,11 @@ impl SeriesWriter {
             had_items |= matches!(field.number, 2 | 4);
             let starts = written.starts;
             let start_number = match (field.number, field.value) {
-                (2, Value::Bytes(sample)) if parts.is_young(sample, 2) => {
+                (2, Value::Bytes(sample)) if parts.is_recent(sample, 2) => {
                     written.add_sample(sample);
                     3
                 }
-                (4, Value::Bytes(histogram)) if parts.takes_histogram(histogram) => {
+                (4, Value::Bytes(histogram)) if parts.keeps_histogram(histogram) => {
                     written.add_histogram(histogram);
                     17
                 }
@@ -172,14 +172,14 @@ impl Parts {
         earliest: i64::MIN,
     };
 
-    fn takes_histogram(&self, histogram: &[u8]) -> bool {
+    fn keeps_histogram(&self, histogram: &[u8]) -> bool {
         self.histograms
-            && self.is_young(histogram, 15)
+            && self.is_recent(histogram, 15)
             && (self.custom_buckets || schema_of(histogram) != CUSTOM)
     }
 
     /// Whether the timestamp in field `number` is recent enough.
-    fn is_young(&self, sample: &[u8], number: u32) -> bool {
+    fn is_recent(&self, sample: &[u8], number: u32) -> bool {
         self.earliest == i64::MIN || field::varint(sample, number) as i64 >= self.earliest
     }
 }

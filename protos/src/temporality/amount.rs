@@ -9,7 +9,7 @@ const BUCKETS_MAX: i64 = 160;
 
 /// Why two cumulative values cannot be subtracted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Break {
+pub(super) enum Discontinuity {
     /// The counter was reset.
     Reset,
     /// The bucket layouts differ.
@@ -18,7 +18,7 @@ pub(super) enum Break {
 
 /// The value of a sum, histogram or summary data point.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Amount {
+pub(super) enum PointValue {
     Int(i64),
     Double(f64),
     Histogram(Histogram),
@@ -61,7 +61,7 @@ struct Buckets {
     counts: Vec<u64>,
 }
 
-impl Amount {
+impl PointValue {
     /// Returns `None` for a gauge or a point without a value.
     pub(super) fn read(point: DataPoint<'_>) -> Option<Self> {
         let message = point.bytes();
@@ -85,7 +85,7 @@ impl Amount {
             MetricKind::ExponentialHistogram => Some(Self::Exponential(Exponential {
                 count: field::fixed64(message, 4),
                 values: Values::read(message, [5, 12, 13]),
-                scale: zigzag(field::varint(message, 6)),
+                scale: decode_zigzag(field::varint(message, 6)),
                 zeros: field::fixed64(message, 7),
                 zero_threshold: f64::from_bits(field::fixed64(message, 14)),
                 positive: Buckets::read(message, 8),
@@ -127,7 +127,7 @@ impl Amount {
             Self::Exponential(found) => {
                 write_fixed64(&mut out, 4, found.count);
                 found.values.write(&mut out, [5, 12, 13]);
-                write_varint(&mut out, 6, unzigzag(found.scale));
+                write_varint(&mut out, 6, encode_zigzag(found.scale));
                 write_fixed64(&mut out, 7, found.zeros);
                 write_bytes(&mut out, 8, &found.positive.encode());
                 write_bytes(&mut out, 9, &found.negative.encode());
@@ -138,14 +138,15 @@ impl Amount {
     }
 
     /// Subtracts an earlier cumulative value.
-    pub(super) fn since(&self, earlier: &Self) -> Result<Self, Break> {
+    pub(super) fn since(&self, earlier: &Self) -> Result<Self, Discontinuity> {
         match (self, earlier) {
             (Self::Int(new), Self::Int(old)) if new >= old => Ok(Self::Int(new.wrapping_sub(*old))),
             (Self::Double(new), Self::Double(old)) if new >= old => Ok(Self::Double(new - old)),
             (Self::Histogram(new), Self::Histogram(old)) => new.since(old).map(Self::Histogram),
-            (Self::Exponential(new), Self::Exponential(old)) => {
-                new.since(old).map(Self::Exponential).ok_or(Break::Reset)
-            }
+            (Self::Exponential(new), Self::Exponential(old)) => new
+                .since(old)
+                .map(Self::Exponential)
+                .ok_or(Discontinuity::Reset),
             (
                 Self::Summary { count, sum },
                 Self::Summary {
@@ -156,7 +157,7 @@ impl Amount {
                 count: count - old,
                 sum: sum - old_sum,
             }),
-            _ => Err(Break::Reset),
+            _ => Err(Discontinuity::Reset),
         }
     }
 
@@ -167,7 +168,7 @@ impl Amount {
             (Self::Double(all), Self::Double(part)) => *all = (*all - part).max(0.0),
             (Self::Exponential(all), Self::Exponential(part)) => {
                 // An earlier delta can have finer buckets.
-                if let Some(left) = all.less(&part.like(all.scale, all.zero_threshold)) {
+                if let Some(left) = all.less(&part.rescaled(all.scale, all.zero_threshold)) {
                     *all = left;
                 }
             }
@@ -240,17 +241,20 @@ impl Values {
 }
 
 impl Histogram {
-    fn since(&self, old: &Self) -> Result<Self, Break> {
+    fn since(&self, old: &Self) -> Result<Self, Discontinuity> {
         if !self.has_buckets_of(old) {
-            return Err(Break::Buckets);
+            return Err(Discontinuity::Buckets);
         }
         let buckets = self.buckets.iter().zip(&old.buckets);
         let buckets = buckets.map(|(new, old)| new.checked_sub(*old));
         Ok(Self {
-            count: self.count.checked_sub(old.count).ok_or(Break::Reset)?,
+            count: self
+                .count
+                .checked_sub(old.count)
+                .ok_or(Discontinuity::Reset)?,
             values: self.values.since(old.values),
             bounds: self.bounds.clone(),
-            buckets: buckets.collect::<Option<_>>().ok_or(Break::Reset)?,
+            buckets: buckets.collect::<Option<_>>().ok_or(Discontinuity::Reset)?,
         })
     }
 
@@ -277,7 +281,7 @@ impl Exponential {
         if self.scale > old.scale || self.zero_threshold < old.zero_threshold {
             return None;
         }
-        self.less(&old.like(self.scale, self.zero_threshold))
+        self.less(&old.rescaled(self.scale, self.zero_threshold))
     }
 
     /// Subtracts a histogram with the same layout.
@@ -296,7 +300,7 @@ impl Exponential {
     fn with(&self, more: &Self) -> Self {
         let zero_threshold = self.zero_threshold.max(more.zero_threshold);
         let scale = self.scale.min(more.scale);
-        let [mut all, mut more] = [self, more].map(|one| one.like(scale, zero_threshold));
+        let [mut all, mut more] = [self, more].map(|one| one.rescaled(scale, zero_threshold));
         while all.positive.width_with(&more.positive) > BUCKETS_MAX
             || all.negative.width_with(&more.negative) > BUCKETS_MAX
         {
@@ -317,7 +321,7 @@ impl Exponential {
     }
 
     /// Converts to an equal or lower scale and an equal or higher zero threshold.
-    fn like(&self, scale: i32, zero_threshold: f64) -> Self {
+    fn rescaled(&self, scale: i32, zero_threshold: f64) -> Self {
         let mut new = self.clone();
         if zero_threshold > self.zero_threshold {
             // The bucket that contains the threshold also moves to the zero bucket.
@@ -342,7 +346,7 @@ impl Buckets {
     fn read(message: &[u8], number: u32) -> Self {
         let message = field::bytes(message, number).unwrap_or_default();
         let buckets = Self {
-            offset: zigzag(field::varint(message, 1)),
+            offset: decode_zigzag(field::varint(message, 1)),
             counts: varints(message, 2).collect(),
         };
         buckets.trimmed()
@@ -350,7 +354,7 @@ impl Buckets {
 
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        write_varint(&mut out, 1, unzigzag(self.offset));
+        write_varint(&mut out, 1, encode_zigzag(self.offset));
         let mut counts = Vec::new();
         self.counts
             .iter()
@@ -466,12 +470,12 @@ fn fixed64s(message: &[u8], number: u32) -> Vec<u64> {
 }
 
 /// Decodes a `sint32`.
-fn zigzag(value: u64) -> i32 {
+fn decode_zigzag(value: u64) -> i32 {
     let value = value as u32;
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }
 
 /// Encodes a `sint32`.
-fn unzigzag(value: i32) -> u64 {
+fn encode_zigzag(value: i32) -> u64 {
     u64::from(((value << 1) ^ (value >> 31)) as u32)
 }

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use super::amount::{Amount, Break};
-use super::{Converted, DELTA, NO_VALUE, Outcome, Remembered, Revocable, convert, is_total};
+use super::amount::{Discontinuity, PointValue};
+use super::{Converted, DELTA, ExpiringState, NO_VALUE, Outcome, UndoableState, convert, is_total};
 use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric};
@@ -30,7 +30,7 @@ pub struct Deltas {
 struct Sent {
     /// Time of the last point.
     time: u64,
-    total: Amount,
+    total: PointValue,
 }
 
 /// The deltas that a request carries, to be undone if it is not accepted.
@@ -40,12 +40,12 @@ pub struct Parts(Vec<Part>);
 #[derive(Debug)]
 struct Part {
     series: Identity,
-    amount: Amount,
+    amount: PointValue,
     /// Times of the previous point and of this one.
     times: (u64, u64),
 }
 
-impl Remembered for Deltas {
+impl ExpiringState for Deltas {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, sent| sent.time >= before);
     }
@@ -55,7 +55,7 @@ impl Remembered for Deltas {
     }
 }
 
-impl Revocable for Deltas {
+impl UndoableState for Deltas {
     type Parts = Parts;
 
     /// The deltas of a refused request are added to the next points.
@@ -103,13 +103,13 @@ impl Deltas {
         if point.flags() & NO_VALUE != 0 {
             return Outcome::Dropped("no_value");
         }
-        let Some(total) = Amount::read(point).filter(|total| !total.is_nan()) else {
+        let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
             return Outcome::Kept;
         };
         let (start, time) = (point.start_time_unix_nano(), point.time_unix_nano());
         // A new start time makes a new series.
         write_fixed64(&mut series, 3, start);
-        series.push(u8::from(matches!(total, Amount::Int(_))));
+        series.push(u8::from(matches!(total, PointValue::Int(_))));
         let series: Identity = series.into();
         let (before, amount) = match self.series.get(&series) {
             None => {
@@ -130,8 +130,8 @@ impl Deltas {
                 Err(why) => {
                     self.series.insert(series, Sent { time, total });
                     return Outcome::Dropped(match why {
-                        Break::Reset => "reset",
-                        Break::Buckets => "bucket_mismatch",
+                        Discontinuity::Reset => "reset",
+                        Discontinuity::Buckets => "bucket_mismatch",
                     });
                 }
             },

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use super::amount::Amount;
-use super::{Converted, NO_VALUE, Outcome, Remembered, convert, is_total};
+use super::amount::PointValue;
+use super::{Converted, ExpiringState, NO_VALUE, Outcome, convert, is_total};
 use crate::field::write_fixed64;
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
@@ -26,22 +26,22 @@ pub enum Begin {
 /// The start time of each series.
 #[derive(Debug, Default)]
 pub struct Starts {
-    series: HashMap<Identity, Begun>,
+    series: HashMap<Identity, SeriesStart>,
 }
 
 #[derive(Debug)]
-struct Begun {
+struct SeriesStart {
     start: u64,
     /// The first point's value, if it is subtracted from later points.
-    first: Option<Amount>,
+    first: Option<PointValue>,
     /// The last point and its time.
-    last: Amount,
+    last: PointValue,
     time: u64,
     /// When the last point was received.
     seen: u64,
 }
 
-impl Remembered for Starts {
+impl ExpiringState for Starts {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, series| series.seen >= before);
     }
@@ -73,7 +73,7 @@ impl Starts {
             let known = known.filter(|known| known.start < time);
             return known.map_or(Outcome::Kept, |known| started(point, known.start));
         }
-        let Some(total) = Amount::read(point).filter(|total| !total.is_nan()) else {
+        let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
             return Outcome::Kept;
         };
         match self.series.entry(series.into()) {
@@ -88,7 +88,7 @@ impl Starts {
                     Begin::At(start) => start.min(time),
                     Begin::AtFirst | Begin::BehindFirst => time,
                 };
-                let known = place.insert(Begun {
+                let known = place.insert(SeriesStart {
                     start,
                     first: (begin == Begin::BehindFirst).then(|| total.clone()),
                     last: total.clone(),
@@ -101,9 +101,9 @@ impl Starts {
     }
 }
 
-impl Begun {
+impl SeriesStart {
     /// Records a newer point and detects resets.
-    fn take(&mut self, total: &Amount, time: u64) {
+    fn take(&mut self, total: &PointValue, time: u64) {
         if time <= self.time {
             return;
         }
@@ -115,7 +115,7 @@ impl Begun {
         self.time = time;
     }
 
-    fn outcome(&self, point: DataPoint<'_>, total: &Amount, time: u64) -> Outcome {
+    fn outcome(&self, point: DataPoint<'_>, total: &PointValue, time: u64) -> Outcome {
         match &self.first {
             // This may be a retry of the first point.
             Some(_) if time <= self.start => Outcome::Dropped("initial"),

@@ -361,8 +361,8 @@ fn refused_histogram_is_counted_once_on_retry() {
         }))
     };
     let mut totals = Totals::default();
-    let (_, brought) = totals.convert(&histogram(&[3, 1], 1), 1, 0);
-    totals.take_back(brought);
+    let (_, applied) = totals.convert(&histogram(&[3, 1], 1), 1, 0);
+    totals.take_back(applied);
     for (counts, time, expected) in [
         // Another point arrives before the retry, and the total does not decrease.
         ([1, 0], 2, vec![3, 1]),
@@ -500,10 +500,10 @@ proptest! {
             if number % 2 == 1 {
                 deltas.take_back(parts);
             }
-            let (converted, brought) = totals.convert(&increments, 9, 0);
+            let (converted, applied) = totals.convert(&increments, 9, 0);
             whole(converted, &increments);
             if number % 3 == 1 {
-                totals.take_back(brought);
+                totals.take_back(applied);
             }
         }
     }
@@ -517,9 +517,9 @@ proptest! {
         let mut totals = Totals::default();
         let (mut taken, mut open, mut last) = (0, Vec::new(), (0, 0));
         let mut send = |totals: &mut Totals, (value, time): (i64, u64), is_refused: bool| {
-            let (converted, brought) = totals.convert(&sum_of(DELTA, value, time, time), 1, 0);
+            let (converted, applied) = totals.convert(&sum_of(DELTA, value, time, time), 1, 0);
             if is_refused {
-                totals.take_back(brought);
+                totals.take_back(applied);
                 return false;
             }
             taken += value;

@@ -4,8 +4,10 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::amount::Amount;
-use super::{CUMULATIVE, Converted, DELTA, NO_VALUE, Outcome, Remembered, Revocable, convert};
+use super::amount::PointValue;
+use super::{
+    CUMULATIVE, Converted, DELTA, ExpiringState, NO_VALUE, Outcome, UndoableState, convert,
+};
 use crate::field::{Fields, write_fixed64};
 use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric};
@@ -27,9 +29,9 @@ pub struct Totals {
 struct Series {
     /// The start time.
     start: u64,
-    total: Amount,
+    total: PointValue,
     /// The part of the total that came from refused requests. It is not added again on retry.
-    refused: Option<Amount>,
+    refused: Option<PointValue>,
     /// The time of the latest point.
     latest: u64,
     /// The time of the last total that was sent.
@@ -42,18 +44,18 @@ struct Series {
 
 /// The deltas that a request added, to be undone if it is refused.
 #[derive(Debug, Default)]
-pub struct Brought(Vec<Part>);
+pub struct AppliedDeltas(Vec<Part>);
 
 #[derive(Debug)]
 struct Part {
     series: Identity,
-    amount: Amount,
+    amount: PointValue,
     hash: u64,
     /// The `sent` time before and after this point.
     sent: (u64, u64),
 }
 
-impl Remembered for Totals {
+impl ExpiringState for Totals {
     fn forget(&mut self, before: u64) {
         self.series.retain(|_, series| series.seen >= before);
     }
@@ -63,12 +65,12 @@ impl Remembered for Totals {
     }
 }
 
-impl Revocable for Totals {
-    type Parts = Brought;
+impl UndoableState for Totals {
+    type Parts = AppliedDeltas;
 
     /// Totals must not decrease, so refused deltas stay in them and are skipped on retry.
-    fn take_back(&mut self, brought: Brought) {
-        for part in brought.0 {
+    fn take_back(&mut self, applied: AppliedDeltas) {
+        for part in applied.0 {
             if let Some(series) = self.series.get_mut(&part.series) {
                 series.refuse(part);
             }
@@ -79,13 +81,18 @@ impl Revocable for Totals {
 impl Totals {
     /// Replaces each delta with the running total. At most `series_max` series are tracked. Times
     /// are in Unix nanoseconds. The body must have passed [`check`](crate::check()).
-    pub fn convert(&mut self, body: &[u8], series_max: usize, now: u64) -> (Converted, Brought) {
-        let mut brought = Brought::default();
+    pub fn convert(
+        &mut self,
+        body: &[u8],
+        series_max: usize,
+        now: u64,
+    ) -> (Converted, AppliedDeltas) {
+        let mut applied = AppliedDeltas::default();
         let is_delta = |metric: Metric<'_>| metric.temporality() == DELTA;
         let converted = convert(body, Some(CUMULATIVE), is_delta, |point, series| {
-            self.point(point, series, (series_max, now), &mut brought)
+            self.point(point, series, (series_max, now), &mut applied)
         });
-        (converted, brought)
+        (converted, applied)
     }
 
     fn point(
@@ -93,9 +100,9 @@ impl Totals {
         point: DataPoint<'_>,
         series: Vec<u8>,
         (series_max, now): (usize, u64),
-        brought: &mut Brought,
+        applied: &mut AppliedDeltas,
     ) -> Outcome {
-        let amount = Amount::read(point).filter(|amount| !amount.is_nan());
+        let amount = PointValue::read(point).filter(|amount| !amount.is_nan());
         let Some(amount) = amount.filter(|_| point.flags() & NO_VALUE == 0) else {
             return Outcome::Dropped("no_value");
         };
@@ -120,7 +127,7 @@ impl Totals {
         }
         let before = series.sent;
         let outcome = series.send(point, hash, now);
-        brought.0.push(Part {
+        applied.0.push(Part {
             series: id,
             amount,
             hash,
@@ -143,7 +150,7 @@ fn hash(point: DataPoint<'_>) -> u64 {
 }
 
 impl Series {
-    fn new(point: DataPoint<'_>, amount: &Amount) -> Self {
+    fn new(point: DataPoint<'_>, amount: &PointValue) -> Self {
         Self {
             start: point.start_time_unix_nano(),
             total: amount.clone(),
@@ -156,7 +163,7 @@ impl Series {
     }
 
     /// Adds a point. Returns false if its buckets do not match the total.
-    fn add(&mut self, point: DataPoint<'_>, amount: &Amount) -> bool {
+    fn add(&mut self, point: DataPoint<'_>, amount: &PointValue) -> bool {
         let Some(more) = self.without_refused(amount) else {
             return true;
         };
@@ -198,7 +205,7 @@ impl Series {
     }
 
     /// Returns the part of a delta that is not already in the total.
-    fn without_refused(&mut self, amount: &Amount) -> Option<Amount> {
+    fn without_refused(&mut self, amount: &PointValue) -> Option<PointValue> {
         let Some(refused) = self.refused.take() else {
             return Some(amount.clone());
         };

@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::{common::v1::any_value::Value, trace::v1::span::
 use super::{Endpoint, ZipkinSpan, v1::V1Span};
 use crate::{
     json::{Parser, Problem},
-    spans::{AttributeMap, Elements, FormatError},
+    spans::{AttributeMap, ElementCounter, FormatError},
 };
 
 type Result<T> = std::result::Result<T, FormatError>;
@@ -15,7 +15,7 @@ type Result<T> = std::result::Result<T, FormatError>;
 /// Passes each v2 span, or the reason why it is invalid, to `handle`.
 pub(super) fn v2(
     body: &[u8],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
     handle: impl FnMut(Result<ZipkinSpan>) -> Result<()>,
 ) -> Result<()> {
     each_span(body, elements, span, handle)
@@ -24,7 +24,7 @@ pub(super) fn v2(
 /// Passes each v1 span, or the reason why it is invalid, to `handle`.
 pub(super) fn v1(
     body: &[u8],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
     handle: impl FnMut(Result<V1Span>) -> Result<()>,
 ) -> Result<()> {
     each_span(body, elements, v1_span, handle)
@@ -32,8 +32,8 @@ pub(super) fn v1(
 
 fn each_span<S>(
     body: &[u8],
-    elements: &mut Elements,
-    parse: fn(&mut Parser<'_>, &mut Elements) -> Result<S>,
+    elements: &mut ElementCounter,
+    parse: fn(&mut Parser<'_>, &mut ElementCounter) -> Result<S>,
     mut handle: impl FnMut(Result<S>) -> Result<()>,
 ) -> Result<()> {
     let text = String::from_utf8_lossy(body);
@@ -134,7 +134,7 @@ fn read_id(parser: &mut Parser<'_>, bytes: usize) -> Result<Vec<u8>> {
     }
 }
 
-fn span(parser: &mut Parser<'_>, elements: &mut Elements) -> Result<ZipkinSpan> {
+fn span(parser: &mut Parser<'_>, elements: &mut ElementCounter) -> Result<ZipkinSpan> {
     elements.count()?;
     let mut span = ZipkinSpan::default();
     object(parser, |parser, key| {
@@ -211,7 +211,7 @@ fn annotation(parser: &mut Parser<'_>) -> Result<(u64, String, Endpoint)> {
     Ok((time, value, host))
 }
 
-fn v1_span(parser: &mut Parser<'_>, elements: &mut Elements) -> Result<V1Span> {
+fn v1_span(parser: &mut Parser<'_>, elements: &mut ElementCounter) -> Result<V1Span> {
     elements.count()?;
     let mut span = V1Span::default();
     object(parser, |parser, key| {

@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use super::{Endpoint, ZipkinSpan};
 use crate::{
     Fields, Value,
-    spans::{Elements, FormatError},
+    spans::{ElementCounter, FormatError},
 };
 
 type Result<T> = std::result::Result<T, FormatError>;
@@ -15,7 +15,7 @@ type Result<T> = std::result::Result<T, FormatError>;
 /// Passes each span, or the reason why it is invalid, to `take`.
 pub(super) fn v2(
     body: &[u8],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
     mut take: impl FnMut(Result<ZipkinSpan>) -> Result<()>,
 ) -> Result<()> {
     let mut fields = Fields::new(body);
@@ -32,7 +32,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn span(message: &[u8], elements: &mut Elements) -> Result<ZipkinSpan> {
+fn span(message: &[u8], elements: &mut ElementCounter) -> Result<ZipkinSpan> {
     elements.count()?;
     let mut span = ZipkinSpan::default();
     let mut fields = Fields::new(message);

@@ -14,7 +14,7 @@ use opentelemetry_proto::tonic::{
 
 use super::{Endpoint, NO_START, Options, nanoseconds, typed};
 use crate::{
-    spans::{AttributeMap, ERROR, Elements, FormatError, OK, Spans, status_of_http},
+    spans::{AttributeMap, ERROR, ElementCounter, FormatError, OK, RequestBuilder, status_of_http},
     thrift::{Kind, Protocol, Reader},
 };
 
@@ -48,7 +48,11 @@ fn kind(annotation: &str) -> Option<SpanKind> {
 }
 
 impl V1Span {
-    pub(super) fn add_to(mut self, spans: &mut Spans, options: Options) -> Result<(), FormatError> {
+    pub(super) fn add_to(
+        mut self,
+        spans: &mut RequestBuilder,
+        options: Options,
+    ) -> Result<(), FormatError> {
         self.annotations.retain(|(_, value, _)| !value.is_empty());
         let resource = resource(&self.endpoint());
         let kinds = self
@@ -201,7 +205,7 @@ fn status(tags: &mut AttributeMap) -> Option<Status> {
 /// Passes each Thrift span to `take`.
 pub(super) fn thrift(
     body: &[u8],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
     mut take: impl FnMut(V1Span) -> Result<(), FormatError>,
 ) -> Result<(), FormatError> {
     Reader::new(Protocol::Binary, body).structs(|reader| {
@@ -210,7 +214,7 @@ pub(super) fn thrift(
     })
 }
 
-fn span(reader: &mut Reader<'_>, elements: &mut Elements) -> Result<V1Span, FormatError> {
+fn span(reader: &mut Reader<'_>, elements: &mut ElementCounter) -> Result<V1Span, FormatError> {
     elements.count()?;
     let mut span = V1Span::default();
     let mut trace_id = [0; 2];

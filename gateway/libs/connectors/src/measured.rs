@@ -3,7 +3,7 @@
 //! No state is kept between requests, so sums have delta temporality.
 
 use hashbrown::HashMap;
-use ottl::{Around, Client, ErrorMode, Failure, Item, Measure, Number, Report};
+use ottl::{AttributeLevel, Client, ErrorMode, Failure, Item, Measure, Number, Report};
 use protos::{
     Attribute, AttributeValue, Signal,
     otlp::{
@@ -230,9 +230,13 @@ pub fn derive(
 fn labels<'a>(wanted: &'a [Wanted], item: Item<'a>, looks_around: bool) -> Option<Labels<'a>> {
     let mut labels = Labels::default();
     for wanted in wanted {
-        let around: &[Around] = match looks_around {
-            true => &[Around::Item, Around::Scope, Around::Resource],
-            false => &[Around::Item],
+        let around: &[AttributeLevel] = match looks_around {
+            true => &[
+                AttributeLevel::Item,
+                AttributeLevel::Scope,
+                AttributeLevel::Resource,
+            ],
+            false => &[AttributeLevel::Item],
         };
         let mut found = around
             .iter()
@@ -252,12 +256,12 @@ fn labels<'a>(wanted: &'a [Wanted], item: Item<'a>, looks_around: bool) -> Optio
 fn resource<'a>(settings: &'a Settings, definition: &'a Definition, item: Item<'a>) -> Labels<'a> {
     let mut labels = Labels::default();
     if definition.resource.is_empty() {
-        for Attribute { key, value } in item.attributes(Around::Resource) {
+        for Attribute { key, value } in item.attributes(AttributeLevel::Resource) {
             labels.add(key, value);
         }
     }
     for wanted in &definition.resource {
-        let found = item.attribute(Around::Resource, &wanted.key);
+        let found = item.attribute(AttributeLevel::Resource, &wanted.key);
         if let Some(value) = found.or_else(|| wanted.default.as_ref().map(Value::lend)) {
             labels.add(&wanted.key, value);
         }

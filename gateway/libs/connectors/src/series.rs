@@ -73,7 +73,7 @@ impl<V> Series<V> {
     }
 
     /// Records the span as an exemplar, unless the limit is reached or it has no trace ID.
-    pub(crate) fn exemplify(&mut self, span: Span<'_>, value: f64, max: usize) {
+    pub(crate) fn add_exemplar(&mut self, span: Span<'_>, value: f64, max: usize) {
         if self.exemplars.len() < max && span.trace_id().iter().any(|byte| *byte != 0) {
             self.exemplars.push(Exemplar {
                 trace_id: span.trace_id().to_vec(),
@@ -106,7 +106,7 @@ impl<V> Default for Table<V> {
 
 /// Cardinality limits.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct SeriesBudget {
     /// Maximum number of series per table, or 0 for no limit.
     pub(crate) table: usize,
     /// Remaining number of series across all tables.
@@ -120,7 +120,7 @@ impl<V> Table<V> {
         &mut self,
         labels: &Labels<'_>,
         key: Key,
-        room: &mut Room,
+        room: &mut SeriesBudget,
         now: u64,
         value: impl FnOnce() -> V,
     ) -> &mut Series<V> {

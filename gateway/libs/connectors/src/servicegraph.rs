@@ -20,7 +20,7 @@ use crate::{
     Aggregate, Buckets,
     histogram::{self, Histogram},
     labels::Labels,
-    series::{Interval, Room, SERIES_MAX, Table, request},
+    series::{Interval, SERIES_MAX, SeriesBudget, Table, request},
 };
 use edge::{DATABASE, Edge, Key, MESSAGING, Side, VIRTUAL, first, key};
 
@@ -76,14 +76,14 @@ pub struct ServiceGraph {
     unpaired: Table<u64>,
     client: Table<Histogram>,
     server: Table<Histogram>,
-    room: Room,
+    room: SeriesBudget,
 }
 
 impl Aggregate for ServiceGraph {
     type Settings = Settings;
 
     fn new(settings: Arc<Settings>, _now: u64) -> Self {
-        let room = Room {
+        let room = SeriesBudget {
             table: 0,
             left: SERIES_MAX,
         };
@@ -148,7 +148,7 @@ impl Aggregate for ServiceGraph {
                 metrics.push(metric(name, "s", data));
             }
         }
-        self.forget(now);
+        self.evict(now);
         match metrics.is_empty() {
             true => Vec::new(),
             false => request(SCOPE, metrics),
@@ -198,7 +198,7 @@ impl ServiceGraph {
         if edge.client.is_some() && edge.server.is_some() {
             self.count(&edge, "", now);
         } else if has_no_parent {
-            self.give_up(edge, now);
+            self.complete_with_virtual_node(edge, now);
         } else {
             self.wait(key, edge, now);
         }
@@ -240,7 +240,7 @@ impl ServiceGraph {
                 return;
             }
             match self.remove(&key) {
-                Some(edge) => self.give_up(edge, now),
+                Some(edge) => self.complete_with_virtual_node(edge, now),
                 // Unreachable: `order` and `edges` hold the same keys.
                 None => return,
             }
@@ -248,7 +248,7 @@ impl ServiceGraph {
     }
 
     /// Counts an unpaired edge and, if configured, completes it with a virtual node.
-    fn give_up(&mut self, mut edge: Edge, now: u64) {
+    fn complete_with_virtual_node(&mut self, mut edge: Edge, now: u64) {
         let instance = self.settings.instance.as_deref();
         let (labels, room) = (edge.labels(instance), &mut self.room);
         let unpaired = self
@@ -304,7 +304,7 @@ impl ServiceGraph {
         }
     }
 
-    fn forget(&mut self, now: u64) {
+    fn evict(&mut self, now: u64) {
         let since = now.saturating_sub(SERIES_EXPIRATION.as_nanos() as u64);
         let mut series = 0;
         for table in [

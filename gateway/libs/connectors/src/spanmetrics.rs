@@ -18,9 +18,9 @@ use protos::{
 use crate::{
     Aggregate,
     labels::Labels,
-    series::{Interval, Room, SERIES_MAX},
+    series::{Interval, SERIES_MAX, SeriesBudget},
 };
-use resource::{Counted, Resource};
+use resource::{Resource, SpanObservation};
 use settings::SERVICE_NAME;
 pub use settings::{DEFAULT_DIMENSIONS, Settings, Unit};
 
@@ -32,7 +32,7 @@ const OTHERS: &[u8] = &[0];
 pub struct SpanMetrics {
     settings: Arc<Settings>,
     resources: HashMap<Vec<u8>, Resource>,
-    room: Room,
+    room: SeriesBudget,
     /// Time of the last flush.
     flushed: u64,
 }
@@ -41,7 +41,7 @@ impl Aggregate for SpanMetrics {
     type Settings = Settings;
 
     fn new(settings: Arc<Settings>, now: u64) -> Self {
-        let room = Room {
+        let room = SeriesBudget {
             table: settings.series_max,
             left: SERIES_MAX,
         };
@@ -75,7 +75,7 @@ impl Aggregate for SpanMetrics {
                 for span in scope.entries().map(Span::new) {
                     let head = span.head();
                     let labels = settings.labels(&service.value, &of_scope, head);
-                    let counted = Counted {
+                    let counted = SpanObservation {
                         settings: &settings,
                         resource: &attributes,
                         span,
@@ -100,7 +100,7 @@ impl Aggregate for SpanMetrics {
         };
         match is_delta {
             true => self.resources.clear(),
-            false => self.forget(now),
+            false => self.evict(now),
         }
         let series: usize = self.resources.values().map(Resource::len).sum();
         self.room.left = SERIES_MAX.saturating_sub(series);
@@ -123,7 +123,7 @@ impl SpanMetrics {
 
     /// Removes expired series and resources, then evicts the least recently seen resources over the
     /// limit.
-    fn forget(&mut self, now: u64) {
+    fn evict(&mut self, now: u64) {
         let expiration = self.settings.series_expiration.as_nanos() as u64;
         if let Some(since) = now.checked_sub(expiration).filter(|_| expiration > 0) {
             self.resources.retain(|_, resource| {

@@ -82,12 +82,12 @@ impl Target {
 impl Statement {
     /// Runs the editor on the current item if it meets the condition.
     pub(crate) fn apply(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let is_met = match &self.condition {
-            Condition::Always(is_met) => *is_met,
-            condition => condition.is_met(Scope::of(context))?,
+        let is_true = match &self.condition {
+            Condition::Always(is_true) => *is_true,
+            condition => condition.is_true(Scope::of(context))?,
         };
         match self.editor.function.run {
-            Run::Edit(edit) if is_met => edit(&self.editor.arguments, context),
+            Run::Edit(edit) if is_true => edit(&self.editor.arguments, context),
             _ => Ok(()),
         }
     }
@@ -242,7 +242,7 @@ impl Compiler {
                 let (left, right) = (self.number(left)?, self.number(right)?);
                 let known = match (&left, &right) {
                     (Expr::Literal(left), Expr::Literal(right)) => {
-                        math::calculate(left.lend(), *operator, right.lend()).ok()
+                        math::calculate(left.borrowed(), *operator, right.borrowed()).ok()
                     }
                     _ => None,
                 };

@@ -111,7 +111,7 @@ impl<'v> Scope<'v> {
 impl Expr {
     pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, Failure> {
         Ok(match self {
-            Self::Literal(value) => value.lend(),
+            Self::Literal(value) => value.borrowed(),
             Self::Path(path) => return path.get(scope),
             Self::Call(call) => return call.get(scope),
             Self::List(values) => {
@@ -139,10 +139,10 @@ impl Expr {
                 }
             },
             Self::Local(name, keys) => {
-                let value = scope.local(name).map_or(Value::Nil, Value::lend);
+                let value = scope.local(name).map_or(Value::Nil, Value::borrowed);
                 return pick(value, keys, scope, true);
             }
-            Self::Condition(condition) => Value::Bool(condition.is_met(scope)?),
+            Self::Condition(condition) => Value::Bool(condition.is_true(scope)?),
         })
     }
 
@@ -156,13 +156,13 @@ impl Expr {
 }
 
 impl Condition {
-    pub(crate) fn is_met(&self, scope: Scope<'_>) -> Result<bool, Failure> {
+    pub(crate) fn is_true(&self, scope: Scope<'_>) -> Result<bool, Failure> {
         match self {
             Self::Always(value) => Ok(*value),
-            Self::Not(condition) => condition.is_met(scope).map(|is_met| !is_met),
+            Self::Not(condition) => condition.is_true(scope).map(|is_true| !is_true),
             Self::All(conditions) => {
                 for condition in conditions {
-                    if !condition.is_met(scope)? {
+                    if !condition.is_true(scope)? {
                         return Ok(false);
                     }
                 }
@@ -170,7 +170,7 @@ impl Condition {
             }
             Self::Any(conditions) => {
                 for condition in conditions {
-                    if condition.is_met(scope)? {
+                    if condition.is_true(scope)? {
                         return Ok(true);
                     }
                 }

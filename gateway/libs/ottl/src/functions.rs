@@ -112,7 +112,7 @@ pub(crate) enum Kind {
     Lambda(usize),
 }
 
-pub(crate) const fn need(name: &'static str, kind: Kind) -> Parameter {
+pub(crate) const fn required(name: &'static str, kind: Kind) -> Parameter {
     Parameter {
         name,
         kind,
@@ -120,7 +120,7 @@ pub(crate) const fn need(name: &'static str, kind: Kind) -> Parameter {
     }
 }
 
-pub(crate) const fn may(name: &'static str, kind: Kind) -> Parameter {
+pub(crate) const fn optional(name: &'static str, kind: Kind) -> Parameter {
     Parameter {
         name,
         kind,
@@ -214,7 +214,7 @@ impl Call {
 }
 
 /// Returns an argument if it is a string literal.
-pub(crate) fn written_text(arguments: &[Argument], index: usize) -> Option<&str> {
+pub(crate) fn literal_text(arguments: &[Argument], index: usize) -> Option<&str> {
     match written(arguments, index)? {
         Value::Text(text) => Some(text),
         _ => None,

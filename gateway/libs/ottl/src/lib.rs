@@ -35,7 +35,7 @@ pub use clock::{now, tell_time_by};
 pub use context::{Client, Level};
 pub use error::{Error, Failure};
 pub use functions::{Compile, csv_fields, parse_duration, split_pairs};
-pub use measure::{Around, Item, Measure, Number, measure};
+pub use measure::{AttributeLevel, Item, Measure, Number, measure};
 pub use parser::{NESTING_MAX, STATEMENT_BYTES_MAX};
 pub use program::{Conditions, ErrorMode, Filter, Report, Statements, Wrong};
 pub use strftime::Format as TimeFormat;

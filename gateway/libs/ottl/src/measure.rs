@@ -7,7 +7,7 @@ use crate::context::{Client, Context, Frame, Level};
 use crate::eval::{Condition, Expr, Scope};
 use crate::functions::{Compile, Functions};
 use crate::path::Names;
-use crate::program::{ErrorMode, Report, Wrong, keep, meets_one, read};
+use crate::program::{ErrorMode, Report, Wrong, keep, matches_any, read};
 use crate::walk::{Visitor, walk};
 use crate::{Error, Failure, Value};
 
@@ -42,7 +42,7 @@ impl Number {
 
 /// The owner of a set of attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Around {
+pub enum AttributeLevel {
     /// The item itself.
     Item,
     /// The item's scope.
@@ -67,11 +67,11 @@ impl<'v> Item<'v> {
     }
 
     /// The attributes of the item, its scope or its resource.
-    pub fn attributes(self, around: Around) -> impl Iterator<Item = Attribute<'v>> {
+    pub fn attributes(self, around: AttributeLevel) -> impl Iterator<Item = Attribute<'v>> {
         let (frame, number) = match around {
-            Around::Resource => (Frame::Resource, 1),
-            Around::Scope => (Frame::Scope, 3),
-            Around::Item => {
+            AttributeLevel::Resource => (Frame::Resource, 1),
+            AttributeLevel::Scope => (Frame::Scope, 3),
+            AttributeLevel::Item => {
                 let number = match (self.level, self.context.kind) {
                     (Level::Log, _) => 6,
                     (Level::Span, _) => 9,
@@ -90,7 +90,7 @@ impl<'v> Item<'v> {
 
     /// Looks up an attribute of the item, its scope or its resource.
     #[must_use]
-    pub fn attribute(self, around: Around, name: &str) -> Option<AttributeValue<'v>> {
+    pub fn attribute(self, around: AttributeLevel, name: &str) -> Option<AttributeValue<'v>> {
         let found = self.attributes(around).find(|found| found.key == name);
         found.map(|found| found.value)
     }
@@ -189,7 +189,7 @@ pub fn measure(
     report: Report<'_>,
     take: &mut dyn FnMut(usize, Item<'_>, &[Number]),
 ) -> Result<(), Failure> {
-    let mut all = All {
+    let mut all = MeasureVisitor {
         measures,
         mode,
         report,
@@ -198,14 +198,14 @@ pub fn measure(
     walk(signal, body, client, &mut all).map(drop)
 }
 
-struct All<'m, 'r> {
+struct MeasureVisitor<'m, 'r> {
     measures: &'m [Measure],
     mode: ErrorMode,
     report: Report<'r>,
     take: &'r mut dyn FnMut(usize, Item<'_>, &[Number]),
 }
 
-impl Visitor for All<'_, '_> {
+impl Visitor for MeasureVisitor<'_, '_> {
     fn wants(&self, level: Level) -> bool {
         self.measures.iter().any(|measure| measure.level == level)
     }
@@ -218,7 +218,8 @@ impl Visitor for All<'_, '_> {
         let measures = self.measures.iter().enumerate();
         for (place, measure) in measures.filter(|(_, measure)| measure.level == level) {
             let conditions = &measure.conditions;
-            if !conditions.is_empty() && !meets_one(conditions, self.mode, context, self.report)? {
+            if !conditions.is_empty() && !matches_any(conditions, self.mode, context, self.report)?
+            {
                 continue;
             }
             match measure.numbers(context) {
@@ -306,7 +307,7 @@ mod tests {
             mode,
             &mut |_, _| failures += 1,
             &mut |_, item, numbers| {
-                let n = item.attribute(Around::Item, "n");
+                let n = item.attribute(AttributeLevel::Item, "n");
                 assert_eq!(n.is_some(), numbers != [Number::Int(0)]);
                 found.push(numbers.to_vec());
             },

@@ -73,7 +73,7 @@ impl<'t> Parser<'t> {
         Error::new(*at, format!("expected {wanted}, found {kind}"))
     }
 
-    fn need(&mut self, sign: &'static str) -> Result<(), Error> {
+    fn expect(&mut self, sign: &'static str) -> Result<(), Error> {
         match self.take_sign(sign) {
             true => Ok(()),
             false => Err(self.unexpected(&format!("`{sign}`"))),
@@ -203,7 +203,7 @@ impl<'t> Parser<'t> {
                 }
                 self.next += 1;
                 let inner = self.whole()?;
-                self.need(")")?;
+                self.expect(")")?;
                 return Ok(Expression { at, ..inner });
             }
             Kind::Sign(_) | Kind::End => return Err(self.unexpected("a value")),
@@ -263,7 +263,7 @@ impl<'t> Parser<'t> {
         let mut keys = Vec::new();
         while self.take_sign("[") {
             keys.push(self.whole()?);
-            self.need("]")?;
+            self.expect("]")?;
         }
         Ok(keys)
     }
@@ -297,7 +297,7 @@ impl<'t> Parser<'t> {
                 return Err(self.unexpected("a quoted key or `}`"));
             };
             self.next += 1;
-            self.need(":")?;
+            self.expect(":")?;
             entries.push((key, self.whole()?));
             self.take_sign(",");
         }

@@ -21,18 +21,18 @@ pub(crate) use resolve::{Names, level_of, reach, resolve};
 /// A resolved path.
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
-    pub(crate) place: Place,
+    pub(crate) place: FieldRef,
     pub(crate) keys: Vec<Key>,
 }
 
 /// The location and type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct FieldRef {
     frame: Frame,
     /// The protobuf field number. For data points it depends on the metric type; see
-    /// [`Form::Point`].
+    /// [`FieldType::Point`].
     number: u32,
-    form: Form,
+    form: FieldType,
 }
 
 /// An index in brackets.
@@ -45,7 +45,7 @@ pub(crate) enum Key {
 
 /// How a field is read and written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum FieldType {
     Text,
     /// An unsigned 32-bit integer.
     Count,
@@ -112,17 +112,20 @@ pub(crate) enum PointField {
     QuantileValues,
 }
 
-impl Place {
+impl FieldRef {
     /// Whether the field is read-only.
     pub(crate) const fn is_fixed(self) -> bool {
         matches!(
             self.form,
-            Form::ClientAddress | Form::ClientMetadata | Form::ClientAuth | Form::EventIndex
+            FieldType::ClientAddress
+                | FieldType::ClientMetadata
+                | FieldType::ClientAuth
+                | FieldType::EventIndex
         )
     }
 }
 
-impl Form {
+impl FieldType {
     /// Whether the path can be indexed.
     pub(crate) const fn takes_keys(self) -> bool {
         matches!(
@@ -143,8 +146,8 @@ impl Path {
     fn attributes(&self, context: &Context<'_>) -> Option<(Frame, u32)> {
         match self.place.form {
             _ if !self.keys.is_empty() => None,
-            Form::Attributes => Some((self.place.frame, self.place.number)),
-            Form::Point(PointField::Attributes) => {
+            FieldType::Attributes => Some((self.place.frame, self.place.number)),
+            FieldType::Point(PointField::Attributes) => {
                 Some((self.place.frame, context.kind?.attributes()))
             }
             _ => None,

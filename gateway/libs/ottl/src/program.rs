@@ -119,7 +119,7 @@ impl Statements {
         client: &Client,
         report: Report<'_>,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let mut applied = Applied {
+        let mut applied = StatementVisitor {
             statements: self,
             report,
         };
@@ -176,14 +176,14 @@ pub(crate) fn keep<T>(
 }
 
 /// Whether the current item meets any of the conditions.
-pub(crate) fn meets_one(
+pub(crate) fn matches_any(
     conditions: &[(String, Condition)],
     mode: ErrorMode,
     context: &Context<'_>,
     report: &mut dyn FnMut(&str, &Failure),
 ) -> Result<bool, Failure> {
     for (text, condition) in conditions {
-        match condition.is_met(Scope::of(context)) {
+        match condition.is_true(Scope::of(context)) {
             Ok(true) => return Ok(true),
             Ok(false) => {}
             Err(failure) => match mode {
@@ -198,12 +198,12 @@ pub(crate) fn meets_one(
     Ok(false)
 }
 
-struct Applied<'s, 'r> {
+struct StatementVisitor<'s, 'r> {
     statements: &'s Statements,
     report: Report<'r>,
 }
 
-impl Visitor for Applied<'_, '_> {
+impl Visitor for StatementVisitor<'_, '_> {
     fn wants(&self, level: Level) -> bool {
         level == self.statements.level
     }
@@ -219,7 +219,7 @@ impl Visitor for Applied<'_, '_> {
             statements,
             ..
         } = self.statements;
-        if !conditions.is_empty() && !meets_one(conditions, *mode, context, self.report)? {
+        if !conditions.is_empty() && !matches_any(conditions, *mode, context, self.report)? {
             return Ok(true);
         }
         for statement in statements {
@@ -339,7 +339,7 @@ impl Filter {
         client: &Client,
         report: Report<'_>,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let mut removal = Removal {
+        let mut removal = RemovalVisitor {
             filter: self,
             report,
         };
@@ -357,7 +357,7 @@ impl Filter {
         client: &Client,
         report: Report<'_>,
     ) -> Result<Vec<bool>, Failure> {
-        let mut search = Search {
+        let mut search = SearchVisitor {
             filter: self,
             report,
             around: [false; 2],
@@ -375,27 +375,27 @@ impl Filter {
     ) -> Result<bool, Failure> {
         let of_level = self.conditions.iter().filter(|some| some.level == level);
         for conditions in of_level {
-            if meets_one(&conditions.conditions, self.mode, context, report)? {
+            if matches_any(&conditions.conditions, self.mode, context, report)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    fn asks_about(&self, level: Level) -> bool {
+    fn has_conditions_for(&self, level: Level) -> bool {
         let mut conditions = self.conditions.iter();
         conditions.any(|some| some.level == level && !some.conditions.is_empty())
     }
 }
 
-struct Removal<'s, 'r> {
+struct RemovalVisitor<'s, 'r> {
     filter: &'s Filter,
     report: Report<'r>,
 }
 
-impl Visitor for Removal<'_, '_> {
+impl Visitor for RemovalVisitor<'_, '_> {
     fn wants(&self, level: Level) -> bool {
-        self.filter.asks_about(level)
+        self.filter.has_conditions_for(level)
     }
 
     fn drops(&self) -> bool {
@@ -403,12 +403,12 @@ impl Visitor for Removal<'_, '_> {
     }
 
     fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, Failure> {
-        let is_met = self.filter.meets(level, context, self.report)?;
-        Ok(!is_met)
+        let is_true = self.filter.meets(level, context, self.report)?;
+        Ok(!is_true)
     }
 }
 
-struct Search<'s, 'r> {
+struct SearchVisitor<'s, 'r> {
     filter: &'s Filter,
     report: Report<'r>,
     /// Whether the current resource and the current scope match.
@@ -416,9 +416,9 @@ struct Search<'s, 'r> {
     found: Vec<bool>,
 }
 
-impl Visitor for Search<'_, '_> {
+impl Visitor for SearchVisitor<'_, '_> {
     fn wants(&self, level: Level) -> bool {
-        is_item(level) || self.filter.asks_about(level)
+        is_item(level) || self.filter.has_conditions_for(level)
     }
 
     fn drops(&self) -> bool {
@@ -431,12 +431,14 @@ impl Visitor for Search<'_, '_> {
             _ if is_item(level) => self.around.contains(&true),
             _ => self.found.last() == Some(&true),
         };
-        let is_met = is_known || self.filter.meets(level, context, self.report)?;
+        let is_true = is_known || self.filter.meets(level, context, self.report)?;
         match (level, self.found.last_mut()) {
-            (Level::Resource, _) => self.around = [is_met, false],
-            (Level::Scope, _) => self.around[1] = is_met,
-            (Level::SpanEvent | Level::DataPoint | Level::Exemplar, Some(found)) => *found = is_met,
-            _ => self.found.push(is_met),
+            (Level::Resource, _) => self.around = [is_true, false],
+            (Level::Scope, _) => self.around[1] = is_true,
+            (Level::SpanEvent | Level::DataPoint | Level::Exemplar, Some(found)) => {
+                *found = is_true
+            }
+            _ => self.found.push(is_true),
         }
         Ok(true)
     }

@@ -96,7 +96,7 @@ impl Extent {
     }
 
     /// Shifts the range by `start` bytes.
-    fn behind(self, start: usize) -> Self {
+    fn shifted(self, start: usize) -> Self {
         Self {
             start: self.start + start as u32,
             end: self.end + start as u32,
@@ -183,7 +183,7 @@ impl<'a> Record<'a> {
     }
 
     /// All occurrences of a field.
-    fn named(&self, number: u32) -> impl Iterator<Item = Measured<'_>> {
+    fn named(&self, number: u32) -> impl Iterator<Item = RawField<'_>> {
         let mut rest = if self.is_apart {
             &[][..]
         } else {
@@ -221,7 +221,7 @@ impl<'a> Record<'a> {
     ///
     /// Statements read fields of a metric or span once per data point or event, which would otherwise be quadratic.
     pub(crate) fn skip_in_lookups(&mut self, number: u32) {
-        self.take_apart(None);
+        self.split_fields(None);
         let is_child = |part: &Part| part.number == number;
         let start = self.parts.iter().position(is_child).unwrap_or(0);
         self.parts[start..].sort_by_key(|part| !is_child(part));
@@ -231,7 +231,7 @@ impl<'a> Record<'a> {
 
     /// The contents of a repeated field.
     pub(crate) fn all(&self, number: u32) -> impl Iterator<Item = &[u8]> {
-        let fields = self.named(number).filter(Measured::has_length);
+        let fields = self.named(number).filter(RawField::has_length);
         fields.map(|field| field.content)
     }
 
@@ -351,14 +351,14 @@ impl<'a> Record<'a> {
         }
         self.change();
         self.parts.retain(|part| part.number != number);
-        let behind = self.parts.iter().position(|part| part.number > number);
-        let behind = behind.unwrap_or(self.parts.len());
+        let shifted = self.parts.iter().position(|part| part.number > number);
+        let shifted = shifted.unwrap_or(self.parts.len());
         let new = messages.iter().map(|message| {
             append(&mut self.new, number, |out| {
                 write::bytes(out, number, message)
             })
         });
-        self.parts.splice(behind..behind, new);
+        self.parts.splice(shifted..shifted, new);
         self.attributes = None;
     }
 
@@ -380,11 +380,11 @@ impl<'a> Record<'a> {
         }
         self.change();
         let first = self.parts.iter().position(|part| part.number == number);
-        let behind = || {
+        let shifted = || {
             let found = self.parts.iter().position(|part| part.number > number);
             found.unwrap_or(self.parts.len())
         };
-        let at = first.unwrap_or_else(behind);
+        let at = first.unwrap_or_else(shifted);
         self.parts.retain(|part| part.number != number);
         if !is_empty {
             self.parts.insert(at.min(self.parts.len()), part);
@@ -414,8 +414,8 @@ impl<'a> Record<'a> {
         let Attributes { start, end, .. } = attributes;
         let mark = mark(key);
         let mut parts = self.parts[start..end].iter();
-        let found =
-            parts.position(|part| part.mark == mark && part.key.of(self.home(part.is_new)) == key);
+        let found = parts
+            .position(|part| part.mark == mark && part.key.of(self.buffer(part.is_new)) == key);
         found.map(|at| start + at)
     }
 
@@ -499,7 +499,7 @@ impl<'a> Record<'a> {
             out.extend_from_slice(&entry.raw);
             out[start] = (number as u8) << 3 | 2;
         });
-        part.name(key, (entry.key.behind(start), entry.value.behind(start)));
+        part.name(key, (entry.key.shifted(start), entry.value.shifted(start)));
         self.put(found, part);
     }
 
@@ -514,7 +514,7 @@ impl<'a> Record<'a> {
             return false;
         }
         let found = self.position(attributes, to.as_bytes());
-        let bytes = value.of(self.home(is_new));
+        let bytes = value.of(self.buffer(is_new));
         if found.is_some_and(|at| self.attribute_of(&self.parts[at]).1 == bytes) {
             return true;
         }
@@ -577,10 +577,10 @@ impl<'a> Record<'a> {
                         run.1.end = part.raw.end;
                         continue;
                     }
-                    out.extend_from_slice(run.1.of(self.home(run.0)));
+                    out.extend_from_slice(run.1.of(self.buffer(run.0)));
                     run = (part.is_new, part.raw);
                 }
-                out.extend_from_slice(run.1.of(self.home(run.0)));
+                out.extend_from_slice(run.1.of(self.buffer(run.0)));
             }
             false => {
                 for field in self.fields().filter(|field| range(field.number)) {
@@ -605,18 +605,18 @@ impl<'a> Record<'a> {
     /// Prepares for modifying a field.
     fn change(&mut self) {
         self.is_changed = true;
-        self.take_apart(None);
+        self.split_fields(None);
     }
 
     /// Builds the field index. Fields with the number `attributes` also get their keys indexed.
-    fn take_apart(&mut self, attributes: Option<u32>) {
+    fn split_fields(&mut self, attributes: Option<u32>) {
         if self.is_apart {
             return;
         }
         self.is_apart = true;
         let mut rest = &*self.source;
         let mut at = 0;
-        while let Some(Measured {
+        while let Some(RawField {
             number,
             raw,
             content,
@@ -645,15 +645,15 @@ impl<'a> Record<'a> {
     fn read_attributes(&mut self, number: u32) -> Attributes {
         if self.is_apart {
             for part in self.parts.iter_mut().filter(|part| part.number == number) {
-                let home = if part.is_new {
+                let buffer = if part.is_new {
                     &self.new
                 } else {
                     &*self.source
                 };
-                part.read(content(part.raw.of(home)), part.raw.end as usize);
+                part.read(content(part.raw.of(buffer)), part.raw.end as usize);
             }
         } else {
-            self.take_apart(Some(number));
+            self.split_fields(Some(number));
         }
         let attributes = self.bounds(number);
         self.attributes = Some(attributes);
@@ -679,7 +679,7 @@ impl<'a> Record<'a> {
 
     /// The buffer that holds new or original parts.
     #[inline]
-    fn home(&self, is_new: bool) -> &[u8] {
+    fn buffer(&self, is_new: bool) -> &[u8] {
         match is_new {
             true => &self.new,
             false => &self.source,
@@ -687,12 +687,12 @@ impl<'a> Record<'a> {
     }
 
     fn raw(&self, part: &Part) -> &[u8] {
-        part.raw.of(self.home(part.is_new))
+        part.raw.of(self.buffer(part.is_new))
     }
 
     fn attribute_of(&self, part: &Part) -> (&[u8], &[u8]) {
-        let home = self.home(part.is_new);
-        (part.key.of(home), part.value.of(home))
+        let buffer = self.buffer(part.is_new);
+        (part.key.of(buffer), part.value.of(buffer))
     }
 }
 
@@ -720,7 +720,7 @@ impl Part {
     fn read(&mut self, content: &[u8], end: usize) {
         let start = end - content.len();
         let (key, value) = attribute(content);
-        let place = |part: &[u8]| Extent::within(content, part).behind(start);
+        let place = |part: &[u8]| Extent::within(content, part).shifted(start);
         self.name(key, (place(key), place(value)));
     }
 }
@@ -744,14 +744,14 @@ fn ends(end: usize, key: usize, value: usize) -> (Extent, Extent) {
 }
 
 /// A field whose boundaries have been determined.
-struct Measured<'m> {
+struct RawField<'m> {
     number: u32,
     raw: &'m [u8],
     /// The payload, if the field is length-delimited.
     content: &'m [u8],
 }
 
-impl Measured<'_> {
+impl RawField<'_> {
     /// Whether the field is length-delimited.
     fn has_length(&self) -> bool {
         self.raw.first().is_some_and(|key| key & 7 == 2)
@@ -760,7 +760,7 @@ impl Measured<'_> {
 
 /// Reads the first field of a message.
 #[inline(always)]
-fn measure(message: &[u8]) -> Option<Measured<'_>> {
+fn measure(message: &[u8]) -> Option<RawField<'_>> {
     // Fast path: the tag and the length almost always take one byte each.
     let [key, second] = *message.first_chunk()?;
     let (header, length) = match key & 0x87 {
@@ -771,16 +771,16 @@ fn measure(message: &[u8]) -> Option<Measured<'_>> {
         _ => return measure_long(message),
     };
     let raw = message.get(..header + length)?;
-    Some(Measured {
+    Some(RawField {
         number: u32::from(key >> 3),
         raw,
         content: &raw[header..],
     })
 }
 
-fn measure_long(message: &[u8]) -> Option<Measured<'_>> {
+fn measure_long(message: &[u8]) -> Option<RawField<'_>> {
     let field = Fields::new(message).next()?;
-    Some(Measured {
+    Some(RawField {
         number: field.number,
         raw: field.raw,
         content: field.value.bytes().unwrap_or_default(),

@@ -136,7 +136,7 @@ const GO: [(&str, Part); 32] = [
 impl Format {
     /// Compiles a Go layout, such as `2006-01-02T15:04:05.000Z07:00`.
     #[must_use]
-    pub fn of_go(layout: &str) -> Self {
+    pub fn from_go_layout(layout: &str) -> Self {
         let mut parts = Vec::new();
         let mut rest = layout;
         while let Some(letter) = rest.chars().next() {
@@ -282,7 +282,7 @@ impl Format {
         let mut reader = Reader {
             rest: text,
             locale,
-            found: Found::default(),
+            found: ParsedFields::default(),
         };
         for (index, part) in self.0.iter().enumerate() {
             let next = self.0.get(index + 1);
@@ -390,12 +390,12 @@ pub(crate) fn rfc3339(time: &Time) -> String {
 struct Reader<'t> {
     rest: &'t str,
     locale: Option<Locale>,
-    found: Found,
+    found: ParsedFields,
 }
 
 /// The components parsed so far.
 #[derive(Default)]
-struct Found {
+struct ParsedFields {
     year: Option<i16>,
     month: Option<i8>,
     day: Option<i8>,
@@ -566,7 +566,7 @@ fn digits<N: std::str::FromStr>(text: &str) -> Option<N> {
     is_number.then(|| text.parse().ok())?
 }
 
-impl Found {
+impl ParsedFields {
     /// Builds the time. A missing year is chosen so that the time is at most a week in the future.
     fn time(self, zone: TimeZone) -> Option<Result<Time, String>> {
         let hour = match (self.is_afternoon, self.hour) {
@@ -735,7 +735,7 @@ mod tests {
             ),
             ("06.1.2 15h", "24.4.13 07h", "2024-04-13T07:00:00Z"),
         ] {
-            let read = Format::of_go(layout).read(text, TimeZone::UTC);
+            let read = Format::from_go_layout(layout).read(text, TimeZone::UTC);
             assert_eq!(read.map(|time| rfc3339(&time)).as_deref(), Ok(expected));
         }
     }

@@ -104,10 +104,10 @@ impl<'v> Map<'v> {
             .collect())
     }
 
-    pub(crate) fn lend(&self) -> Map<'_> {
+    pub(crate) fn borrowed(&self) -> Map<'_> {
         let entries = self.0.iter();
         Map(entries
-            .map(|(key, value)| (Cow::Borrowed(&**key), value.lend()))
+            .map(|(key, value)| (Cow::Borrowed(&**key), value.borrowed()))
             .collect())
     }
 }
@@ -165,7 +165,7 @@ impl<'v> Value<'v> {
     }
 
     /// Clones the value, borrowing its strings.
-    pub(crate) fn lend(&self) -> Value<'_> {
+    pub(crate) fn borrowed(&self) -> Value<'_> {
         match self {
             Self::Nil => Value::Nil,
             Self::Bool(value) => Value::Bool(*value),
@@ -173,8 +173,8 @@ impl<'v> Value<'v> {
             Self::Double(number) => Value::Double(*number),
             Self::Text(text) => Value::Text(Cow::Borrowed(text)),
             Self::Bytes(bytes) => Value::Bytes(Cow::Borrowed(bytes)),
-            Self::List(values) => Value::List(values.iter().map(Value::lend).collect()),
-            Self::Map(map) => Value::Map(map.lend()),
+            Self::List(values) => Value::List(values.iter().map(Value::borrowed).collect()),
+            Self::Map(map) => Value::Map(map.borrowed()),
             Self::Time(time) => Value::Time(time.clone()),
             Self::Duration(nanoseconds) => Value::Duration(*nanoseconds),
             Self::Id(id) => Value::Id(*id),

@@ -2,7 +2,7 @@
 
 /// The rarity of each letter pair in prose, indexed by `a` to `z` and space. Each base-36 digit is
 /// four times the negative logarithm of the pair's frequency.
-const SELDOM: [[u8; 27]; 27] = [
+const BIGRAM_COST: [[u8; 27]; 27] = [
     *b"xfcdulfwfzfbb8zgzaa7giopds9",
     *b"atoq4uvvgiuaqr9mvfjsavvv8uf",
     *b"atks7su7iybbtu5lyddbhswykyg",
@@ -33,7 +33,7 @@ const SELDOM: [[u8; 27]; 27] = [
 ];
 
 /// Maximum average rarity of the letter pairs in a word.
-const MOST: u32 = 16;
+const MEAN_COST_MAX: u32 = 16;
 
 /// Whether `text` looks like one or more words. Only letters and spaces are considered.
 pub(crate) fn is_word(text: &str) -> bool {
@@ -46,12 +46,12 @@ pub(crate) fn is_word(text: &str) -> bool {
     for letter in letters {
         if let Some(before) = before.replace(letter) {
             pairs += 1;
-            sum += char::from(SELDOM[before][letter])
+            sum += char::from(BIGRAM_COST[before][letter])
                 .to_digit(36)
                 .unwrap_or_default();
         }
     }
-    sum <= pairs * MOST
+    sum <= pairs * MEAN_COST_MAX
 }
 
 #[cfg(test)]

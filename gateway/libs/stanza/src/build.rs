@@ -20,7 +20,7 @@ use crate::{
 const CONTAINER_BYTES_MAX: usize = 10 << 20;
 
 /// An operator whose outputs have not been resolved yet.
-struct Draft {
+struct UnlinkedOperator {
     operator: Operator,
     /// IDs of the output operators. If empty, the output is the next operator.
     outputs: Vec<String>,
@@ -31,25 +31,28 @@ struct Draft {
 }
 
 pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<Pipeline, (usize, String)> {
-    let (mut drafts, mut unknown) = (Vec::new(), Vec::new());
+    let (mut unlinked, mut unknown) = (Vec::new(), Vec::new());
     for (place, value) in all.iter().enumerate() {
-        let made = operator(value, place, compile, &mut drafts, &mut unknown);
+        let made = operator(value, place, compile, &mut unlinked, &mut unknown);
         made.map_err(|why| (place, why))?;
     }
-    connect(drafts, unknown)
+    connect(unlinked, unknown)
 }
 
-fn connect(mut drafts: Vec<Draft>, unknown: Vec<String>) -> Result<Pipeline, (usize, String)> {
+fn connect(
+    mut unlinked: Vec<UnlinkedOperator>,
+    unknown: Vec<String>,
+) -> Result<Pipeline, (usize, String)> {
     let mut places = HashMap::new();
-    for (at, draft) in drafts.iter_mut().enumerate() {
-        let id = draft.operator.id.clone();
+    for (at, pending) in unlinked.iter_mut().enumerate() {
+        let id = pending.operator.id.clone();
         // Duplicate IDs get a numeric suffix.
         let ids = std::iter::once(id.clone()).chain((1..).map(|count| format!("{id}{count}")));
         let id = ids.into_iter().find(|id| !places.contains_key(id));
-        draft.operator.id = id.unwrap_or_default();
-        places.insert(draft.operator.id.clone(), at);
+        pending.operator.id = id.unwrap_or_default();
+        places.insert(pending.operator.id.clone(), at);
     }
-    let last = drafts.len();
+    let last = unlinked.len();
     let find = |ids: &[String], next: usize, place: usize| -> Result<Vec<usize>, (usize, String)> {
         if ids.is_empty() {
             return Ok(vec![next]);
@@ -60,17 +63,20 @@ fn connect(mut drafts: Vec<Draft>, unknown: Vec<String>) -> Result<Pipeline, (us
         });
         found.collect()
     };
-    for (at, draft) in drafts.iter_mut().enumerate() {
-        draft.operator.outputs = find(&draft.outputs, at + 1, draft.place)?;
-        if let Kind::Router(routes) = &mut draft.operator.kind {
-            for (route, ids) in routes.iter_mut().zip(&draft.routes) {
-                route.outputs = find(ids, at + 1, draft.place)?;
+    for (at, pending) in unlinked.iter_mut().enumerate() {
+        pending.operator.outputs = find(&pending.outputs, at + 1, pending.place)?;
+        if let Kind::Router(routes) = &mut pending.operator.kind {
+            for (route, ids) in routes.iter_mut().zip(&pending.routes) {
+                route.outputs = find(ids, at + 1, pending.place)?;
             }
         }
     }
-    let place_of: Vec<usize> = drafts.iter().map(|draft| draft.place).collect();
-    let operators: Arc<[Operator]> = drafts.into_iter().map(|draft| draft.operator).collect();
-    if let Some(at) = (0..last).find(|at| comes_back(&operators, *at)) {
+    let place_of: Vec<usize> = unlinked.iter().map(|pending| pending.place).collect();
+    let operators: Arc<[Operator]> = unlinked
+        .into_iter()
+        .map(|pending| pending.operator)
+        .collect();
+    if let Some(at) = (0..last).find(|at| has_cycle(&operators, *at)) {
         let why = format!("operator '{}' is part of a cycle", operators[at].id);
         return Err((place_of[at], why));
     }
@@ -81,7 +87,7 @@ fn connect(mut drafts: Vec<Draft>, unknown: Vec<String>) -> Result<Pipeline, (us
 }
 
 /// Whether an operator's output leads back to itself.
-fn comes_back(operators: &[Operator], start: usize) -> bool {
+fn has_cycle(operators: &[Operator], start: usize) -> bool {
     let mut seen = vec![false; operators.len()];
     let mut next = vec![start];
     while let Some(operator) = next.pop().and_then(|at| operators.get(at)) {
@@ -106,11 +112,11 @@ fn operator(
     value: &Value,
     place: usize,
     compile: Compile,
-    drafts: &mut Vec<Draft>,
+    unlinked: &mut Vec<UnlinkedOperator>,
     unknown: &mut Vec<String>,
 ) -> Result<(), String> {
     let settings = Settings::new(value)?;
-    let name = Settings::needed("type", settings.text("type")?)?;
+    let name = Settings::required("type", settings.text("type")?)?;
     let mut routes = Vec::new();
     let within = |why| format!("{name}: {why}");
     let kind = kind(name, &settings, compile, &mut routes).map_err(within)?;
@@ -131,8 +137,8 @@ fn operator(
     let condition = condition.map(|source| Expression::new(source, compile));
     let id = settings.text("id").map_err(within)?.unwrap_or(name);
     let outputs = texts(&settings, "output").map_err(within)?;
-    let mut draft = |id: String, kind, condition, outputs, routes| {
-        drafts.push(Draft {
+    let mut pending = |id: String, kind, condition, outputs, routes| {
+        unlinked.push(UnlinkedOperator {
             operator: Operator {
                 id,
                 kind,
@@ -151,7 +157,7 @@ fn operator(
         let bytes_max = settings
             .bytes("max_log_size", CONTAINER_BYTES_MAX)
             .map_err(within)?;
-        draft(id.to_owned(), kind, condition, Vec::new(), routes);
+        pending(id.to_owned(), kind, condition, Vec::new(), routes);
         let parts = Kind::Recombine(Recombine {
             rule: Rule::Marked,
             field: Field::BODY,
@@ -164,9 +170,9 @@ fn operator(
             sources_max: usize::MAX,
             patience: Duration::from_secs(5),
         });
-        draft(format!("{id} recombine"), parts, None, outputs, Vec::new());
+        pending(format!("{id} recombine"), parts, None, outputs, Vec::new());
     } else {
-        draft(id.to_owned(), kind, condition, outputs, routes);
+        pending(id.to_owned(), kind, condition, outputs, routes);
     }
     unknown.extend(
         settings
@@ -231,7 +237,7 @@ fn kind(
 }
 
 fn filter(settings: &Settings<'_>, compile: Compile) -> Result<Kind, String> {
-    let condition = Settings::needed("expr", settings.text("expr")?)?;
+    let condition = Settings::required("expr", settings.text("expr")?)?;
     let share = settings.share("drop_ratio")?.unwrap_or(1.0);
     Ok(Kind::Filter(Expression::new(condition, compile)?, share))
 }
@@ -248,7 +254,7 @@ fn router(
     let mut routes = Vec::new();
     for route in listed {
         let route = Settings::new(route)?;
-        let condition = Settings::needed("expr", route.text("expr")?)?;
+        let condition = Settings::required("expr", route.text("expr")?)?;
         let attributes = route.inside("attributes")?;
         let attributes = attributes.iter().flat_map(Settings::entries);
         let attributes = attributes.filter_map(|(name, value)| Some((name, value.as_str()?)));
@@ -305,7 +311,7 @@ fn recombine(settings: &Settings<'_>, compile: Compile) -> Result<Kind, String> 
     let patience = settings.duration("force_flush_period", Duration::from_secs(5))?;
     Ok(Kind::Recombine(Recombine {
         rule,
-        field: Settings::needed("combine_field", settings.field("combine_field", false)?)?,
+        field: Settings::required("combine_field", settings.field("combine_field", false)?)?,
         between: settings.text("combine_with")?.unwrap_or("\n").to_owned(),
         source: source.unwrap_or_else(|| Field::attribute(FILE_PATH)),
         keeps_newest,

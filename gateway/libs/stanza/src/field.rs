@@ -124,7 +124,7 @@ impl Field {
     }
 
     /// The sibling field called `name`.
-    pub(crate) fn beside(&self, name: &str) -> Self {
+    pub(crate) fn sibling(&self, name: &str) -> Self {
         let mut keys = self.keys.clone();
         keys.pop();
         keys.push(name.to_owned());

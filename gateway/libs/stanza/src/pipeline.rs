@@ -104,13 +104,13 @@ impl Pipeline {
         held.any(|((place, _), batch)| {
             let operator = self.operators.get(*place);
             let kind = operator.map(|operator| &operator.kind);
-            matches!(kind, Some(Kind::Recombine(recombine)) if recombine.is_late(batch, now))
+            matches!(kind, Some(Kind::Recombine(recombine)) if recombine.is_expired(batch, now))
         })
     }
 
     /// Releases incomplete entries whose flush period has elapsed. `now` is in Unix nanoseconds.
     pub fn flush(&self, now: i64, state: &mut State) {
-        self.release(state, |recombine, batch| recombine.is_late(batch, now));
+        self.release(state, |recombine, batch| recombine.is_expired(batch, now));
     }
 
     /// Releases all incomplete entries, at the end of the input.
@@ -131,13 +131,13 @@ impl Pipeline {
         let due: Vec<_> = due.map(|(key, _)| key.clone()).collect();
         for key in due {
             if let Some(batch) = state.held.remove(&key) {
-                self.send_on(key.0, batch.entry(), state);
+                self.forward(key.0, batch.entry(), state);
             }
         }
     }
 
     /// Sends an entry to the outputs of an operator.
-    pub(crate) fn send_on(&self, from: usize, entry: Entry, state: &mut State) {
+    pub(crate) fn forward(&self, from: usize, entry: Entry, state: &mut State) {
         if let Some(operator) = self.operators.get(from) {
             self.send_all(&operator.outputs, entry, state);
         }

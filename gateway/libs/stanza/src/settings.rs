@@ -100,7 +100,7 @@ impl<'s> Settings<'s> {
         field.transpose().map_err(|why| format!("'{name}' {why}"))
     }
 
-    pub(crate) fn needed<T>(name: &str, found: Option<T>) -> Result<T, String> {
+    pub(crate) fn required<T>(name: &str, found: Option<T>) -> Result<T, String> {
         found.ok_or_else(|| format!("missing required field '{name}'"))
     }
 

@@ -51,14 +51,14 @@ const RECENT_LINES: usize = 4;
 
 impl Split {
     fn trimmed<'t>(&self, text: &'t str) -> &'t str {
-        const BLANKS: [char; 4] = ['\r', '\n', '\t', ' '];
+        const WHITESPACE: [char; 4] = ['\r', '\n', '\t', ' '];
         let text = match self.keeps_leading {
             true => text,
-            false => text.trim_start_matches(BLANKS),
+            false => text.trim_start_matches(WHITESPACE),
         };
         match self.keeps_trailing {
             true => text,
-            false => text.trim_end_matches(BLANKS),
+            false => text.trim_end_matches(WHITESPACE),
         }
     }
 

@@ -6,4 +6,4 @@ mod stamp;
 
 pub use frames::{Frames, Framing};
 pub use message::{Cisco, Message, Priority};
-pub use stamp::Stamp;
+pub use stamp::SyslogTime;

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::{Accepted, Fault, Written, check_one};
+use super::{Accepted, SeriesError, Written, validate_histogram};
 use crate::field::{self, Fields, Value};
 use crate::prometheus::histogram::{varints, write_bytes};
 use crate::prometheus::labels::write_label;
@@ -10,7 +10,7 @@ use crate::prometheus::translate::family_name;
 use crate::prometheus::{LabelSet, Metadata, MetricKind, NAME, SeriesWriter};
 
 /// Conversion state for one request.
-struct FromV2<'a> {
+struct V2Converter<'a> {
     /// `None` marks a symbol that is not valid UTF-8.
     symbols: Vec<Option<&'a str>>,
     set: LabelSet,
@@ -24,7 +24,7 @@ pub(super) fn accept(body: &[u8], series_count: usize) -> Accepted {
     let symbols = field::all(body, 4)
         .map(|symbol| std::str::from_utf8(symbol).ok())
         .collect();
-    let mut from = FromV2 {
+    let mut from = V2Converter {
         symbols,
         set: LabelSet::new(),
         series: Vec::new(),
@@ -34,8 +34,8 @@ pub(super) fn accept(body: &[u8], series_count: usize) -> Accepted {
     let mut accepted = Accepted::default();
     for series in field::all(body, 5) {
         let written = count(series);
-        if let Err(fault) = from.series(series, &written) {
-            accepted.reject(written.items(), &fault, &from.series);
+        if let Err(error) = from.series(series, &written) {
+            accepted.reject(written.items(), &error, &from.series);
         }
     }
     let (body, written) = from.writer.take();
@@ -57,26 +57,26 @@ fn count(series: &[u8]) -> Written {
     written
 }
 
-impl<'a> FromV2<'a> {
+impl<'a> V2Converter<'a> {
     /// Converts a series. Its labels remain in `self.series`, even on error.
-    fn series(&mut self, series: &'a [u8], written: &Written) -> Result<(), Fault> {
+    fn series(&mut self, series: &'a [u8], written: &Written) -> Result<(), SeriesError> {
         self.series.clear();
         let mut labels = std::mem::take(&mut self.series);
         let done = self.labels(series, 1, &mut labels);
         self.series = labels;
         done?;
         if self.set.get(NAME).is_empty() {
-            return Err(Fault::NoName);
+            return Err(SeriesError::NoName);
         }
         // Prometheus sends exemplars as separate series.
         if written.items() == 0 && written.exemplars == 0 {
-            return Err(Fault::Empty);
+            return Err(SeriesError::Empty);
         }
         for field in Fields::new(series) {
             match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => write_bytes(&mut self.series, 2, sample),
                 (3, Value::Bytes(histogram)) => {
-                    check_one(histogram)?;
+                    validate_histogram(histogram)?;
                     write_bytes(&mut self.series, 4, histogram);
                 }
                 (4, Value::Bytes(exemplar)) => self.exemplar(exemplar)?,
@@ -91,16 +91,21 @@ impl<'a> FromV2<'a> {
     }
 
     /// Resolves a message's label references and appends the sorted labels.
-    fn labels(&mut self, message: &[u8], number: u32, out: &mut Vec<u8>) -> Result<(), Fault> {
+    fn labels(
+        &mut self,
+        message: &[u8],
+        number: u32,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SeriesError> {
         self.set.clear();
         let mut sorted = true;
         let mut before = "";
         let mut refs = varints(message, number);
         while let Some(name) = refs.next() {
             let name = self.symbol(name)?;
-            let value = self.symbol(refs.next().ok_or(Fault::Reference)?)?;
+            let value = self.symbol(refs.next().ok_or(SeriesError::Reference)?)?;
             if name.is_empty() {
-                return Err(Fault::EmptyLabelName);
+                return Err(SeriesError::EmptyLabelName);
             }
             sorted &= before < name;
             before = name;
@@ -113,17 +118,19 @@ impl<'a> FromV2<'a> {
             return Ok(());
         }
         let encoded = self.set.encode(out);
-        encoded.map_err(|duplicate| Fault::Duplicate(duplicate.0))
+        encoded.map_err(|duplicate| SeriesError::Duplicate(duplicate.0))
     }
 
-    fn symbol(&self, reference: u64) -> Result<&'a str, Fault> {
+    fn symbol(&self, reference: u64) -> Result<&'a str, SeriesError> {
         let symbol = usize::try_from(reference)
             .ok()
             .and_then(|reference| self.symbols.get(reference));
-        symbol.ok_or(Fault::Reference)?.ok_or(Fault::Text)
+        symbol
+            .ok_or(SeriesError::Reference)?
+            .ok_or(SeriesError::Text)
     }
 
-    fn exemplar(&mut self, exemplar: &[u8]) -> Result<(), Fault> {
+    fn exemplar(&mut self, exemplar: &[u8]) -> Result<(), SeriesError> {
         let mut encoded = Vec::new();
         self.labels(exemplar, 1, &mut encoded)?;
         for field in Fields::new(exemplar).filter(|field| matches!(field.number, 2 | 3)) {
@@ -134,7 +141,7 @@ impl<'a> FromV2<'a> {
     }
 
     /// Writes a series' metadata, once per family.
-    fn metadata(&mut self, series: &'a [u8], metadata: &[u8]) -> Result<(), Fault> {
+    fn metadata(&mut self, series: &'a [u8], metadata: &[u8]) -> Result<(), SeriesError> {
         let kind = MetricKind::from_number(field::varint(metadata, 1));
         let help = self.symbol(field::varint(metadata, 3))?;
         let unit = self.symbol(field::varint(metadata, 4))?;

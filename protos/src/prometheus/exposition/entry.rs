@@ -220,7 +220,7 @@ impl<'a> Series<'a> {
         set.clear();
         match self.form {
             SeriesForm::Text(dialect, kind) => {
-                let mut sink = Collect {
+                let mut sink = LabelCollector {
                     set,
                     number_label: kind.number_label(),
                 };
@@ -236,7 +236,7 @@ impl<'a> Series<'a> {
     fn is_created(self) -> bool {
         const SUFFIX: &[u8] = b"_created";
         if self.raw.first() == Some(&b'{') {
-            let mut name = NameEnds(SUFFIX, false);
+            let mut name = SuffixMatcher(SUFFIX, false);
             let _ = walk(self.raw, 0, Dialect::OpenMetrics, &mut name);
             return name.1;
         }
@@ -255,13 +255,13 @@ fn distinct(set: &mut LabelSet) -> Result<(), Problem> {
 }
 
 /// Collects parsed labels into a set.
-struct Collect<'a> {
+struct LabelCollector<'a> {
     set: &'a mut LabelSet,
     /// The label whose value is normalised as a number.
     number_label: Option<&'static str>,
 }
 
-impl Sink for Collect<'_> {
+impl Sink for LabelCollector<'_> {
     fn name(&mut self, name: &[u8]) {
         self.set.push(NAME, &unescape(utf8(name), true));
     }
@@ -280,9 +280,9 @@ impl Sink for Collect<'_> {
 }
 
 /// Checks whether the metric name has a suffix.
-struct NameEnds(&'static [u8], bool);
+struct SuffixMatcher(&'static [u8], bool);
 
-impl Sink for NameEnds {
+impl Sink for SuffixMatcher {
     fn name(&mut self, name: &[u8]) {
         self.1 = name.ends_with(self.0);
     }
@@ -330,7 +330,7 @@ impl<'a> Exemplar<'a> {
     pub fn labels(self, set: &mut LabelSet) -> Result<(), Problem> {
         set.clear();
         if self.is_text {
-            let mut sink = Collect {
+            let mut sink = LabelCollector {
                 set,
                 number_label: None,
             };

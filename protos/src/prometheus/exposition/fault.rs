@@ -7,12 +7,12 @@ const EXCERPT_BYTES: usize = 40;
 
 /// An error at a byte offset in a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fault {
+pub(super) struct LineError {
     pub(super) at: usize,
     pub(super) problem: Problem,
 }
 
-impl Fault {
+impl LineError {
     #[cold]
     pub(super) const fn new(at: usize, problem: Problem) -> Self {
         Self { at, problem }

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::str;
 
-use super::fault::{Fault, Problem};
-use super::series::{Dialect, metric_name_end, quoted, skip_blanks, walk, walk_exemplar};
+use super::fault::{LineError, Problem};
+use super::series::{Dialect, metric_name_end, quoted, skip_whitespace, walk, walk_exemplar};
 use crate::prometheus::{MetricKind, parse_float};
 
 /// A parsed line. Ranges are relative to the line.
@@ -42,12 +42,12 @@ pub(super) struct SampleLine {
     pub(super) value: f64,
     /// In milliseconds.
     pub(super) timestamp: Option<i64>,
-    pub(super) exemplar: Option<ExemplarPlace>,
+    pub(super) exemplar: Option<ExemplarRange>,
 }
 
 /// An exemplar: the range of its labels including the closing brace, its value and its timestamp.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct ExemplarPlace {
+pub(super) struct ExemplarRange {
     pub(super) labels: Range<usize>,
     pub(super) value: f64,
     pub(super) timestamp: Option<i64>,
@@ -56,12 +56,12 @@ pub(super) struct ExemplarPlace {
 /// Parses a line of format 0.0.4 without its newline. A leading `expected` series is not parsed
 /// again.
 #[inline]
-pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, Fault> {
+pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, LineError> {
     const DIALECT: Dialect = Dialect::Text;
     let (start, end) = match known(line, expected) {
-        Some(end) if line.get(skip_blanks(line, end, DIALECT)) != Some(&b'{') => (0, end),
+        Some(end) if line.get(skip_whitespace(line, end, DIALECT)) != Some(&b'{') => (0, end),
         _ => {
-            let start = skip_blanks(line, 0, DIALECT);
+            let start = skip_whitespace(line, 0, DIALECT);
             match line.get(start) {
                 None => return Ok(Line::Nothing),
                 Some(b'#') => return comment(line, start),
@@ -69,18 +69,18 @@ pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, Fault> {
             }
         }
     };
-    let at = skip_blanks(line, end, DIALECT);
+    let at = skip_whitespace(line, end, DIALECT);
     let blank = |byte: &u8| matches!(byte, b' ' | b'\t' | b'{');
     let stop = token_end(line, at, blank);
-    let value = parse_float(&line[at..stop]).ok_or(Fault::new(at, Problem::Value))?;
-    let at = skip_blanks(line, stop, DIALECT);
+    let value = parse_float(&line[at..stop]).ok_or(LineError::new(at, Problem::Value))?;
+    let at = skip_whitespace(line, stop, DIALECT);
     let mut timestamp = None;
     if at < line.len() {
         let stop = token_end(line, at, blank);
-        timestamp = Some(digits(&line[at..stop]).ok_or(Fault::new(at, Problem::Timestamp))?);
-        let rest = skip_blanks(line, stop, DIALECT);
+        timestamp = Some(digits(&line[at..stop]).ok_or(LineError::new(at, Problem::Timestamp))?);
+        let rest = skip_whitespace(line, stop, DIALECT);
         if rest < line.len() {
-            return Err(Fault::new(rest, Problem::EndOfLine));
+            return Err(LineError::new(rest, Problem::EndOfLine));
         }
     }
     Ok(Line::Content(Content::Sample(SampleLine {
@@ -93,11 +93,11 @@ pub(super) fn text(line: &[u8], expected: &[u8]) -> Result<Line, Fault> {
 
 /// Parses an OpenMetrics line without its newline.
 #[inline]
-pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<Line, Fault> {
+pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<Line, LineError> {
     let end = match known(line, expected) {
         Some(end) => end,
         None => match line.first() {
-            None => return Err(Fault::new(0, Problem::BlankLine)),
+            None => return Err(LineError::new(0, Problem::BlankLine)),
             Some(b'#') => return metadata(line),
             Some(_) => walk(line, 0, Dialect::OpenMetrics, &mut ())?,
         },
@@ -107,7 +107,7 @@ pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<Line, Fault> 
     let mut timestamp = None;
     if !rest(line, at).is_empty() && !is_exemplar(rest(line, at)) {
         let (seconds, stop) = number(line, at, Problem::Timestamp)?;
-        timestamp = Some(milliseconds(seconds).ok_or(Fault::new(at, Problem::Timestamp))?);
+        timestamp = Some(milliseconds(seconds).ok_or(LineError::new(at, Problem::Timestamp))?);
         at = stop;
     }
     let mut exemplar = None;
@@ -117,7 +117,7 @@ pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<Line, Fault> 
         at = stop;
     }
     if at < line.len() {
-        return Err(Fault::new(at, Problem::EndOfLine));
+        return Err(LineError::new(at, Problem::EndOfLine));
     }
     Ok(Line::Content(Content::Sample(SampleLine {
         series: 0..end,
@@ -134,17 +134,17 @@ fn is_exemplar(rest: &[u8]) -> bool {
     rest.starts_with(EXEMPLAR)
 }
 
-fn read_exemplar(line: &[u8], start: usize) -> Result<(ExemplarPlace, usize), Fault> {
+fn read_exemplar(line: &[u8], start: usize) -> Result<(ExemplarRange, usize), LineError> {
     let labels = start + EXEMPLAR.len();
     let end = walk_exemplar(line, labels, &mut ())?;
     let (value, mut at) = number(line, end, Problem::Value)?;
     let mut timestamp = None;
     if at < line.len() {
         let (seconds, stop) = number(line, at, Problem::Timestamp)?;
-        timestamp = Some(milliseconds(seconds).ok_or(Fault::new(at, Problem::Timestamp))?);
+        timestamp = Some(milliseconds(seconds).ok_or(LineError::new(at, Problem::Timestamp))?);
         at = stop;
     }
-    let place = ExemplarPlace {
+    let place = ExemplarRange {
         labels: labels..end,
         value,
         timestamp,
@@ -174,12 +174,12 @@ fn token_end(line: &[u8], at: usize, is_end: impl Fn(&u8) -> bool) -> usize {
 
 /// Parses a number after exactly one space and returns it with its end offset.
 #[inline]
-fn number(line: &[u8], at: usize, problem: Problem) -> Result<(f64, usize), Fault> {
+fn number(line: &[u8], at: usize, problem: Problem) -> Result<(f64, usize), LineError> {
     if line.get(at) != Some(&b' ') {
-        return Err(Fault::new(at, problem));
+        return Err(LineError::new(at, problem));
     }
     let end = token_end(line, at + 1, |byte| *byte == b' ');
-    let value = parse_float(&line[at + 1..end]).ok_or(Fault::new(at + 1, problem))?;
+    let value = parse_float(&line[at + 1..end]).ok_or(LineError::new(at + 1, problem))?;
     Ok((value, end))
 }
 
@@ -197,8 +197,8 @@ fn digits(text: &[u8]) -> Option<i64> {
 }
 
 /// Parses a 0.0.4 comment line whose `#` is at `hash`.
-fn comment(line: &[u8], hash: usize) -> Result<Line, Fault> {
-    let word = skip_blanks(line, hash + 1, Dialect::Text);
+fn comment(line: &[u8], hash: usize) -> Result<Line, LineError> {
+    let word = skip_whitespace(line, hash + 1, Dialect::Text);
     let is = |expected: &[u8]| {
         word > hash + 1
             && rest(line, word).starts_with(expected)
@@ -208,7 +208,7 @@ fn comment(line: &[u8], hash: usize) -> Result<Line, Fault> {
     if !is_help && !is(b"TYPE") {
         return Ok(Line::Nothing);
     }
-    let name = skip_blanks(line, word + 4, Dialect::Text);
+    let name = skip_whitespace(line, word + 4, Dialect::Text);
     let (family, end) = family(line, name)?;
     // The text is optional and follows the name after one separator byte.
     let text = (end + 1).min(line.len())..line.len();
@@ -216,12 +216,12 @@ fn comment(line: &[u8], hash: usize) -> Result<Line, Fault> {
         return help(line, family, text);
     }
     let kind = MetricKind::from_text(&line[text.clone()]);
-    let kind = kind.ok_or(Fault::new(text.start, Problem::Kind))?;
+    let kind = kind.ok_or(LineError::new(text.start, Problem::Kind))?;
     Ok(Line::Content(Content::Kind { family, kind }))
 }
 
 /// Parses an OpenMetrics line that starts with `#`.
-fn metadata(line: &[u8]) -> Result<Line, Fault> {
+fn metadata(line: &[u8]) -> Result<Line, LineError> {
     if line == b"# EOF" {
         return Ok(Line::End);
     }
@@ -229,18 +229,18 @@ fn metadata(line: &[u8]) -> Result<Line, Fault> {
         .into_iter()
         .find(|keyword| line.starts_with(keyword.as_bytes()));
     let Some(keyword) = keyword else {
-        return Err(Fault::new(0, Problem::Start));
+        return Err(LineError::new(0, Problem::Start));
     };
     let (family, end) = family(line, keyword.len())?;
     if line.get(end) != Some(&b' ') {
-        return Err(Fault::new(end, Problem::EndOfLine));
+        return Err(LineError::new(end, Problem::EndOfLine));
     }
     let text = end + 1..line.len();
     match keyword {
         "# HELP " => help(line, family, text),
         "# TYPE " => {
             let kind = MetricKind::from_open_metrics(&line[text.clone()]);
-            let kind = kind.ok_or(Fault::new(text.start, Problem::Kind))?;
+            let kind = kind.ok_or(LineError::new(text.start, Problem::Kind))?;
             Ok(Line::Content(Content::Kind { family, kind }))
         }
         _ => {
@@ -249,30 +249,33 @@ fn metadata(line: &[u8]) -> Result<Line, Fault> {
             let is_suffix = unit.is_empty() || stem.is_some_and(|stem| stem.ends_with(b"_"));
             match is_suffix && str::from_utf8(unit).is_ok() {
                 true => Ok(Line::Content(Content::Unit { family, unit: text })),
-                false => Err(Fault::new(text.start, Problem::Unit)),
+                false => Err(LineError::new(text.start, Problem::Unit)),
             }
         }
     }
 }
 
-fn help(line: &[u8], family: Range<usize>, text: Range<usize>) -> Result<Line, Fault> {
+fn help(line: &[u8], family: Range<usize>, text: Range<usize>) -> Result<Line, LineError> {
     match str::from_utf8(&line[text.clone()]) {
         Ok(_) => Ok(Line::Content(Content::Help { family, text })),
-        Err(error) => Err(Fault::new(text.start + error.valid_up_to(), Problem::Utf8)),
+        Err(error) => Err(LineError::new(
+            text.start + error.valid_up_to(),
+            Problem::Utf8,
+        )),
     }
 }
 
 /// Returns the range of the family name at `at`, without quotes, and its end offset.
-fn family(line: &[u8], at: usize) -> Result<(Range<usize>, usize), Fault> {
+fn family(line: &[u8], at: usize) -> Result<(Range<usize>, usize), LineError> {
     if line.get(at) == Some(&b'"') {
         let (name, end) = quoted(line, at)?;
         return match name.is_empty() {
-            true => Err(Fault::new(at, Problem::EmptyName)),
+            true => Err(LineError::new(at, Problem::EmptyName)),
             false => Ok((at + 1..end - 1, end)),
         };
     }
     match metric_name_end(line, at) {
         end if end > at => Ok((at..end, end)),
-        _ => Err(Fault::new(at, Problem::MetricName)),
+        _ => Err(LineError::new(at, Problem::MetricName)),
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use memchr::{memchr, memchr_iter, memchr3};
 
-use super::fault::{Fault, ParseError, Place as At, Problem};
+use super::fault::{LineError, LineRange as At, ParseError, Problem};
 
 /// Buffered input, from the first byte still needed.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Lines {
 
 /// A line in the buffer.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct LineRange {
     range: Range<usize>,
     /// Start of the following line.
     next: usize,
@@ -65,19 +65,19 @@ impl Lines {
 
     /// Returns the next complete line, repeatedly until it is consumed.
     #[inline]
-    pub(super) fn next_line(&mut self) -> Result<Option<Place>, ParseError> {
+    pub(super) fn next_line(&mut self) -> Result<Option<LineRange>, ParseError> {
         let extended = self.quotes.is_some();
         let end = match self.quotes {
             None => memchr(b'\n', &self.buffer[self.looked..]).map(|len| self.looked + len),
             Some(quoted) => self.end_outside_quotes(quoted),
         };
         let place = match end {
-            Some(end) => Place {
+            Some(end) => LineRange {
                 range: self.at..end,
                 next: end + 1,
                 extended,
             },
-            None if self.finished && self.at < self.buffer.len() => Place {
+            None if self.finished && self.at < self.buffer.len() => LineRange {
                 range: self.at..self.buffer.len(),
                 next: self.buffer.len(),
                 // No input is left to extend it with.
@@ -95,13 +95,13 @@ impl Lines {
 
     /// The bytes of a line without its newline.
     #[inline]
-    pub(super) fn bytes(&self, place: &Place) -> &[u8] {
+    pub(super) fn bytes(&self, place: &LineRange) -> &[u8] {
         &self.buffer[place.range.clone()]
     }
 
     /// Advances past a line. Its bytes stay valid until the next `feed`.
     #[inline]
-    pub(super) fn consume(&mut self, place: &Place) {
+    pub(super) fn consume(&mut self, place: &LineRange) {
         self.number += 1;
         if place.extended {
             self.number += memchr_iter(b'\n', &self.buffer[place.range.clone()]).count() as u64;
@@ -113,7 +113,7 @@ impl Lines {
 
     /// Continues the line because its newline is inside the string that starts at `quote`. The
     /// search is linear regardless of chunking.
-    pub(super) fn extend(&mut self, place: &Place, quote: usize) {
+    pub(super) fn extend(&mut self, place: &LineRange, quote: usize) {
         self.looked = place.range.start + quote + 1;
         self.quotes = Some(true);
     }
@@ -164,7 +164,7 @@ impl Lines {
 
     /// Builds the error for a position in a line.
     #[cold]
-    pub(super) fn error(&self, fault: Fault, place: &Place) -> ParseError {
+    pub(super) fn error(&self, fault: LineError, place: &LineRange) -> ParseError {
         let line = self.bytes(place);
         let before = line.get(..fault.at).unwrap_or(line);
         let feeds = memchr_iter(b'\n', before);

@@ -95,7 +95,7 @@ enum Step {
 }
 
 /// The result of reading a field from the buffer.
-enum Found {
+enum FieldRead {
     /// More input is needed.
     More,
     /// A family field: number, content range, varint value and total length.
@@ -145,8 +145,8 @@ impl Protobuf {
                 continue;
             }
             match self.field(left)? {
-                Found::More => return self.more(),
-                Found::Field(number, range, value, length) => {
+                FieldRead::More => return self.more(),
+                FieldRead::Field(number, range, value, length) => {
                     if let Some(entry) = self.take_field(number, range, value, length)? {
                         return Ok(Some(self.metadata(&entry)));
                     }
@@ -187,7 +187,7 @@ impl Protobuf {
     }
 
     /// Reads the field at `at` in a family with `left` bytes remaining.
-    fn field(&self, left: u64) -> Result<Found, ParseError> {
+    fn field(&self, left: u64) -> Result<FieldRead, ParseError> {
         let wire = || self.error(Problem::Wire);
         let end = usize::try_from(left)
             .ok()
@@ -199,7 +199,13 @@ impl Protobuf {
         } else {
             &self.buffer[..]
         };
-        let more = |_: ()| if whole { Err(wire()) } else { Ok(Found::More) };
+        let more = |_: ()| {
+            if whole {
+                Err(wire())
+            } else {
+                Ok(FieldRead::More)
+            }
+        };
         let Some((key, value)) = varint::read(window, self.at) else {
             return self.missing_varint().and_then(more);
         };
@@ -231,9 +237,9 @@ impl Protobuf {
             return Err(wire());
         }
         if stop > self.buffer.len() {
-            return Ok(Found::More);
+            return Ok(FieldRead::More);
         }
-        Ok(Found::Field(number, range, plain, stop - self.at))
+        Ok(FieldRead::Field(number, range, plain, stop - self.at))
     }
 
     /// Consumes a family field and returns any metadata it carries.
@@ -243,12 +249,12 @@ impl Protobuf {
         range: Option<std::ops::Range<usize>>,
         value: u64,
         length: usize,
-    ) -> Result<Option<Said>, ParseError> {
+    ) -> Result<Option<FamilyMetadata>, ParseError> {
         let is_late = self.family.begun && matches!(number, 1 | 3);
         if is_late || (matches!(number, 2 | 4 | 5) && self.family.name.is_empty()) {
             return Err(self.error(Problem::Order));
         }
-        let said = match (number, range) {
+        let metadata_field = match (number, range) {
             (1, Some(range)) => {
                 self.family.name = self.text(range)?.to_owned();
                 match self.family.name.is_empty() {
@@ -256,15 +262,15 @@ impl Protobuf {
                     false => None,
                 }
             }
-            (2, Some(range)) => Some(Said::Help(self.text(range)?.to_owned())),
+            (2, Some(range)) => Some(FamilyMetadata::Help(self.text(range)?.to_owned())),
             (5, Some(range)) => match self.text(range)? {
                 "" => None,
-                unit => Some(Said::Unit(unit.to_owned())),
+                unit => Some(FamilyMetadata::Unit(unit.to_owned())),
             },
             (3, None) => {
                 let kind = Kind::from_number(value).ok_or_else(|| self.error(Problem::Kind))?;
                 self.family.kind = Some(kind);
-                (!self.family.name.is_empty()).then_some(Said::Kind)
+                (!self.family.name.is_empty()).then_some(FamilyMetadata::Kind)
             }
             (4, Some(range)) => {
                 // Proto3 encoders omit type 0, which is counter.
@@ -274,14 +280,14 @@ impl Protobuf {
                 let metric = self.open(range, length);
                 self.metric = Some(metric.map_err(|problem| self.error(problem))?);
                 self.left = self.left.map(|left| left - length as u64);
-                return Ok(unsaid.then_some(Said::Kind));
+                return Ok(unsaid.then_some(FamilyMetadata::Kind));
             }
             (1..=5, _) => return Err(self.error(Problem::Wire)),
             _ => None,
         };
         self.at += length;
         self.left = self.left.map(|left| left - length as u64);
-        Ok(said)
+        Ok(metadata_field)
     }
 
     fn text(&self, range: std::ops::Range<usize>) -> Result<&str, ParseError> {
@@ -382,7 +388,7 @@ impl Protobuf {
     /// Builds the entry for a step of the current metric.
     fn entry(&mut self, step: Step) -> Entry<'_> {
         let Some(metric) = self.metric.clone() else {
-            return self.metadata(&Said::Kind);
+            return self.metadata(&FamilyMetadata::Kind);
         };
         let kind = self.family.kind.unwrap_or(Kind::Counter);
         self.write_key(step, kind, &metric);
@@ -449,7 +455,7 @@ impl Protobuf {
         }
     }
 
-    fn metadata(&mut self, said: &Said) -> Entry<'_> {
+    fn metadata(&mut self, metadata_field: &FamilyMetadata) -> Entry<'_> {
         // The histogram buffer is unused here, so it holds the text.
         self.histogram.clear();
         let kind = self
@@ -457,17 +463,17 @@ impl Protobuf {
             .kind
             .map_or(MetricKind::Unknown, Kind::metric_kind);
         let family = &self.family.name;
-        if let Said::Help(text) | Said::Unit(text) = said {
+        if let FamilyMetadata::Help(text) | FamilyMetadata::Unit(text) = metadata_field {
             self.histogram.extend_from_slice(text.as_bytes());
         }
         let (family, text) = (
             Text::verbatim(family.as_bytes()),
             Text::verbatim(&self.histogram),
         );
-        match said {
-            Said::Help(_) => Entry::Help { family, help: text },
-            Said::Unit(_) => Entry::Unit { family, unit: text },
-            Said::Kind => Entry::Kind { family, kind },
+        match metadata_field {
+            FamilyMetadata::Help(_) => Entry::Help { family, help: text },
+            FamilyMetadata::Unit(_) => Entry::Unit { family, unit: text },
+            FamilyMetadata::Kind => Entry::Kind { family, kind },
         }
     }
 
@@ -479,7 +485,7 @@ impl Protobuf {
 }
 
 /// Metadata from a family field.
-enum Said {
+enum FamilyMetadata {
     Help(String),
     Unit(String),
     Kind,

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::str;
 
-use super::fault::{Fault, Problem};
+use super::fault::{LineError, Problem};
 
 /// The text format variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(super) fn walk<S: Sink>(
     start: usize,
     dialect: Dialect,
     sink: &mut S,
-) -> Result<usize, Fault> {
+) -> Result<usize, LineError> {
     let end = metric_name_end(line, start);
     let named = end > start;
     if named {
@@ -48,12 +48,12 @@ pub(super) fn walk<S: Sink>(
     let brace = if line.get(end) == Some(&b'{') {
         end
     } else {
-        skip_blanks(line, end, dialect)
+        skip_whitespace(line, end, dialect)
     };
     match (line.get(brace), named) {
         (Some(b'{'), _) => braces(line, brace + 1, dialect, named, sink),
         (_, true) => Ok(end),
-        (_, false) => Err(Fault::new(start, Problem::MetricName)),
+        (_, false) => Err(LineError::new(start, Problem::MetricName)),
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) fn walk_exemplar<S: Sink>(
     line: &[u8],
     start: usize,
     sink: &mut S,
-) -> Result<usize, Fault> {
+) -> Result<usize, LineError> {
     let dialect = Dialect::OpenMetrics;
     let mut at = start;
     loop {
@@ -82,25 +82,25 @@ fn braces<S: Sink>(
     dialect: Dialect,
     mut named: bool,
     sink: &mut S,
-) -> Result<usize, Fault> {
-    let mut at = skip_blanks(line, start, dialect);
+) -> Result<usize, LineError> {
+    let mut at = skip_whitespace(line, start, dialect);
     loop {
         if line.get(at) == Some(&b'}') {
             return match named {
                 true => Ok(at + 1),
-                false => Err(Fault::new(at, Problem::MetricName)),
+                false => Err(LineError::new(at, Problem::MetricName)),
             };
         }
         let (name, end) = label_name(line, at)?;
-        let next = skip_blanks(line, end, dialect);
+        let next = skip_whitespace(line, end, dialect);
         if line.get(at) == Some(&b'"') && matches!(line.get(next), Some(b',' | b'}')) {
             if named {
-                return Err(Fault::new(at, Problem::TwoNames));
+                return Err(LineError::new(at, Problem::TwoNames));
             }
             named = true;
             sink.name(name);
             let comma = usize::from(line.get(next) == Some(&b','));
-            at = skip_blanks(line, next + comma, dialect);
+            at = skip_whitespace(line, next + comma, dialect);
             continue;
         }
         at = label_value(line, next, dialect, name, sink)?;
@@ -110,17 +110,17 @@ fn braces<S: Sink>(
 
 /// Returns the quoted or bare label name at `at`, and its end.
 #[inline]
-fn label_name(line: &[u8], at: usize) -> Result<(&[u8], usize), Fault> {
+fn label_name(line: &[u8], at: usize) -> Result<(&[u8], usize), LineError> {
     if line.get(at) == Some(&b'"') {
         let (name, end) = quoted(line, at)?;
         return match name.is_empty() {
-            true => Err(Fault::new(at, Problem::EmptyName)),
+            true => Err(LineError::new(at, Problem::EmptyName)),
             false => Ok((name, end)),
         };
     }
     let end = label_name_end(line, at);
     if end == at {
-        return Err(Fault::new(at, Problem::LabelName));
+        return Err(LineError::new(at, Problem::LabelName));
     }
     Ok((&line[at..end], end))
 }
@@ -133,13 +133,13 @@ fn label_value<S: Sink>(
     dialect: Dialect,
     name: &[u8],
     sink: &mut S,
-) -> Result<usize, Fault> {
+) -> Result<usize, LineError> {
     if line.get(at) != Some(&b'=') {
-        return Err(Fault::new(at, Problem::Equal));
+        return Err(LineError::new(at, Problem::Equal));
     }
-    let quote = skip_blanks(line, at + 1, dialect);
+    let quote = skip_whitespace(line, at + 1, dialect);
     if line.get(quote) != Some(&b'"') {
-        return Err(Fault::new(quote, Problem::LabelValue));
+        return Err(LineError::new(quote, Problem::LabelValue));
     }
     let (value, end) = quoted(line, quote)?;
     sink.label(name, value);
@@ -148,23 +148,23 @@ fn label_value<S: Sink>(
 
 /// Returns the start of the next label or the closing brace.
 #[inline]
-fn next_label(line: &[u8], at: usize, dialect: Dialect) -> Result<usize, Fault> {
-    let at = skip_blanks(line, at, dialect);
+fn next_label(line: &[u8], at: usize, dialect: Dialect) -> Result<usize, LineError> {
+    let at = skip_whitespace(line, at, dialect);
     match (line.get(at), dialect) {
-        (Some(b','), _) => Ok(skip_blanks(line, at + 1, dialect)),
+        (Some(b','), _) => Ok(skip_whitespace(line, at + 1, dialect)),
         (Some(b'}'), _) | (_, Dialect::Text) => Ok(at),
-        _ => Err(Fault::new(at, Problem::CommaOrBrace)),
+        _ => Err(LineError::new(at, Problem::CommaOrBrace)),
     }
 }
 
 /// Returns the content of the quoted string at `at`, and its end.
 #[inline]
-pub(super) fn quoted(line: &[u8], at: usize) -> Result<(&[u8], usize), Fault> {
+pub(super) fn quoted(line: &[u8], at: usize) -> Result<(&[u8], usize), LineError> {
     let mut bits = 0;
     let mut end = at + 1;
     loop {
         match line.get(end) {
-            None => return Err(Fault::new(at, Problem::Quote)),
+            None => return Err(LineError::new(at, Problem::Quote)),
             Some(b'"') => break,
             Some(b'\\') => {
                 bits |= line.get(end + 1).copied().unwrap_or_default();
@@ -180,7 +180,7 @@ pub(super) fn quoted(line: &[u8], at: usize) -> Result<(&[u8], usize), Fault> {
     if bits >= 0x80
         && let Err(error) = str::from_utf8(content)
     {
-        return Err(Fault::new(at + 1 + error.valid_up_to(), Problem::Utf8));
+        return Err(LineError::new(at + 1 + error.valid_up_to(), Problem::Utf8));
     }
     Ok((content, end + 1))
 }
@@ -243,7 +243,7 @@ static CLASSES: [u8; 256] = {
 
 /// Skips whitespace, which only format 0.0.4 allows between tokens.
 #[inline(always)]
-pub(super) fn skip_blanks(line: &[u8], mut at: usize, dialect: Dialect) -> usize {
+pub(super) fn skip_whitespace(line: &[u8], mut at: usize, dialect: Dialect) -> usize {
     if dialect == Dialect::Text {
         while matches!(line.get(at), Some(b' ' | b'\t')) {
             at += 1;

@@ -64,7 +64,7 @@ impl Exposition {
     /// Starts or continues a family. The first call's `help` and `kind` win. Invalid name
     /// characters become underscores.
     pub fn family(&mut self, name: &str, help: &str, kind: MetricKind) -> FamilyWriter<'_> {
-        let name = legal(name, b":");
+        let name = sanitize_name(name, b":");
         let block = self
             .families
             .entry_ref(name.as_ref())
@@ -133,7 +133,7 @@ impl FamilyWriter<'_> {
         text.push_str(suffix);
         for (index, (name, value)) in labels.iter().enumerate() {
             text.push(if index == 0 { '{' } else { ',' });
-            text.push_str(&legal(name, b""));
+            text.push_str(&sanitize_name(name, b""));
             text.push_str("=\"");
             escape(text, value, &['\\', '\n', '"']);
             text.push('"');
@@ -145,7 +145,7 @@ impl FamilyWriter<'_> {
 
 /// Replaces characters other than letters, digits, `_` and `others` with underscores, and prefixes
 /// a leading digit.
-fn legal<'a>(name: &'a str, others: &[u8]) -> Cow<'a, str> {
+fn sanitize_name<'a>(name: &'a str, others: &[u8]) -> Cow<'a, str> {
     let may = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || others.contains(&byte);
     let starts_well = name
         .bytes()
@@ -154,12 +154,12 @@ fn legal<'a>(name: &'a str, others: &[u8]) -> Cow<'a, str> {
     if starts_well && name.bytes().all(may) {
         return Cow::Borrowed(name);
     }
-    let letters = name.chars().map(|letter| match u8::try_from(letter) {
-        Ok(byte) if may(byte) => letter,
+    let characters = name.chars().map(|character| match u8::try_from(character) {
+        Ok(byte) if may(byte) => character,
         _ => '_',
     });
     let before = if starts_well { "" } else { "_" };
-    Cow::Owned(before.chars().chain(letters).collect())
+    Cow::Owned(before.chars().chain(characters).collect())
 }
 
 /// Appends `text`, escaping the `special` characters.

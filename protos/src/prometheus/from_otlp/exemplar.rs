@@ -9,7 +9,7 @@ use crate::field::{self, Fields, Value};
 use crate::prometheus::LabelSet;
 
 /// The OpenMetrics limit on the characters in an exemplar's labels, which Prometheus enforces.
-const LETTERS_MAX: usize = 128;
+const LABEL_CHARS_MAX: usize = 128;
 
 /// An exemplar with encoded labels.
 #[derive(Clone, Debug)]
@@ -68,16 +68,19 @@ fn identify(set: &mut LabelSet, name: &str, id: &[u8]) {
 
 /// Adds the filtered attributes if they all fit.
 fn add_attributes(message: &[u8], set: &mut LabelSet) {
-    let letters = |name: &str, value: &str| name.chars().count() + value.chars().count();
-    let mut sum: usize = set.iter().map(|(name, value)| letters(name, value)).sum();
+    let characters = |name: &str, value: &str| name.chars().count() + value.chars().count();
+    let mut sum: usize = set
+        .iter()
+        .map(|(name, value)| characters(name, value))
+        .sum();
     let before = set.clone();
     let mut text = String::new();
     for attribute in Attributes::new(message, 7) {
         text.clear();
         write_value(&mut text, &attribute.value);
         let name = label_name(attribute.key);
-        sum += letters(&name, &text);
-        if sum > LETTERS_MAX || name.is_empty() {
+        sum += characters(&name, &text);
+        if sum > LABEL_CHARS_MAX || name.is_empty() {
             *set = before;
             return;
         }

@@ -51,8 +51,8 @@ const PER_UNITS: &[(&str, &str)] = &[
 pub(super) fn metric_name(metric: Metric<'_>, suffixes: bool) -> String {
     let name = match suffixes {
         true => with_suffixes(metric),
-        false => join(metric.name(), |letter| {
-            is_word(letter) || letter == '_' || letter == ':'
+        false => join(metric.name(), |character| {
+            is_word(character) || character == '_' || character == ':'
         }),
     };
     match name.starts_with(|first: char| first.is_ascii_digit()) {
@@ -107,7 +107,7 @@ pub(super) fn label_name(key: &str) -> Cow<'_, str> {
     }
     let name: String = key
         .chars()
-        .map(|letter| if is_word(letter) { letter } else { '_' })
+        .map(|character| if is_word(character) { character } else { '_' })
         .collect();
     if name.starts_with(|first: char| first.is_ascii_digit()) {
         return Cow::Owned(format!("key_{name}"));
@@ -118,13 +118,13 @@ pub(super) fn label_name(key: &str) -> Cow<'_, str> {
     }
 }
 
-fn is_word(letter: char) -> bool {
-    letter.is_alphanumeric()
+fn is_word(character: char) -> bool {
+    character.is_alphanumeric()
 }
 
 /// Splits a string at disallowed characters.
 fn words(text: &str, may: impl Fn(char) -> bool) -> impl Iterator<Item = &str> {
-    text.split(move |letter| !may(letter))
+    text.split(move |character| !may(character))
         .filter(|word| !word.is_empty())
 }
 

@@ -1,7 +1,7 @@
 //! Converts one data point to one or more series.
 
 use super::exemplar::{self, Exemplar};
-use super::{Converter, Request, TooLarge};
+use super::{Converter, OutputLimitError, Request};
 use crate::field::{self, Fields, Value};
 use crate::prometheus::histogram::fixed64s;
 use crate::prometheus::{STALE_HISTOGRAM, STALE_NAN, without_observations};
@@ -48,7 +48,7 @@ impl Converter {
         is_monotonic: bool,
         name: &str,
         point: DataPoint<'_>,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         self.set.clear();
         self.push_resource();
         for (name, value) in &self.scope {
@@ -96,7 +96,7 @@ impl Converter {
         value: f64,
         times: Times,
         exemplars: &[Exemplar],
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         self.encode(name)?;
         let value = match times.is_stale {
             true => f64::from_bits(STALE_NAN),
@@ -135,7 +135,7 @@ impl Converter {
         is_good: bool,
         (point, exemplars): (DataPoint<'_>, u32),
         times: Times,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         if !is_good && !times.is_stale {
             self.dropped.histogram += 1;
             return Ok(());
@@ -167,7 +167,7 @@ impl Converter {
         name: &str,
         point: DataPoint<'_>,
         times: Times,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         let bytes = point.bytes();
         let count = field::fixed64(bytes, 4) as f64;
         if Fields::new(bytes).any(|found| found.number == 5) {
@@ -204,7 +204,7 @@ impl Converter {
         name: &str,
         point: DataPoint<'_>,
         times: Times,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         let bytes = point.bytes();
         let sum = f64::from_bits(field::fixed64(bytes, 5));
         let count = field::fixed64(bytes, 4) as f64;

@@ -7,8 +7,8 @@ use crate::merge;
 use crate::otlp::Message;
 use crate::prometheus::messages::v1::{self, MetricMetadata, TimeSeries, WriteRequest};
 use crate::prometheus::{
-    LabelSet, Labels, Parts, SeriesWriter, Written, joints, select, series, series_hashes, up_to,
-    without_metadata,
+    LabelSet, Labels, Parts, SeriesWriter, Written, select, series, series_hashes, split_points,
+    up_to, without_metadata,
 };
 
 /// An item with the labels of its series.
@@ -68,7 +68,7 @@ proptest! {
         let request = WriteRequest { metadata: Vec::new(), ..request };
         let body = request.encode_to_vec();
         let total = flat(&request).0.len() as u64;
-        let mut ends = joints(&body, bytes_max);
+        let mut ends = split_points(&body, bytes_max);
         prop_assert!(ends.is_sorted_by(|a, b| a < b) && ends.iter().all(|at| (1..total).contains(at)));
         ends.push(total);
         let mut start = 0;

@@ -353,7 +353,7 @@ fn unrepresentable_points_are_counted() {
 #[test]
 fn zero_samples_are_written_at_start_time() {
     let body = request(&shop(), &format!("{COUNTER},{GAUGE}"));
-    let mut all = AllAnew::default();
+    let mut all = RecordingState::default();
     let mut converter = Converter::new();
     let converted = converter.convert(&body, BARE, NOW, &mut all).unwrap();
     let text = show(&converted.body);
@@ -362,20 +362,20 @@ fn zero_samples_are_written_at_start_time() {
         "{text}"
     );
     let expected = r#"{__name__="requests_total", instance="1", job="eu/shop"}"#;
-    assert_eq!(all.asked, [(expected.to_owned(), 1)]);
+    assert_eq!(all.calls, [(expected.to_owned(), 1)]);
 }
 
 /// Treats every start time as new and records the calls.
 #[derive(Default)]
-struct AllAnew {
-    asked: Vec<(String, i64)>,
+struct RecordingState {
+    calls: Vec<(String, i64)>,
     describes_nothing: bool,
 }
 
-impl SeriesState for AllAnew {
+impl SeriesState for RecordingState {
     fn begins(&mut self, labels: &[u8], start: i64) -> bool {
         let labels = crate::prometheus::Labels::new(labels).to_string();
-        self.asked.push((labels, start));
+        self.calls.push((labels, start));
         true
     }
 
@@ -392,9 +392,9 @@ fn info_series_are_written_only_when_due() {
         metadata: true,
         ..BARE
     };
-    let mut state = AllAnew {
+    let mut state = RecordingState {
         describes_nothing: true,
-        ..AllAnew::default()
+        ..RecordingState::default()
     };
     let body = request(&shop(), GAUGE);
     let converted = Converter::new().convert(&body, options, NOW, &mut state);
@@ -467,7 +467,7 @@ proptest! {
         for custom_buckets in [false, true] {
             let options = Options { custom_buckets, metadata: true, scope_info: true, ..Options::default() };
             let converted = Converter::new()
-                .convert(&body, options, NOW, &mut AllAnew::default())
+                .convert(&body, options, NOW, &mut RecordingState::default())
                 .unwrap();
             let accepted = accept(Version::V1, &converted.body, &Budget::UNLIMITED).unwrap();
             prop_assert_eq!(accepted.rejected, 0, "{:?}", accepted.reason);

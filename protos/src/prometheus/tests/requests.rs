@@ -535,7 +535,7 @@ fn element_limit_is_enforced() {
 
 #[test]
 fn inconsistent_histograms_are_rejected() {
-    use crate::prometheus::HistogramFault as Fault;
+    use crate::prometheus::HistogramError as Fault;
     use crate::prometheus::messages::{BucketSpan, ZeroCount};
     let span = |offset, length| BucketSpan { offset, length };
     let good = Histogram {

@@ -27,7 +27,7 @@ pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     write_fixed64(point, 7, zero);
     write_fixed64(point, 14, field::fixed64(histogram, 5));
     for (number, numbers) in [(8, POSITIVE), (9, NEGATIVE)] {
-        let Some((offset, dense)) = spread(histogram, numbers, is_float) else {
+        let Some((offset, dense)) = to_dense(histogram, numbers, is_float) else {
             continue;
         };
         let mut side = Vec::with_capacity(dense.len() + 8);
@@ -55,9 +55,9 @@ pub(super) fn write_custom(point: &mut Vec<u8>, histogram: &[u8]) {
         .flat_map(|bound| bound.to_bits().to_le_bytes())
         .collect();
     let mut dense = vec![0u64; bounds.len() / 8 + 1];
-    if let Some((offset, spread)) = spread(histogram, POSITIVE, is_float) {
+    if let Some((offset, to_dense)) = to_dense(histogram, POSITIVE, is_float) {
         let first = usize::try_from(offset).unwrap_or_default();
-        for (place, count) in spread.into_iter().enumerate() {
+        for (place, count) in to_dense.into_iter().enumerate() {
             if let Some(bucket) = dense.get_mut(first + place) {
                 *bucket = count;
             }
@@ -76,7 +76,7 @@ fn is_float(histogram: &[u8]) -> bool {
 
 /// Returns the first bucket index and the dense counts, or `None` if there are no buckets or too
 /// many.
-fn spread(histogram: &[u8], numbers: Numbers, is_float: bool) -> Option<(i64, Vec<u64>)> {
+fn to_dense(histogram: &[u8], numbers: Numbers, is_float: bool) -> Option<(i64, Vec<u64>)> {
     let mut first = None;
     let mut dense = Vec::new();
     for (index, count) in buckets(histogram, numbers, is_float) {

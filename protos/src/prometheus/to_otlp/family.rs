@@ -1,7 +1,7 @@
 //! Builds one OTLP metric from a family of series.
 
 use super::buckets;
-use super::group::{Group, attributes, exemplars};
+use super::group::{PointBuilder, attributes, exemplars};
 use super::write::{force_fixed64, nanoseconds, text_attribute, write_fixed64, write_text};
 use crate::prometheus::histogram::{CUSTOM, write_bytes, write_varint};
 use crate::prometheus::{
@@ -57,7 +57,7 @@ const PER_UNITS: [(&str, &str); 7] = [
 
 /// The OTLP type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum OtlpType {
     Gauge,
     Sum {
         is_monotonic: bool,
@@ -70,7 +70,7 @@ pub(super) enum Form {
     Custom,
 }
 
-impl Form {
+impl OtlpType {
     /// The OTLP type for a family's float samples.
     pub(super) fn of(kind: MetricKind) -> Self {
         match kind {
@@ -115,18 +115,18 @@ impl Form {
 /// A metric under construction.
 pub(super) struct Family<'a> {
     name: &'a str,
-    form: Form,
+    form: OtlpType,
     known: Option<&'a Description>,
     /// The encoded finished points.
     points: Vec<u8>,
     count: u64,
     /// Unfinished histogram and summary points, in arrival order.
-    groups: Vec<Group>,
+    groups: Vec<PointBuilder>,
     index: std::collections::HashMap<Vec<u8>, usize>,
 }
 
 impl<'a> Family<'a> {
-    pub(super) fn new(name: &'a str, form: Form, known: Option<&'a Description>) -> Self {
+    pub(super) fn new(name: &'a str, form: OtlpType, known: Option<&'a Description>) -> Self {
         Self {
             name,
             form,
@@ -139,7 +139,8 @@ impl<'a> Family<'a> {
     }
 
     pub(super) fn is(&self, name: &str, is_native: bool) -> bool {
-        self.name == name && matches!(self.form, Form::Exponential | Form::Custom) == is_native
+        self.name == name
+            && matches!(self.form, OtlpType::Exponential | OtlpType::Custom) == is_native
     }
 
     /// Adds a float sample. `created` is the start time in milliseconds from a `_created` series,
@@ -158,15 +159,15 @@ impl<'a> Family<'a> {
             created
         };
         match self.form {
-            Form::Gauge => self.number(labels, sample, 0, series),
-            Form::Sum { .. } => self.number(labels, sample, start, series),
-            Form::Histogram | Form::Summary => {
+            OtlpType::Gauge => self.number(labels, sample, 0, series),
+            OtlpType::Sum { .. } => self.number(labels, sample, start, series),
+            OtlpType::Histogram | OtlpType::Summary => {
                 let (suffix, form) = (name.strip_prefix(self.name).unwrap_or_default(), self.form);
                 let group = self.group(labels, sample.timestamp);
                 group.add(form, labels, suffix, sample, start, series)
             }
             // A float sample cannot be part of a native histogram.
-            Form::Exponential | Form::Custom => false,
+            OtlpType::Exponential | OtlpType::Custom => false,
         }
     }
 
@@ -198,7 +199,7 @@ impl<'a> Family<'a> {
     }
 
     /// Returns the point that a histogram or summary series belongs to.
-    fn group(&mut self, labels: Labels<'a>, time: i64) -> &mut Group {
+    fn group(&mut self, labels: Labels<'a>, time: i64) -> &mut PointBuilder {
         let attributes = attributes(labels, self.form);
         let is_last = self
             .groups
@@ -211,7 +212,7 @@ impl<'a> Family<'a> {
         let mut key = attributes.clone();
         key.extend_from_slice(&time.to_le_bytes());
         let place = *self.index.entry(key).or_insert_with(|| {
-            self.groups.push(Group::new(attributes, time));
+            self.groups.push(PointBuilder::new(attributes, time));
             self.groups.len() - 1
         });
         &mut self.groups[place]
@@ -228,7 +229,7 @@ impl<'a> Family<'a> {
         write_fixed64(&mut point, 2, nanoseconds(histogram.start()));
         write_fixed64(&mut point, 3, nanoseconds(histogram.timestamp()));
         match self.form {
-            Form::Custom => buckets::write_custom(&mut point, histogram.encoded()),
+            OtlpType::Custom => buckets::write_custom(&mut point, histogram.encoded()),
             _ => buckets::write_exponential(&mut point, histogram.encoded()),
         }
         exemplars(&mut point, self.form.fields().1, series);
@@ -260,7 +261,7 @@ impl<'a> Family<'a> {
         let mut metric = Vec::with_capacity(self.points.len() + 256);
         write_text(&mut metric, 1, self.name);
         let kind = match (self.form, self.known) {
-            (Form::Exponential | Form::Custom, _) => MetricKind::Histogram,
+            (OtlpType::Exponential | OtlpType::Custom, _) => MetricKind::Histogram,
             (_, known) => known.map(|known| known.kind).unwrap_or_default(),
         };
         if let Some(known) = self.known {
@@ -269,16 +270,16 @@ impl<'a> Family<'a> {
         }
         let mut data = std::mem::take(&mut self.points);
         let field = match self.form {
-            Form::Gauge => 5,
-            Form::Sum { .. } => 7,
-            Form::Histogram | Form::Custom => 9,
-            Form::Exponential => 10,
-            Form::Summary => 11,
+            OtlpType::Gauge => 5,
+            OtlpType::Sum { .. } => 7,
+            OtlpType::Histogram | OtlpType::Custom => 9,
+            OtlpType::Exponential => 10,
+            OtlpType::Summary => 11,
         };
-        if !matches!(self.form, Form::Gauge | Form::Summary) {
+        if !matches!(self.form, OtlpType::Gauge | OtlpType::Summary) {
             write_varint(&mut data, 2, CUMULATIVE);
         }
-        if self.form == (Form::Sum { is_monotonic: true }) {
+        if self.form == (OtlpType::Sum { is_monotonic: true }) {
             write_varint(&mut data, 3, 1);
         }
         write_bytes(&mut metric, field, &data);

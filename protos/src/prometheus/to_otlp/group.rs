@@ -1,7 +1,7 @@
 //! Groups the series of a histogram or summary into one data point.
 
 use super::SCOPE_LABELS;
-use super::family::{Form, NO_VALUE};
+use super::family::{NO_VALUE, OtlpType};
 use super::write::{force_fixed64, nanoseconds, text_attribute, write_fixed64};
 use crate::prometheus::histogram::{write_bytes, write_varint};
 use crate::prometheus::{
@@ -13,7 +13,7 @@ const TRACE_ID_BYTES: usize = 16;
 const SPAN_ID_BYTES: usize = 8;
 
 /// A data point under construction.
-pub(super) struct Group {
+pub(super) struct PointBuilder {
     /// Encoded.
     attributes: Vec<u8>,
     time: i64,
@@ -26,7 +26,7 @@ pub(super) struct Group {
     samples: u64,
 }
 
-impl Group {
+impl PointBuilder {
     pub(super) fn new(attributes: Vec<u8>, time: i64) -> Self {
         Self {
             attributes,
@@ -47,7 +47,7 @@ impl Group {
     /// Adds a sample whose series name ends in `suffix`. Returns false if it does not fit.
     pub(super) fn add(
         &mut self,
-        form: Form,
+        form: OtlpType,
         labels: Labels<'_>,
         suffix: &str,
         sample: SampleView,
@@ -78,7 +78,7 @@ impl Group {
     /// Encodes the point.
     /// # Errors
     /// Returns the number of samples if `_count` is missing.
-    pub(super) fn finish(mut self, form: Form) -> Result<Vec<u8>, u64> {
+    pub(super) fn finish(mut self, form: OtlpType) -> Result<Vec<u8>, u64> {
         let Some(count) = self.count else {
             return Err(self.samples);
         };
@@ -94,11 +94,11 @@ impl Group {
             }
         }
         match form {
-            Form::Summary => self.write_quantiles(&mut point, has_ended),
+            OtlpType::Summary => self.write_quantiles(&mut point, has_ended),
             _ => self.write_buckets(&mut point, count, has_ended),
         }
         if has_ended {
-            let flags = if form == Form::Summary { 8 } else { 10 };
+            let flags = if form == OtlpType::Summary { 8 } else { 10 };
             write_varint(&mut point, flags, NO_VALUE);
         }
         point.extend_from_slice(&self.exemplars);
@@ -144,7 +144,7 @@ impl Group {
 }
 
 /// Encodes the labels that become point attributes.
-pub(super) fn attributes(labels: Labels<'_>, form: Form) -> Vec<u8> {
+pub(super) fn attributes(labels: Labels<'_>, form: OtlpType) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(labels.encoded().len() + 32);
     let (number, _) = form.fields();
     for (name, value) in labels.iter() {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::family::{Family, Form};
+use super::family::{Family, OtlpType};
 use super::write::{text_attribute, write_text};
 use super::{SCOPE, SCOPE_LABELS};
 use crate::prometheus::histogram::write_bytes;
@@ -77,7 +77,7 @@ impl<'a> Resource<'a> {
         if !instance.is_empty() {
             let (host, port) = split(instance);
             let scheme = origin.label("__scheme__");
-            if is_discernible(host) {
+            if is_specific_host(host) {
                 attributes.extend([("net.host.name", host), ("server.address", host)]);
             }
             attributes.extend([
@@ -115,7 +115,7 @@ impl<'a> Resource<'a> {
 
     /// Adds the labels of `target_info` as resource attributes.
     pub(super) fn add_info(&mut self, labels: Labels<'a>) {
-        let others = labels.iter().filter(|(name, _)| !is_of_target(name));
+        let others = labels.iter().filter(|(name, _)| !is_target_label(name));
         for (name, value) in others {
             match self.attributes.iter_mut().find(|(known, _)| *known == name) {
                 Some((_, known)) => *known = value,
@@ -127,7 +127,7 @@ impl<'a> Resource<'a> {
     /// Adds the labels of `otel_scope_info` as scope attributes.
     pub(super) fn add_scope_info(&mut self, key: [&'a str; 3], labels: Labels<'a>) {
         let mut encoded = Vec::new();
-        let is_known = |name: &str| is_of_target(name) || SCOPE_LABELS.contains(&name);
+        let is_known = |name: &str| is_target_label(name) || SCOPE_LABELS.contains(&name);
         for (name, value) in labels.iter().filter(|(name, _)| !is_known(name)) {
             text_attribute(&mut encoded, 3, name, value);
         }
@@ -180,10 +180,10 @@ impl<'a> Scope<'a> {
     pub(super) fn family(
         &mut self,
         name: &'a str,
-        form: Form,
+        form: OtlpType,
         known: Option<&'a crate::prometheus::Family>,
     ) -> &mut Family<'a> {
-        let is_native = matches!(form, Form::Exponential | Form::Custom);
+        let is_native = matches!(form, OtlpType::Exponential | OtlpType::Custom);
         // The series of a family are usually adjacent.
         if let Some(last) = self.families.last()
             && last.is(name, is_native)
@@ -225,7 +225,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-fn is_of_target(name: &str) -> bool {
+fn is_target_label(name: &str) -> bool {
     matches!(name, NAME | "job" | "instance")
 }
 
@@ -243,7 +243,7 @@ fn split(instance: &str) -> (&str, &str) {
 }
 
 /// Whether a host name identifies a host, unlike loopback addresses.
-fn is_discernible(host: &str) -> bool {
+fn is_specific_host(host: &str) -> bool {
     match host.parse::<std::net::IpAddr>() {
         Ok(address) => !address.is_loopback() && !address.is_unspecified(),
         Err(_) => host != "localhost",
@@ -273,7 +273,7 @@ mod tests {
             ("10.0.0.1", true),
             ("node-1", true),
         ] {
-            assert_eq!(is_discernible(host), expected, "{host}");
+            assert_eq!(is_specific_host(host), expected, "{host}");
         }
     }
 }

@@ -11,11 +11,11 @@ use protos::{
     },
 };
 
-use super::{Settings, sampled::stands_for};
+use super::{Settings, sampled::adjusted_count};
 use crate::{
     histogram::{self, Histogram},
     labels::{Labels, attribute},
-    series::{Interval, Room, Table},
+    series::{Interval, SeriesBudget, Table},
 };
 
 /// The instrumentation scope that the Collector uses and dashboards query.
@@ -36,7 +36,7 @@ pub(super) struct Resource {
 
 /// A span to record, with its context.
 #[derive(Clone, Copy)]
-pub(super) struct Counted<'a> {
+pub(super) struct SpanObservation<'a> {
     pub(super) settings: &'a Settings,
     pub(super) resource: &'a [Attribute<'a>],
     pub(super) span: Span<'a>,
@@ -59,12 +59,12 @@ impl Resource {
     /// Records a span under `labels` and the configured dimensions. `memory` is a scratch buffer.
     pub(super) fn count<'a>(
         &mut self,
-        counted: Counted<'a>,
+        counted: SpanObservation<'a>,
         mut labels: Labels<'a>,
-        room: &mut Room,
+        room: &mut SeriesBudget,
         memory: &mut Vec<u8>,
     ) {
-        let Counted {
+        let SpanObservation {
             settings,
             resource,
             span,
@@ -73,7 +73,7 @@ impl Resource {
         } = counted;
         let attributes: Vec<_> = span.attributes().collect();
         let (sources, exemplars_max) = ([&attributes[..], resource], settings.exemplars_max);
-        let times = stands_for(head);
+        let times = adjusted_count(head);
         let (start, end) = (head.start_time_unix_nano, head.end_time_unix_nano);
         let duration = Duration::from_nanos(end.saturating_sub(start));
         let duration = settings.unit.of(duration);
@@ -85,7 +85,7 @@ impl Resource {
         let mut key = labels.key(memory);
         let calls = self.calls.series(&labels, key, room, now, || 0);
         calls.value += times;
-        calls.exemplify(span, duration, exemplars_max);
+        calls.add_exemplar(span, duration, exemplars_max);
 
         if let Some(buckets) = &settings.buckets {
             let of_calls = labels.len();
@@ -97,7 +97,7 @@ impl Resource {
             let new = || Histogram::new(buckets);
             let durations = self.durations.series(&labels, key, room, now, new);
             durations.value.observe(buckets, duration, times);
-            durations.exemplify(span, duration, exemplars_max);
+            durations.add_exemplar(span, duration, exemplars_max);
         }
 
         let Some(dimensions) = &settings.events_dimensions else {
@@ -114,7 +114,7 @@ impl Resource {
             let key = labels.key(memory);
             let events = self.events.series(&labels, key, room, now, || 0);
             events.value += times;
-            events.exemplify(span, duration, exemplars_max);
+            events.add_exemplar(span, duration, exemplars_max);
         }
     }
 

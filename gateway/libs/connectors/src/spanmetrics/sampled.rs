@@ -8,7 +8,7 @@ const RANDOM_BITS: usize = 56;
 /// Returns the number of spans that this one represents, including itself. Samplers record the
 /// rejected fraction in `tracestate`: `ot=th:c` is three quarters. A fractional count is rounded up
 /// or down at random, based on the span ID, so that the sum is unbiased.
-pub(super) fn stands_for(span: SpanHead<'_>) -> u64 {
+pub(super) fn adjusted_count(span: SpanHead<'_>) -> u64 {
     let Some(rejected) = threshold(span.trace_state) else {
         return 1;
     };
@@ -45,7 +45,7 @@ mod tests {
                 trace_state: trace_state.to_owned(),
                 ..trace::v1::Span::default()
             };
-            stands_for(Span::new(&span.encode_to_vec()).head())
+            adjusted_count(Span::new(&span.encode_to_vec()).head())
         };
         ids.map(one).sum()
     }

@@ -7,7 +7,7 @@ use crate::functions::{Argument, Function, Glob, Kind, Parameter};
 use crate::tree::{Expression, Node};
 use crate::{Error, Failure, Value, coerce};
 
-type Given = (Option<String>, Expression);
+type CallArgument = (Option<String>, Expression);
 
 impl Compiler {
     /// Compiles the arguments and returns them in parameter order.
@@ -15,7 +15,7 @@ impl Compiler {
         &mut self,
         at: usize,
         function: &'static Function,
-        given: &[Given],
+        given: &[CallArgument],
     ) -> Result<Vec<Argument>, Error> {
         let parameters = function.parameters;
         let needed = parameters
@@ -189,7 +189,7 @@ fn find(function: &Function, name: &str) -> Option<usize> {
 
 /// Rejects a literal of the wrong type.
 fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), Error> {
-    let must = |is_met: bool, what: &str| match is_met {
+    let must = |is_true: bool, what: &str| match is_true {
         true => Ok(()),
         false => Err(Error::new(at, format!("must be {what}"))),
     };
@@ -214,16 +214,16 @@ fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), Error> {
                 return Ok(());
             };
             let coerced: Result<(), Failure> = match kind {
-                Kind::Text | Kind::Pattern | Kind::Glob => coerce::text(value.lend()).map(drop),
+                Kind::Text | Kind::Pattern | Kind::Glob => coerce::text(value.borrowed()).map(drop),
                 Kind::Int => coerce::int(value).map(drop),
                 Kind::IntLike => coerce::int_like(value).map(drop),
                 Kind::DoubleLike => coerce::double_like(value).map(drop),
                 Kind::BoolLike => coerce::boolean_like(value).map(drop),
-                Kind::BytesLike => coerce::bytes_like(value.lend()).map(drop),
-                Kind::Time => coerce::time(value.lend()).map(drop),
+                Kind::BytesLike => coerce::bytes_like(value.borrowed()).map(drop),
+                Kind::Time => coerce::time(value.borrowed()).map(drop),
                 Kind::Duration => coerce::duration(value).map(drop),
-                Kind::Map => coerce::map(value.lend()).map(drop),
-                Kind::List => coerce::list(value.lend()).map(drop),
+                Kind::Map => coerce::map(value.borrowed()).map(drop),
+                Kind::List => coerce::list(value.borrowed()).map(drop),
                 _ => Ok(()),
             };
             coerced.map_err(|failure| Error::new(at, failure.to_string()))

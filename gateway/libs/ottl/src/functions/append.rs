@@ -1,7 +1,7 @@
 //! List editors.
 
 use super::editors::{inputs, target};
-use super::{Argument, Function, Kind, editor, may, need};
+use super::{Argument, Function, Kind, editor, optional, required};
 use crate::context::Context;
 use crate::eval::Scope;
 use crate::{Failure, Value, coerce};
@@ -10,9 +10,9 @@ pub(super) const TABLE: &[Function] = &[
     editor(
         "append",
         &[
-            need("target", Kind::Path),
-            may("value", Kind::Any),
-            may("values", Kind::Anys),
+            required("target", Kind::Path),
+            optional("value", Kind::Any),
+            optional("values", Kind::Anys),
         ],
         append,
     )
@@ -26,9 +26,9 @@ pub(super) const TABLE: &[Function] = &[
     editor(
         "delete_index",
         &[
-            need("target", Kind::Path),
-            need("start_index", Kind::Int),
-            may("end_index", Kind::Int),
+            required("target", Kind::Path),
+            required("start_index", Kind::Int),
+            optional("end_index", Kind::Int),
         ],
         delete_index,
     ),

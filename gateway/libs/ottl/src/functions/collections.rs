@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use super::{Function, Inputs, Kind, converter, may, need, written_text};
+use super::{Function, Inputs, Kind, converter, literal_text, optional, required};
 use crate::tree::Comparison;
 use crate::value::{Map, MapBuilder, compare};
 use crate::{Failure, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[
-    converter("Keys", &[need("target", Kind::Map)], |inputs| {
+    converter("Keys", &[required("target", Kind::Map)], |inputs| {
         let Map(entries) = inputs.map(0)?;
         Ok(Value::List(
             entries
@@ -18,7 +18,7 @@ pub(super) const TABLE: &[Function] = &[
                 .collect(),
         ))
     }),
-    converter("Values", &[need("target", Kind::Map)], |inputs| {
+    converter("Values", &[required("target", Kind::Map)], |inputs| {
         let Map(entries) = inputs.map(0)?;
         Ok(Value::List(
             entries.into_iter().map(|(_, value)| value).collect(),
@@ -26,7 +26,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "ContainsValue",
-        &[need("target", Kind::List), need("item", Kind::Any)],
+        &[required("target", Kind::List), required("item", Kind::Any)],
         |inputs| {
             let (values, item) = (inputs.list(0)?, inputs.any(1)?);
             Ok(position(&values, &item).is_some().into())
@@ -34,7 +34,7 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "Index",
-        &[need("target", Kind::Any), need("value", Kind::Any)],
+        &[required("target", Kind::Any), required("value", Kind::Any)],
         |inputs| {
             let found = match (inputs.any(0)?, inputs.any(1)?) {
                 (Value::Text(text), Value::Text(part)) => text.find(&*part),
@@ -51,15 +51,18 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "SliceToMap",
         &[
-            need("target", Kind::List),
-            may("key_path", Kind::WrittenTexts),
-            may("value_path", Kind::WrittenTexts),
+            required("target", Kind::List),
+            optional("key_path", Kind::WrittenTexts),
+            optional("value_path", Kind::WrittenTexts),
         ],
         slice_to_map,
     ),
     converter(
         "Sort",
-        &[need("target", Kind::Any), may("order", Kind::WrittenText)],
+        &[
+            required("target", Kind::Any),
+            optional("order", Kind::WrittenText),
+        ],
         |inputs| {
             let values = match inputs.any(0)? {
                 Value::List(values) => values,
@@ -76,7 +79,7 @@ pub(super) const TABLE: &[Function] = &[
             )))
         },
     )
-    .checked(|arguments, _| match written_text(arguments, 1) {
+    .checked(|arguments, _| match literal_text(arguments, 1) {
         None | Some("asc" | "desc") => Ok(()),
         Some(order) => Err(format!(
             "invalid arguments: {order}. Order should be either \"asc\" or \"desc\""

@@ -10,7 +10,7 @@ use sha2::{Sha256, Sha512};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::text::TARGET;
-use super::{Function, Inputs, Kind, converter, may, need};
+use super::{Function, Inputs, Kind, converter, optional, required};
 use crate::path::hex;
 use crate::{Failure, Value};
 
@@ -44,7 +44,10 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "Base64Encode",
-        &[need("target", Kind::Text), may("variant", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            optional("variant", Kind::Text),
+        ],
         |inputs| {
             let text = inputs.text(0)?;
             let variant = inputs.text_or(1, "base64")?;
@@ -58,7 +61,10 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "Decode",
-        &[need("target", Kind::Any), need("encoding", Kind::Text)],
+        &[
+            required("target", Kind::Any),
+            required("encoding", Kind::Text),
+        ],
         |inputs| {
             let encoding = inputs.text(1)?;
             let text = match inputs.any(0)? {
@@ -73,7 +79,7 @@ pub(super) const TABLE: &[Function] = &[
             Ok(text.into())
         },
     )
-    .checked(|arguments, _| match super::written_text(arguments, 1) {
+    .checked(|arguments, _| match super::literal_text(arguments, 1) {
         Some(encoding) if base64(encoding).is_none() && charset(encoding).is_none() => {
             Err(format!("unsupported encoding '{encoding}'"))
         }

@@ -5,7 +5,9 @@ use std::collections::HashSet;
 
 use regex::Regex;
 
-use super::{Argument, Function, Inputs, Kind, editor, may, need, ready, written, written_text};
+use super::{
+    Argument, Function, Inputs, Kind, editor, literal_text, optional, ready, required, written,
+};
 use crate::context::Context;
 use crate::eval::{Expr, Scope};
 use crate::path::Path;
@@ -13,10 +15,10 @@ use crate::record::Entry;
 use crate::value::Map;
 use crate::{Failure, Value};
 
-const TARGET: super::Parameter = need("target", Kind::Path);
+const TARGET: super::Parameter = required("target", Kind::Path);
 
 pub(super) const TABLE: &[Function] = &[
-    editor("set", &[TARGET, need("value", Kind::Any)], set).checked(|arguments, _| {
+    editor("set", &[TARGET, required("value", Kind::Any)], set).checked(|arguments, _| {
         if let (Some(key), Some(value)) = (target_key(arguments), written(arguments, 1))
             && !matches!(value, Value::Nil)
             && let Ok(value) = value.encoded()
@@ -25,9 +27,9 @@ pub(super) const TABLE: &[Function] = &[
         }
         Ok(())
     }),
-    editor("delete_key", &[TARGET, need("key", Kind::Text)], |arguments, context| {
+    editor("delete_key", &[TARGET, required("key", Kind::Text)], |arguments, context| {
         let target = target(arguments)?;
-        match written_text(arguments, 1) {
+        match literal_text(arguments, 1) {
             Some(key) => target.remove(context, key),
             None => {
                 let key = inputs(arguments, context).text(1)?.into_owned();
@@ -35,7 +37,7 @@ pub(super) const TABLE: &[Function] = &[
             }
         }
     }),
-    editor("keep_keys", &[TARGET, need("keys", Kind::Texts)], |arguments, context| {
+    editor("keep_keys", &[TARGET, required("keys", Kind::Texts)], |arguments, context| {
         let target = target(arguments)?;
         if let Some(keys) = ready::<HashSet<String>>(arguments, 1) {
             return target.retain(context, |key| keys.contains(key));
@@ -69,8 +71,8 @@ pub(super) const TABLE: &[Function] = &[
         "limit",
         &[
             TARGET,
-            need("limit", Kind::WrittenInt),
-            need("priority_keys", Kind::WrittenTexts),
+            required("limit", Kind::WrittenInt),
+            required("priority_keys", Kind::WrittenTexts),
         ],
         limit,
     )
@@ -94,10 +96,10 @@ pub(super) const TABLE: &[Function] = &[
     }),
     editor(
         "merge_maps",
-        &[TARGET, need("source", Kind::Map), need("strategy", Kind::WrittenText)],
+        &[TARGET, required("source", Kind::Map), required("strategy", Kind::WrittenText)],
         merge_maps,
     )
-    .checked(|arguments, _| match written_text(arguments, 2) {
+    .checked(|arguments, _| match literal_text(arguments, 2) {
         Some("insert" | "update" | "upsert") | None => Ok(()),
         Some(other) => Err(format!(
             "invalid value for strategy, {other}, must be 'insert', 'update' or 'upsert'"
@@ -113,14 +115,14 @@ pub(super) const TABLE: &[Function] = &[
         "truncate_all",
         &[
             TARGET,
-            need("limit", Kind::WrittenInt),
-            may("utf8_safe", Kind::WrittenBool),
-            may("truncation_marker", Kind::WrittenText),
+            required("limit", Kind::WrittenInt),
+            optional("utf8_safe", Kind::WrittenBool),
+            optional("truncation_marker", Kind::WrittenText),
         ],
         truncate_all,
     )
     .checked(|arguments, _| {
-        let marker = written_text(arguments, 3).unwrap_or_default().len() as i64;
+        let marker = literal_text(arguments, 3).unwrap_or_default().len() as i64;
         match written(arguments, 1) {
             Some(Value::Int(limit)) if *limit < 0 => Err(format!(
                 "invalid limit for truncate_all function, {limit} cannot be negative"
@@ -133,7 +135,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
 ];
 
-const MATCHING: &[super::Parameter] = &[TARGET, need("pattern", Kind::Pattern)];
+const MATCHING: &[super::Parameter] = &[TARGET, required("pattern", Kind::Pattern)];
 
 pub(super) fn inputs<'v>(arguments: &'v [Argument], context: &'v Context<'_>) -> Inputs<'v> {
     Inputs::new(arguments, Scope::of(context))

@@ -3,17 +3,17 @@
 use std::collections::HashMap;
 
 use super::editors::{inputs, target};
-use super::{Function, Kind, editor, may, need, written};
+use super::{Function, Kind, editor, optional, required, written};
 use crate::Value;
 use crate::value::{Map, MapBuilder};
 
 pub(super) const TABLE: &[Function] = &[editor(
     "flatten",
     &[
-        need("target", Kind::Path),
-        may("prefix", Kind::WrittenText),
-        may("depth", Kind::WrittenInt),
-        may("resolve_conflicts", Kind::WrittenBool),
+        required("target", Kind::Path),
+        optional("prefix", Kind::WrittenText),
+        optional("depth", Kind::WrittenInt),
+        optional("resolve_conflicts", Kind::WrittenBool),
     ],
     |arguments, context| {
         let target = target(arguments)?;

@@ -1,12 +1,15 @@
 //! `Format`, with the verbs of Go's `fmt.Sprintf`.
 
-use super::{Function, Kind, converter, need};
+use super::{Function, Kind, converter, required};
 use crate::Value;
 use crate::path::hex;
 
 pub(super) const TABLE: &[Function] = &[converter(
     "Format",
-    &[need("format", Kind::WrittenText), need("vals", Kind::Anys)],
+    &[
+        required("format", Kind::WrittenText),
+        required("vals", Kind::Anys),
+    ],
     |inputs| {
         let values = inputs.parts(1).iter().map(|value| value.get(inputs.scope));
         let values: Vec<Value<'_>> = values.collect::<Result<_, _>>()?;

@@ -8,17 +8,17 @@ use std::collections::HashMap;
 use regex::Regex;
 
 use super::text::NO_GROUP;
-use super::{Argument, Compile, Function, Inputs, Kind, converter, may, need};
+use super::{Argument, Compile, Function, Inputs, Kind, converter, optional, required};
 use crate::value::Map;
 use crate::{Failure, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[converter(
     "ExtractGrokPatterns",
     &[
-        need("target", Kind::Text),
-        need("pattern", Kind::Text),
-        may("named_captures_only", Kind::WrittenBool),
-        may("pattern_definitions", Kind::WrittenTexts),
+        required("target", Kind::Text),
+        required("pattern", Kind::Text),
+        optional("named_captures_only", Kind::WrittenBool),
+        optional("pattern_definitions", Kind::WrittenTexts),
     ],
     extract,
 )

@@ -1,10 +1,10 @@
 //! Type tests and type conversions.
 
-use super::{Function, Inputs, Kind, converter, need};
+use super::{Function, Inputs, Kind, converter, required};
 use crate::value::{Id, Map};
 use crate::{Failure, Value};
 
-const ANY: &[super::Parameter] = &[need("target", Kind::Any)];
+const ANY: &[super::Parameter] = &[required("target", Kind::Any)];
 
 pub(super) const TABLE: &[Function] = &[
     converter("IsString", ANY, |inputs| {
@@ -32,7 +32,7 @@ pub(super) const TABLE: &[Function] = &[
         |inputs| Ok(is_empty(&inputs.any(0)?).into()),
     ),
     converter("Len", ANY, length),
-    converter("Coalesce", &[need("values", Kind::Anys)], coalesce).checked(|arguments, _| {
+    converter("Coalesce", &[required("values", Kind::Anys)], coalesce).checked(|arguments, _| {
         match arguments.first() {
             Some(super::Argument::List(values)) if values.is_empty() => {
                 Err("Coalesce requires at least one argument".to_owned())
@@ -40,16 +40,18 @@ pub(super) const TABLE: &[Function] = &[
             _ => Ok(()),
         }
     }),
-    converter("String", &[need("target", Kind::TextLike)], |inputs| {
+    converter("String", &[required("target", Kind::TextLike)], |inputs| {
         Ok(inputs.text_like(0)?.into())
     }),
-    converter("Int", &[need("target", Kind::IntLike)], |inputs| {
+    converter("Int", &[required("target", Kind::IntLike)], |inputs| {
         Ok(crate::coerce::int_like(&inputs.any(0)?)?.into())
     }),
-    converter("Double", &[need("target", Kind::DoubleLike)], |inputs| {
-        Ok(inputs.double_like(0)?.into())
-    }),
-    converter("Bool", &[need("target", Kind::BoolLike)], |inputs| {
+    converter(
+        "Double",
+        &[required("target", Kind::DoubleLike)],
+        |inputs| Ok(inputs.double_like(0)?.into()),
+    ),
+    converter("Bool", &[required("target", Kind::BoolLike)], |inputs| {
         Ok(crate::coerce::boolean_like(&inputs.any(0)?)?.into())
     }),
     converter("TraceID", BYTES, |inputs| {
@@ -63,7 +65,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
 ];
 
-pub(super) const BYTES: &[super::Parameter] = &[need("target", Kind::BytesLike)];
+pub(super) const BYTES: &[super::Parameter] = &[required("target", Kind::BytesLike)];
 
 /// Whether the value is the zero value of its type.
 fn is_empty(value: &Value<'_>) -> bool {

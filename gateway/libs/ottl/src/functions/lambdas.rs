@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::{Function, Inputs, Kind, converter, may, need};
+use super::{Function, Inputs, Kind, converter, optional, required};
 use crate::value::{Map, MapBuilder};
 use crate::{Failure, Value, coerce};
 
 const PREDICATE: &[super::Parameter] = &[
-    need("source", Kind::Any),
-    need("predicate", Kind::Lambda(2)),
+    required("source", Kind::Any),
+    required("predicate", Kind::Lambda(2)),
 ];
 
 pub(super) const TABLE: &[Function] = &[
@@ -41,9 +41,9 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Find",
         &[
-            need("source", Kind::Any),
-            need("predicate", Kind::Lambda(2)),
-            may("mapper", Kind::Lambda(2)),
+            required("source", Kind::Any),
+            required("predicate", Kind::Lambda(2)),
+            optional("mapper", Kind::Lambda(2)),
         ],
         |inputs| {
             for (key, value) in parts(inputs)?.0 {
@@ -59,7 +59,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "MapEach",
-        &[need("source", Kind::Any), need("mapper", Kind::Lambda(2))],
+        &[
+            required("source", Kind::Any),
+            required("mapper", Kind::Lambda(2)),
+        ],
         |inputs| {
             let (parts, is_map) = parts(inputs)?;
             let mapped = parts.into_iter().map(|(key, value)| {
@@ -74,8 +77,8 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "MapKeys",
         &[
-            need("source", Kind::Map),
-            need("key_mapper", Kind::Lambda(2)),
+            required("source", Kind::Map),
+            required("key_mapper", Kind::Lambda(2)),
         ],
         |inputs| {
             let mut result = MapBuilder::default();
@@ -91,9 +94,9 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Reduce",
         &[
-            need("source", Kind::Any),
-            need("seed", Kind::Any),
-            need("accumulator", Kind::Lambda(3)),
+            required("source", Kind::Any),
+            required("seed", Kind::Any),
+            required("accumulator", Kind::Lambda(3)),
         ],
         |inputs| {
             let mut result = inputs.any(1)?;
@@ -108,9 +111,9 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "When",
         &[
-            need("condition", Kind::Lambda(0)),
-            need("true_value", Kind::Any),
-            need("false_value", Kind::Any),
+            required("condition", Kind::Lambda(0)),
+            required("true_value", Kind::Any),
+            required("false_value", Kind::Any),
         ],
         |inputs| match inputs.lambda(0)?.test(inputs.scope, &[])? {
             true => inputs.any(1),
@@ -152,7 +155,7 @@ fn parts(inputs: Inputs<'_>) -> Result<(Parts<'_>, bool), Failure> {
 fn test(inputs: Inputs<'_>, key: &Value<'_>, value: &Value<'_>) -> Result<bool, Failure> {
     inputs
         .lambda(1)?
-        .test(inputs.scope, &[key.lend(), value.lend()])
+        .test(inputs.scope, &[key.borrowed(), value.borrowed()])
 }
 
 fn gather(parts: Parts<'_>, is_map: bool) -> Result<Value<'_>, Failure> {

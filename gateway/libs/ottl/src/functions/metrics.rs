@@ -10,7 +10,7 @@ use protos::otlp::common::v1::any_value::Value as Any;
 use protos::otlp::common::v1::{AnyValue, KeyValue};
 use protos::otlp::metrics::v1::{Metric, metric::Data};
 
-use super::{Function, Kind, converter, need};
+use super::{Function, Kind, converter, required};
 use crate::Failure;
 use crate::context::Context;
 
@@ -29,7 +29,7 @@ pub(super) const DATA_POINT: &[&[Function]] = &[convert::DATA_POINT, buckets::DA
 pub(super) const CONDITIONS: &[Function] = &[
     converter(
         "HasAttrKeyOnDatapoint",
-        &[need("key", Kind::WrittenText)],
+        &[required("key", Kind::WrittenText)],
         |inputs| {
             let key = inputs.text(0)?;
             let metric = inputs.scope.context.metric()?;
@@ -40,8 +40,8 @@ pub(super) const CONDITIONS: &[Function] = &[
     converter(
         "HasAttrOnDatapoint",
         &[
-            need("key", Kind::WrittenText),
-            need("expected_val", Kind::WrittenText),
+            required("key", Kind::WrittenText),
+            required("expected_val", Kind::WrittenText),
         ],
         |inputs| {
             let (key, expected) = (inputs.text(0)?, inputs.text(1)?);
@@ -157,7 +157,7 @@ fn temporality(name: &str) -> Option<i32> {
 }
 
 const CHECK_TEMPORALITY: super::Check = |arguments, _| {
-    let name = super::written_text(arguments, 0).unwrap_or_default();
+    let name = super::literal_text(arguments, 0).unwrap_or_default();
     match temporality(name) {
         Some(_) => Ok(()),
         None => Err(format!("unknown aggregation temporality: {name}")),

@@ -5,13 +5,16 @@ use std::net::IpAddr;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use sha1::{Digest, Sha1};
 
-use super::{Argument, Function, Inputs, Kind, converter, may, need};
+use super::{Argument, Function, Inputs, Kind, converter, optional, required};
 use crate::{Failure, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
         "IsInCIDR",
-        &[need("target", Kind::Text), need("networks", Kind::Texts)],
+        &[
+            required("target", Kind::Text),
+            required("networks", Kind::Texts),
+        ],
         |inputs| {
             let Some(address) = address(&inputs.text(0)?) else {
                 return Ok(false.into());
@@ -47,12 +50,12 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "CommunityID",
         &[
-            need("source_ip", Kind::Text),
-            need("source_port", Kind::Int),
-            need("destination_ip", Kind::Text),
-            need("destination_port", Kind::Int),
-            may("protocol", Kind::Text),
-            may("seed", Kind::Int),
+            required("source_ip", Kind::Text),
+            required("source_port", Kind::Int),
+            required("destination_ip", Kind::Text),
+            required("destination_port", Kind::Int),
+            optional("protocol", Kind::Text),
+            optional("seed", Kind::Int),
         ],
         community_id,
     ),

@@ -1,12 +1,12 @@
 //! Numeric functions and number parsing.
 
-use super::{Function, Inputs, Kind, converter, need};
+use super::{Function, Inputs, Kind, converter, required};
 use crate::{Failure, Value};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
         "Log",
-        &[need("target", Kind::DoubleLike)],
+        &[required("target", Kind::DoubleLike)],
         |inputs| match inputs.double_like(0)? {
             Some(number) if number > 0.0 => Ok(number.ln().into()),
             Some(number) => Err(Failure::new(format!(
@@ -15,14 +15,18 @@ pub(super) const TABLE: &[Function] = &[
             None => Err(Failure::new("invalid input: <nil>")),
         },
     ),
-    converter("IsValidLuhn", &[need("target", Kind::TextLike)], |inputs| {
-        let text = inputs.text_like(0)?;
-        let text = text.ok_or_else(|| Failure::new("invalid input: <nil>"))?;
-        is_luhn(&text).map(Value::Bool)
-    }),
+    converter(
+        "IsValidLuhn",
+        &[required("target", Kind::TextLike)],
+        |inputs| {
+            let text = inputs.text_like(0)?;
+            let text = text.ok_or_else(|| Failure::new("invalid input: <nil>"))?;
+            is_luhn(&text).map(Value::Bool)
+        },
+    ),
     converter(
         "ParseInt",
-        &[need("target", Kind::Text), need("base", Kind::Int)],
+        &[required("target", Kind::Text), required("base", Kind::Int)],
         parse_int,
     ),
 ];

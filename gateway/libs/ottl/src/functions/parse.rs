@@ -8,17 +8,17 @@ mod user_agent;
 pub use csv::split as csv_fields;
 use serde_json::Value as Json;
 
-use super::{Function, Inputs, Kind, converter, may, need, written_text};
+use super::{Function, Inputs, Kind, converter, literal_text, optional, required};
 use crate::value::{Map, MapBuilder};
 use crate::{Failure, Value};
 
 const DELIMITERS: [super::Parameter; 2] = [
-    may("delimiter", Kind::WrittenText),
-    may("pair_delimiter", Kind::WrittenText),
+    optional("delimiter", Kind::WrittenText),
+    optional("pair_delimiter", Kind::WrittenText),
 ];
 
 pub(super) const TABLE: &[Function] = &[
-    converter("ParseJSON", &[need("target", Kind::Text)], |inputs| {
+    converter("ParseJSON", &[required("target", Kind::Text)], |inputs| {
         let parsed =
             serde_json::from_str(&protos::lenient::replace_lone_surrogates(&inputs.text(0)?));
         match parsed.map_err(|error| Failure::new(format!("invalid JSON: {error}")))? {
@@ -39,42 +39,45 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "ParseCSV",
         &[
-            need("target", Kind::Text),
-            need("header", Kind::Text),
-            may("delimiter", Kind::WrittenText),
-            may("header_delimiter", Kind::WrittenText),
-            may("mode", Kind::WrittenText),
+            required("target", Kind::Text),
+            required("header", Kind::Text),
+            optional("delimiter", Kind::WrittenText),
+            optional("header_delimiter", Kind::WrittenText),
+            optional("mode", Kind::WrittenText),
         ],
         csv::parse,
     )
     .checked(csv::CHECK),
     converter(
         "ParseKeyValue",
-        &[need("target", Kind::Text), DELIMITERS[0], DELIMITERS[1]],
+        &[required("target", Kind::Text), DELIMITERS[0], DELIMITERS[1]],
         parse_key_value,
     )
     .checked(CHECK_DELIMITERS),
     converter(
         "ToKeyValueString",
         &[
-            need("target", Kind::Map),
+            required("target", Kind::Map),
             DELIMITERS[0],
             DELIMITERS[1],
-            may("sort_output", Kind::WrittenBool),
+            optional("sort_output", Kind::WrittenBool),
         ],
         to_key_value,
     )
     .checked(CHECK_DELIMITERS),
     converter(
         "ParseSeverity",
-        &[need("target", Kind::Any), need("mapping", Kind::Map)],
+        &[
+            required("target", Kind::Any),
+            required("mapping", Kind::Map),
+        ],
         severity::parse,
     )
     .checked(severity::CHECK),
-    converter("URL", &[need("uri", Kind::Text)], url::parse),
+    converter("URL", &[required("uri", Kind::Text)], url::parse),
     converter(
         "UserAgent",
-        &[need("user_agent", Kind::Text)],
+        &[required("user_agent", Kind::Text)],
         user_agent::parse,
     ),
 ];
@@ -98,8 +101,8 @@ fn from_json(json: Json) -> Value<'static> {
 }
 
 const CHECK_DELIMITERS: super::Check = |arguments, _| {
-    let delimiter = written_text(arguments, 1).unwrap_or("=");
-    let pair = written_text(arguments, 2).unwrap_or(" ");
+    let delimiter = literal_text(arguments, 1).unwrap_or("=");
+    let pair = literal_text(arguments, 2).unwrap_or(" ");
     match (delimiter, pair) {
         ("", _) => Err("delimiter cannot be set to an empty string".to_owned()),
         (_, "") => Err("pair delimiter cannot be set to an empty string".to_owned()),

@@ -5,22 +5,24 @@ use std::borrow::Cow;
 use regex::Regex;
 
 use super::editors::{inputs, target};
-use super::{Argument, Check, Function, Inputs, Kind, Parameter, editor, may, need, written_text};
+use super::{
+    Argument, Check, Function, Inputs, Kind, Parameter, editor, literal_text, optional, required,
+};
 use crate::context::Context;
 use crate::value::MapBuilder;
 use crate::{Failure, Value};
 
-const TARGET: Parameter = need("target", Kind::Path);
-const REPLACEMENT: Parameter = need("replacement", Kind::Text);
-const FUNCTION: Parameter = may("function", Kind::Function);
-const FORMAT: Parameter = may("replacement_format", Kind::Text);
+const TARGET: Parameter = required("target", Kind::Path);
+const REPLACEMENT: Parameter = required("replacement", Kind::Text);
+const FUNCTION: Parameter = optional("function", Kind::Function);
+const FORMAT: Parameter = optional("replacement_format", Kind::Text);
 
 pub(super) const TABLE: &[Function] = &[
     editor(
         "replace_pattern",
         &[
             TARGET,
-            need("regex_pattern", Kind::Pattern),
+            required("regex_pattern", Kind::Pattern),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -31,8 +33,8 @@ pub(super) const TABLE: &[Function] = &[
         "replace_all_patterns",
         &[
             TARGET,
-            need("mode", Kind::WrittenText),
-            need("regex_pattern", Kind::Pattern),
+            required("mode", Kind::WrittenText),
+            required("regex_pattern", Kind::Pattern),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -44,7 +46,7 @@ pub(super) const TABLE: &[Function] = &[
         "replace_match",
         &[
             TARGET,
-            need("pattern", Kind::Glob),
+            required("pattern", Kind::Glob),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -65,7 +67,7 @@ pub(super) const TABLE: &[Function] = &[
         "replace_all_matches",
         &[
             TARGET,
-            need("pattern", Kind::Glob),
+            required("pattern", Kind::Glob),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -85,7 +87,7 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-const IS_MODE: Check = |arguments, _| match written_text(arguments, 1) {
+const IS_MODE: Check = |arguments, _| match literal_text(arguments, 1) {
     Some("key" | "value") | None => Ok(()),
     Some(mode) => Err(format!(
         "invalid mode {mode}, must be either 'key' or 'value'"

@@ -5,7 +5,7 @@ mod clf;
 mod elf;
 mod leef;
 
-use super::{Function, Kind, converter, may, need, written_text};
+use super::{Function, Kind, converter, literal_text, optional, required};
 use crate::Failure;
 
 pub(super) const TABLE: &[Function] = &[
@@ -15,14 +15,17 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "ParseCLF",
-        &[need("target", Kind::Text), may("format", Kind::WrittenText)],
+        &[
+            required("target", Kind::Text),
+            optional("format", Kind::WrittenText),
+        ],
         |inputs| {
             let text = inputs.text(0)?;
             let is_combined = &*inputs.text_or(1, "clf")? == "combined";
             clf::parse(&text, is_combined).map_err(Failure::new)
         },
     )
-    .checked(|arguments, _| match written_text(arguments, 1) {
+    .checked(|arguments, _| match literal_text(arguments, 1) {
         None | Some("clf" | "combined") => Ok(()),
         Some(format) => Err(format!(
             "invalid format {format:?}: must be \"clf\" or \"combined\""

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::editors::inputs;
-use super::{Function, Kind, converter, editor, may, need, written_text};
+use super::{Function, Kind, converter, editor, literal_text, optional, required};
 use crate::Value;
 use crate::context::Frame;
 use crate::measure::adjusted_count;
@@ -22,8 +22,8 @@ pub(super) const COUNTS: &[Function] = &[converter("AdjustedCount", &[], |inputs
 pub(super) const EDITORS: &[Function] = &[editor(
     "set_semconv_span_name",
     &[
-        need("semconv_version", Kind::WrittenText),
-        may("original_span_name_attribute", Kind::WrittenText),
+        required("semconv_version", Kind::WrittenText),
+        optional("original_span_name_attribute", Kind::WrittenText),
     ],
     |arguments, context| {
         let kept = match inputs(arguments, context) {
@@ -45,7 +45,7 @@ pub(super) const EDITORS: &[Function] = &[editor(
     },
 )
 .checked(|arguments, _| {
-    let version = written_text(arguments, 0).unwrap_or_default();
+    let version = literal_text(arguments, 0).unwrap_or_default();
     let numbers = version
         .trim_start_matches('v')
         .split('.')
@@ -60,7 +60,7 @@ pub(super) const EDITORS: &[Function] = &[editor(
         }
         Err(_) => return Err(format!("failed to parse semconv version {version:?}")),
     }
-    match written_text(arguments, 1) {
+    match literal_text(arguments, 1) {
         Some("") => Err("originalSpanNameAttribute cannot be an empty string".to_owned()),
         _ => Ok(()),
     }

@@ -195,7 +195,7 @@ fn met(text: &str) -> String {
     let context = context(&client, &record);
     match TARGET.condition(text) {
         Err(error) => format!("PARSE {}", error.message),
-        Ok(condition) => match condition.is_met(Scope::of(&context)) {
+        Ok(condition) => match condition.is_true(Scope::of(&context)) {
             Ok(value) => value.to_string(),
             Err(error) => format!("ERROR {error}"),
         },

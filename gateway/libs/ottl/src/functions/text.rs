@@ -2,33 +2,36 @@
 
 use std::borrow::Cow;
 
-use super::{Function, Inputs, Kind, converter, may, need};
+use super::{Function, Inputs, Kind, converter, optional, required};
 use crate::value::Map;
 use crate::{Failure, Value};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
         "Concat",
-        &[need("vals", Kind::TextLikes), need("delimiter", Kind::Text)],
+        &[
+            required("vals", Kind::TextLikes),
+            required("delimiter", Kind::Text),
+        ],
         concat,
     ),
     converter(
         "ConvertCase",
         &[
-            need("target", Kind::Text),
-            need("to_case", Kind::WrittenText),
+            required("target", Kind::Text),
+            required("to_case", Kind::WrittenText),
         ],
         |inputs| {
             let text = inputs.text(0)?;
             Ok(match &*inputs.text(1)? {
-                "lower" => letters(&text, char::to_lowercase).into(),
-                "upper" => letters(&text, char::to_uppercase).into(),
+                "lower" => characters(&text, char::to_lowercase).into(),
+                "upper" => characters(&text, char::to_uppercase).into(),
                 "snake" => snake(&text).into(),
                 _ => camel(&text).into(),
             })
         },
     )
-    .checked(|arguments, _| match super::written_text(arguments, 1) {
+    .checked(|arguments, _| match super::literal_text(arguments, 1) {
         Some("lower" | "upper" | "snake" | "camel") => Ok(()),
         Some(other) => Err(format!(
             "invalid case: {other}, allowed cases are: lower, upper, snake, camel"
@@ -36,10 +39,10 @@ pub(super) const TABLE: &[Function] = &[
         None => Ok(()),
     }),
     converter("ToLowerCase", TARGET, |inputs| {
-        Ok(letters(&inputs.text(0)?, char::to_lowercase).into())
+        Ok(characters(&inputs.text(0)?, char::to_lowercase).into())
     }),
     converter("ToUpperCase", TARGET, |inputs| {
-        Ok(letters(&inputs.text(0)?, char::to_uppercase).into())
+        Ok(characters(&inputs.text(0)?, char::to_uppercase).into())
     }),
     converter("ToSnakeCase", TARGET, |inputs| {
         Ok(snake(&inputs.text(0)?).into())
@@ -49,19 +52,25 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "HasPrefix",
-        &[need("target", Kind::Text), need("prefix", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("prefix", Kind::Text),
+        ],
         |inputs| Ok(inputs.text(0)?.starts_with(&*inputs.text(1)?).into()),
     ),
     converter(
         "HasSuffix",
-        &[need("target", Kind::Text), need("suffix", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("suffix", Kind::Text),
+        ],
         |inputs| Ok(inputs.text(0)?.ends_with(&*inputs.text(1)?).into()),
     ),
     converter(
         "IsMatch",
         &[
-            need("target", Kind::TextLike),
-            need("pattern", Kind::Pattern),
+            required("target", Kind::TextLike),
+            required("pattern", Kind::Pattern),
         ],
         |inputs| {
             let pattern = inputs.pattern(1)?;
@@ -71,7 +80,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "ExtractPatterns",
-        &[need("target", Kind::Text), need("pattern", Kind::Pattern)],
+        &[
+            required("target", Kind::Text),
+            required("pattern", Kind::Pattern),
+        ],
         extract_patterns,
     )
     .checked(|arguments, _| match arguments.get(1) {
@@ -84,24 +96,27 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "Split",
-        &[need("target", Kind::Text), need("delimiter", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("delimiter", Kind::Text),
+        ],
         split,
     ),
     converter(
         "Substring",
         &[
-            need("target", Kind::Text),
-            need("start", Kind::Int),
-            need("length", Kind::Int),
-            may("utf8_safe", Kind::WrittenBool),
+            required("target", Kind::Text),
+            required("start", Kind::Int),
+            required("length", Kind::Int),
+            optional("utf8_safe", Kind::WrittenBool),
         ],
         substring,
     ),
     converter(
         "Trim",
         &[
-            need("target", Kind::Text),
-            may("replacement", Kind::WrittenText),
+            required("target", Kind::Text),
+            optional("replacement", Kind::WrittenText),
         ],
         |inputs| {
             let cut = inputs.text_or(1, " ")?;
@@ -116,7 +131,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "TrimPrefix",
-        &[need("target", Kind::Text), need("prefix", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("prefix", Kind::Text),
+        ],
         |inputs| {
             let (text, prefix) = (inputs.text(0)?, inputs.text(1)?);
             let text = text.strip_prefix(&*prefix).unwrap_or(&text);
@@ -125,7 +143,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "TrimSuffix",
-        &[need("target", Kind::Text), need("suffix", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("suffix", Kind::Text),
+        ],
         |inputs| {
             let (text, suffix) = (inputs.text(0)?, inputs.text(1)?);
             let text = text.strip_suffix(&*suffix).unwrap_or(&text);
@@ -134,7 +155,7 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-pub(super) const TARGET: &[super::Parameter] = &[need("target", Kind::Text)];
+pub(super) const TARGET: &[super::Parameter] = &[required("target", Kind::Text)];
 
 pub(super) const NO_GROUP: &str =
     "at least 1 named capture group must be supplied in the given regex";
@@ -215,7 +236,7 @@ fn substring(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
 }
 
 /// Converts the case of each character that maps to a single character.
-fn letters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) -> String {
+fn characters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) -> String {
     let converted = text.chars().map(|letter| {
         let mut converted = convert(letter);
         match (converted.next(), converted.next()) {

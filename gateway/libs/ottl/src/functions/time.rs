@@ -2,14 +2,14 @@
 
 use jiff::tz::TimeZone;
 
-use super::{Argument, Function, Inputs, Kind, converter, may, need, written_text};
+use super::{Argument, Function, Inputs, Kind, converter, literal_text, optional, required};
 use crate::clock;
 use crate::strftime::{self, Format, Locale};
 use crate::value::Time;
 use crate::{Failure, Value};
 
-const TIME: &[super::Parameter] = &[need("time", Kind::Time)];
-const DURATION: &[super::Parameter] = &[need("duration", Kind::Duration)];
+const TIME: &[super::Parameter] = &[required("time", Kind::Time)];
+const DURATION: &[super::Parameter] = &[required("duration", Kind::Duration)];
 
 pub(super) const TABLE: &[Function] = &[
     converter("Now", &[], |_| {
@@ -21,10 +21,10 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Time",
         &[
-            need("time", Kind::Text),
-            need("format", Kind::WrittenText),
-            may("location", Kind::WrittenText),
-            may("locale", Kind::WrittenText),
+            required("time", Kind::Text),
+            required("format", Kind::WrittenText),
+            optional("location", Kind::WrittenText),
+            optional("locale", Kind::WrittenText),
         ],
         |inputs| {
             let text = inputs.text(0)?;
@@ -47,7 +47,10 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "FormatTime",
-        &[need("time", Kind::Time), need("format", Kind::WrittenText)],
+        &[
+            required("time", Kind::Time),
+            required("format", Kind::WrittenText),
+        ],
         |inputs| {
             let format: &Format = inputs.ready(1)?;
             Ok(format.write(&inputs.time(0)?).into())
@@ -57,7 +60,7 @@ pub(super) const TABLE: &[Function] = &[
         arguments[1] = Argument::ready(format(arguments)?);
         Ok(())
     }),
-    converter("Duration", &[need("duration", Kind::Text)], |inputs| {
+    converter("Duration", &[required("duration", Kind::Text)], |inputs| {
         if let Ok(duration) = inputs.ready(0) {
             return Ok(Value::Duration(*duration));
         }
@@ -68,14 +71,17 @@ pub(super) const TABLE: &[Function] = &[
     })
     .checked(|arguments, _| {
         // As in the Collector, an invalid literal fails at run time.
-        if let Some(duration) = written_text(arguments, 0).and_then(parse_duration) {
+        if let Some(duration) = literal_text(arguments, 0).and_then(parse_duration) {
             arguments[0] = Argument::ready(duration);
         }
         Ok(())
     }),
     converter(
         "Unix",
-        &[need("seconds", Kind::Int), may("nanoseconds", Kind::Int)],
+        &[
+            required("seconds", Kind::Int),
+            optional("nanoseconds", Kind::Int),
+        ],
         |inputs| {
             let seconds = i128::from(inputs.int(0)?) * 1_000_000_000;
             let time = Time::utc(seconds + i128::from(inputs.int_or(1, 0)?));
@@ -86,7 +92,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "TruncateTime",
-        &[need("time", Kind::Time), need("duration", Kind::Duration)],
+        &[
+            required("time", Kind::Time),
+            required("duration", Kind::Duration),
+        ],
         truncate,
     ),
     converter("UnixNano", TIME, |inputs| {
@@ -159,7 +168,7 @@ fn in_units(nanoseconds: i64, unit: i64) -> f64 {
 
 /// Compiles the format argument of `Time` and `FormatTime`.
 fn format(arguments: &[Argument]) -> Result<Format, String> {
-    match written_text(arguments, 1) {
+    match literal_text(arguments, 1) {
         None | Some("") => Err("format cannot be nil".to_owned()),
         Some(format) => Format::new(format),
     }
@@ -174,11 +183,11 @@ struct Reading {
 
 impl Reading {
     fn new(arguments: &[Argument]) -> Result<Self, String> {
-        let layout = written_text(arguments, 1).unwrap_or_default();
+        let layout = literal_text(arguments, 1).unwrap_or_default();
         Ok(Self {
             format: format(arguments)?,
-            zone: location(written_text(arguments, 2).unwrap_or_default(), layout)?,
-            locale: match written_text(arguments, 3) {
+            zone: location(literal_text(arguments, 2).unwrap_or_default(), layout)?,
+            locale: match literal_text(arguments, 3) {
                 None | Some("") => None,
                 Some(tag) => Some(Locale::new(tag)?),
             },
@@ -187,7 +196,7 @@ impl Reading {
 }
 
 /// Whether a format ends with a literal `Z`, which means UTC. `%Z` is a time zone name instead.
-fn tells_utc(format: &str) -> bool {
+fn ends_with_literal_z(format: &str) -> bool {
     format.ends_with('Z') && !format.ends_with("%Z")
 }
 
@@ -195,7 +204,7 @@ fn tells_utc(format: &str) -> bool {
 /// otherwise.
 fn location(name: &str, format: &str) -> Result<TimeZone, String> {
     match name {
-        "" if tells_utc(format) => Ok(TimeZone::UTC),
+        "" if ends_with_literal_z(format) => Ok(TimeZone::UTC),
         "" => Ok(TimeZone::system()),
         name => TimeZone::get(name)
             .map_err(|_| format!("failed to load location {name}: unknown time zone {name}")),
@@ -287,9 +296,9 @@ mod tests {
 
     #[test]
     fn trailing_z_in_format_means_utc() {
-        assert!(tells_utc("%Y-%m-%dT%H:%M:%SZ"));
-        assert!(!tells_utc("%Y-%m-%d %H:%M:%S %Z"));
-        assert!(!tells_utc("%Y-%m-%dT%H:%M:%S%z"));
+        assert!(ends_with_literal_z("%Y-%m-%dT%H:%M:%SZ"));
+        assert!(!ends_with_literal_z("%Y-%m-%d %H:%M:%S %Z"));
+        assert!(!ends_with_literal_z("%Y-%m-%dT%H:%M:%S%z"));
     }
 
     #[test]

@@ -4,12 +4,14 @@ mod document;
 mod maps;
 mod xpath;
 
-use super::{Argument, Function, Inputs, Kind, Parameter, converter, may, need, written_text};
+use super::{
+    Argument, Function, Inputs, Kind, Parameter, converter, literal_text, optional, required,
+};
 use crate::Failure;
 use document::{Document, Kind as Node, ROOT};
 use xpath::{Found, XPath};
 
-const TARGET: Parameter = need("target", Kind::Text);
+const TARGET: Parameter = required("target", Kind::Text);
 
 pub(super) const TABLE: &[Function] = &[
     converter("ParseXML", super::text::TARGET, |inputs| {
@@ -21,7 +23,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "GetXML",
-        &[TARGET, need("xpath", Kind::WrittenText)],
+        &[TARGET, required("xpath", Kind::WrittenText)],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
@@ -44,7 +46,7 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "")),
     converter(
         "RemoveXML",
-        &[TARGET, need("xpath", Kind::WrittenText)],
+        &[TARGET, required("xpath", Kind::WrittenText)],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
@@ -67,8 +69,8 @@ pub(super) const TABLE: &[Function] = &[
         "InsertXML",
         &[
             TARGET,
-            need("xpath", Kind::WrittenText),
-            need("sub_document", Kind::Text),
+            required("xpath", Kind::WrittenText),
+            required("sub_document", Kind::Text),
         ],
         |inputs| {
             if inputs.text(0)?.is_empty() {
@@ -91,7 +93,7 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "")),
     converter(
         "ConvertAttributesToElementsXML",
-        &[TARGET, may("xpath", Kind::WrittenText)],
+        &[TARGET, optional("xpath", Kind::WrittenText)],
         |inputs| {
             let mut document = document(inputs)?;
             for found in inputs.ready::<XPath>(1)?.find(&document) {
@@ -110,8 +112,8 @@ pub(super) const TABLE: &[Function] = &[
         "ConvertTextToElementsXML",
         &[
             TARGET,
-            may("xpath", Kind::WrittenText),
-            may("element_name", Kind::WrittenText),
+            optional("xpath", Kind::WrittenText),
+            optional("element_name", Kind::WrittenText),
         ],
         |inputs| {
             let mut document = document(inputs)?;
@@ -130,7 +132,7 @@ pub(super) const TABLE: &[Function] = &[
 
 /// Compiles the XPath argument, or `default` if it is absent.
 fn read_path(arguments: &mut [Argument], default: &str) -> Result<(), String> {
-    let given = written_text(arguments, 1).filter(|path| !path.is_empty());
+    let given = literal_text(arguments, 1).filter(|path| !path.is_empty());
     arguments[1] = Argument::ready(XPath::new(given.unwrap_or(default))?);
     Ok(())
 }

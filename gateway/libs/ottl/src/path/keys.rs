@@ -9,7 +9,7 @@ use crate::{Failure, Value};
 
 /// An evaluated key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Picked<'v> {
+pub(crate) enum Selection<'v> {
     Text(Cow<'v, str>),
     Index(i64),
 }
@@ -18,13 +18,13 @@ pub(crate) enum Picked<'v> {
 const LIST_FILLED_MAX: i64 = 10_000;
 
 impl Key {
-    pub(crate) fn picked<'v>(&'v self, scope: Scope<'v>) -> Result<Picked<'v>, Failure> {
+    pub(crate) fn selection<'v>(&'v self, scope: Scope<'v>) -> Result<Selection<'v>, Failure> {
         Ok(match self {
-            Self::Text(text) => Picked::Text(text.into()),
-            Self::Index(index) => Picked::Index(*index),
+            Self::Text(text) => Selection::Text(text.into()),
+            Self::Index(index) => Selection::Index(*index),
             Self::Value(value) => match value.get(scope)? {
-                Value::Text(text) => Picked::Text(text),
-                Value::Int(index) => Picked::Index(index),
+                Value::Text(text) => Selection::Text(text),
+                Value::Int(index) => Selection::Index(index),
                 other => {
                     let kind = other.type_name();
                     return Err(Failure::new(format!(
@@ -37,9 +37,9 @@ impl Key {
 
     /// Evaluates the key as a map key.
     pub(crate) fn name<'v>(&'v self, scope: Scope<'v>) -> Result<Cow<'v, str>, Failure> {
-        match self.picked(scope)? {
-            Picked::Text(text) => Ok(text),
-            Picked::Index(index) => Err(Failure::new(format!(
+        match self.selection(scope)? {
+            Selection::Text(text) => Ok(text),
+            Selection::Index(index) => Err(Failure::new(format!(
                 "cannot get map value: key {index} is not a string"
             ))),
         }
@@ -74,8 +74,8 @@ pub(crate) fn pick<'v>(
     is_strict: bool,
 ) -> Result<Value<'v>, Failure> {
     for key in keys {
-        value = match (value, key.picked(scope)?) {
-            (Value::Map(Map(entries)), Picked::Text(key)) => {
+        value = match (value, key.selection(scope)?) {
+            (Value::Map(Map(entries)), Selection::Text(key)) => {
                 let mut entries = entries.into_iter();
                 match entries.find(|(found, _)| *found == key) {
                     Some((_, value)) => value,
@@ -83,11 +83,11 @@ pub(crate) fn pick<'v>(
                     None => return Ok(Value::Nil),
                 }
             }
-            (Value::List(mut values), Picked::Index(index)) => {
+            (Value::List(mut values), Selection::Index(index)) => {
                 let index = index_of(index, values.len())?;
                 values.swap_remove(index)
             }
-            (Value::Bytes(bytes), Picked::Index(index)) => {
+            (Value::Bytes(bytes), Selection::Index(index)) => {
                 Value::Int(bytes[index_of(index, bytes.len())?].into())
             }
             (value, key) => return Err(cannot(&value, &key)),
@@ -96,10 +96,10 @@ pub(crate) fn pick<'v>(
     Ok(value)
 }
 
-fn cannot(value: &Value<'_>, key: &Picked<'_>) -> Failure {
+fn cannot(value: &Value<'_>, key: &Selection<'_>) -> Failure {
     let kind = match key {
-        Picked::Text(_) => "string",
-        Picked::Index(_) => "int",
+        Selection::Text(_) => "string",
+        Selection::Index(_) => "int",
     };
     let value = value_type(value);
     Failure::new(format!("type {value} does not support {kind} indexing"))
@@ -108,23 +108,23 @@ fn cannot(value: &Value<'_>, key: &Picked<'_>) -> Failure {
 /// Assigns to a nested element, creating missing maps and lists.
 pub(crate) fn put(
     mut value: &mut Value<'static>,
-    keys: &[Picked<'_>],
+    keys: &[Selection<'_>],
     new: Value<'static>,
 ) -> Result<(), Failure> {
     for key in keys {
         if matches!(value, Value::Nil) {
             *value = match key {
-                Picked::Text(_) => Value::Map(Map::default()),
-                Picked::Index(index) if (0..LIST_FILLED_MAX).contains(index) => {
+                Selection::Text(_) => Value::Map(Map::default()),
+                Selection::Index(index) if (0..LIST_FILLED_MAX).contains(index) => {
                     Value::List(vec![Value::Nil; *index as usize + 1])
                 }
-                Picked::Index(index) => {
+                Selection::Index(index) => {
                     return Err(Failure::new(format!("index {index} out of bounds")));
                 }
             };
         }
         value = match (value, key) {
-            (Value::Map(map), Picked::Text(key)) => {
+            (Value::Map(map), Selection::Text(key)) => {
                 if map.get(key).is_none() {
                     map.set(key.clone().into_owned(), Value::Nil);
                 }
@@ -134,7 +134,7 @@ pub(crate) fn put(
                     None => return Ok(()),
                 }
             }
-            (Value::List(values), Picked::Index(index)) => {
+            (Value::List(values), Selection::Index(index)) => {
                 let index = index_of(*index, values.len())?;
                 &mut values[index]
             }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use protos::{AttributeValue, MetricKind, Value as Wire};
 
-use super::{Form, Path, Place, PointField, keys::pick, keys::value_type, tracestate};
+use super::{FieldRef, FieldType, Path, PointField, keys::pick, keys::value_type, tracestate};
 use crate::Failure;
 use crate::context::Context;
 use crate::eval::Scope;
@@ -37,16 +37,16 @@ impl Path {
             }
         };
         match self.place.form {
-            Form::Attributes => attribute(self.place.number),
-            Form::Point(_) => context
+            FieldType::Attributes => attribute(self.place.number),
+            FieldType::Point(_) => context
                 .kind
                 .map_or(Ok(Value::Nil), |kind| attribute(kind.attributes())),
-            Form::TraceState => {
+            FieldType::TraceState => {
                 let state = record.text(self.place.number);
                 let value = tracestate::get(state, &first.name(scope)?);
                 Ok(value.unwrap_or_default().into())
             }
-            Form::Body => match self.place.read(context)? {
+            FieldType::Body => match self.place.read(context)? {
                 value @ (Value::Map(_) | Value::List(_)) => pick(value, &self.keys, scope, false),
                 other => {
                     let kind = value_type(&other);
@@ -59,70 +59,74 @@ impl Path {
     }
 }
 
-impl Place {
+impl FieldRef {
     fn read<'v>(&self, context: &'v Context<'v>) -> Result<Value<'v>, Failure> {
         let record = context.frame(self.frame);
         let number = self.number;
         Ok(match self.form {
-            Form::Text | Form::TraceState => record.text(number).into(),
-            Form::Count | Form::Flags => Value::Int((record.number(number) as u32).into()),
-            Form::Enum => Value::Int((record.number(number) as i32).into()),
-            Form::ExemplarInt => Value::Int(record.number(number) as i64),
-            Form::ExemplarDouble => Value::Double(f64::from_bits(record.number(number))),
-            Form::Nanoseconds => Value::Int(record.number(number) as i64),
-            Form::Time => Time::utc((record.number(number) as i64).into())
+            FieldType::Text | FieldType::TraceState => record.text(number).into(),
+            FieldType::Count | FieldType::Flags => {
+                Value::Int((record.number(number) as u32).into())
+            }
+            FieldType::Enum => Value::Int((record.number(number) as i32).into()),
+            FieldType::ExemplarInt => Value::Int(record.number(number) as i64),
+            FieldType::ExemplarDouble => Value::Double(f64::from_bits(record.number(number))),
+            FieldType::Nanoseconds => Value::Int(record.number(number) as i64),
+            FieldType::Time => Time::utc((record.number(number) as i64).into())
                 .map(Value::Time)
                 .into(),
-            Form::TraceId => Value::Id(Id::Trace(id(record.bytes(number)))),
-            Form::SpanId => Value::Id(Id::Span(id(record.bytes(number)))),
-            Form::TraceIdText => hex(&id::<16>(record.bytes(number))).into(),
-            Form::SpanIdText => hex(&id::<8>(record.bytes(number))).into(),
-            Form::Attributes => attributes(record, number),
-            Form::Body => Value::decode(record.bytes(number)),
-            Form::BodyText => AttributeValue::new(record.bytes(number)).to_text().into(),
-            Form::KindText => kind(record.number(number))
+            FieldType::TraceId => Value::Id(Id::Trace(id(record.bytes(number)))),
+            FieldType::SpanId => Value::Id(Id::Span(id(record.bytes(number)))),
+            FieldType::TraceIdText => hex(&id::<16>(record.bytes(number))).into(),
+            FieldType::SpanIdText => hex(&id::<8>(record.bytes(number))).into(),
+            FieldType::Attributes => attributes(record, number),
+            FieldType::Body => Value::decode(record.bytes(number)),
+            FieldType::BodyText => AttributeValue::new(record.bytes(number)).to_text().into(),
+            FieldType::KindText => kind(record.number(number))
                 .map_or("", |(text, _)| text)
                 .into(),
-            Form::KindSymbol => kind(record.number(number))
+            FieldType::KindSymbol => kind(record.number(number))
                 .map_or("", |(_, text)| text)
                 .into(),
-            Form::Status => Value::Messages("ptrace.Status", vec![record.bytes(number).into()]),
-            Form::StatusCode => {
+            FieldType::Status => {
+                Value::Messages("ptrace.Status", vec![record.bytes(number).into()])
+            }
+            FieldType::StatusCode => {
                 let status = Record::new(record.bytes(number).into());
                 Value::Int((status.number(3) as i32).into())
             }
-            Form::StatusMessage => {
+            FieldType::StatusMessage => {
                 let status = Record::new(record.bytes(number).into());
                 status.text(2).to_owned().into()
             }
-            Form::Messages(name) => messages(record, name, number),
-            Form::MetricType => Value::Int(context.kind.map_or(0, metric_type)),
-            Form::Temporality => match context.kind {
+            FieldType::Messages(name) => messages(record, name, number),
+            FieldType::MetricType => Value::Int(context.kind.map_or(0, metric_type)),
+            FieldType::Temporality => match context.kind {
                 None | Some(MetricKind::Gauge | MetricKind::Summary) => Value::Nil,
                 Some(_) => Value::Int((record.number(number) as i32).into()),
             },
-            Form::IsMonotonic => match context.kind {
+            FieldType::IsMonotonic => match context.kind {
                 Some(MetricKind::Sum) => Value::Bool(record.number(number) != 0),
                 _ => Value::Nil,
             },
-            Form::DataPoints => match context.kind {
+            FieldType::DataPoints => match context.kind {
                 Some(kind) => messages(record, points_name(kind), number),
                 None => Value::Nil,
             },
-            Form::Point(field) => match context.kind {
+            FieldType::Point(field) => match context.kind {
                 Some(kind) => read_point(record, kind, field),
                 None => Value::Nil,
             },
-            Form::EventIndex => match context.index {
+            FieldType::EventIndex => match context.index {
                 Some(index) => Value::Int(index),
                 None => return Err(Failure::new("no 'event_index' property has been set")),
             },
-            Form::Cache => Value::Map(context.cache.lend()),
-            Form::ClientAddress => {
+            FieldType::Cache => Value::Map(context.cache.borrowed()),
+            FieldType::ClientAddress => {
                 let address = context.client.address.map(|address| address.to_string());
                 address.into()
             }
-            Form::ClientMetadata => {
+            FieldType::ClientMetadata => {
                 let headers = context.client.metadata.iter();
                 let headers = headers.map(|(name, values)| {
                     let values = values.iter().map(|value| Value::from(&**value));
@@ -130,7 +134,7 @@ impl Place {
                 });
                 Map::from_iter(headers).into()
             }
-            Form::ClientAuth => {
+            FieldType::ClientAuth => {
                 let known = context.client.auth.iter();
                 Map::from_iter(known.map(|(name, value)| (&**name, &**value))).into()
             }

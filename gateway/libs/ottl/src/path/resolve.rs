@@ -1,6 +1,6 @@
 //! Resolves path names to fields.
 
-use super::{Form, Place, table};
+use super::{FieldRef, FieldType, table};
 use crate::Error;
 use crate::context::Level;
 use crate::error::nearest;
@@ -48,7 +48,7 @@ pub(crate) fn resolve(
     names: Names,
     at: usize,
     segments: &[Segment],
-) -> Result<Place, Error> {
+) -> Result<FieldRef, Error> {
     let whole = || {
         let names: Vec<&str> = segments.iter().map(|segment| &*segment.name).collect();
         names.join(".")
@@ -112,7 +112,7 @@ pub(crate) fn resolve(
 }
 
 /// Checks that keys appear only where the path can be indexed.
-fn with_keys(at: usize, segments: &[Segment], place: Place) -> Result<Place, Error> {
+fn with_keys(at: usize, segments: &[Segment], place: FieldRef) -> Result<FieldRef, Error> {
     let Some((last, before)) = segments.split_last() else {
         return Ok(place);
     };
@@ -124,7 +124,7 @@ fn with_keys(at: usize, segments: &[Segment], place: Place) -> Result<Place, Err
         let message = format!("{} cannot be indexed", segment.name);
         return Err(Error::new(at, message));
     }
-    if place.form == Form::TraceState && last.keys.len() > 1 {
+    if place.form == FieldType::TraceState && last.keys.len() > 1 {
         return Err(Error::new(at, "trace_state takes one key"));
     }
     Ok(place)

@@ -1,13 +1,13 @@
 //! The paths of each context.
 
-use super::{Form, Place, PointField};
+use super::{FieldRef, FieldType, PointField};
 use crate::context::{Frame, Level};
 
 /// A path without its context prefix, and its field.
-pub(super) type Row = (&'static str, Place);
+pub(super) type Row = (&'static str, FieldRef);
 
-const fn row(name: &'static str, frame: Frame, number: u32, form: Form) -> Row {
-    let place = Place {
+const fn row(name: &'static str, frame: Frame, number: u32, form: FieldType) -> Row {
+    let place = FieldRef {
         frame,
         number,
         form,
@@ -30,111 +30,151 @@ pub(super) const fn of(level: Level) -> &'static [Row] {
 }
 
 const RESOURCE: &[Row] = &[
-    row("attributes", Frame::Resource, 1, Form::Attributes),
-    row("dropped_attributes_count", Frame::Resource, 2, Form::Count),
-    row("schema_url", Frame::ResourceEntry, 3, Form::Text),
+    row("attributes", Frame::Resource, 1, FieldType::Attributes),
+    row(
+        "dropped_attributes_count",
+        Frame::Resource,
+        2,
+        FieldType::Count,
+    ),
+    row("schema_url", Frame::ResourceEntry, 3, FieldType::Text),
 ];
 
 const SCOPE: &[Row] = &[
-    row("name", Frame::Scope, 1, Form::Text),
-    row("version", Frame::Scope, 2, Form::Text),
-    row("attributes", Frame::Scope, 3, Form::Attributes),
-    row("dropped_attributes_count", Frame::Scope, 4, Form::Count),
-    row("schema_url", Frame::ScopeEntry, 3, Form::Text),
+    row("name", Frame::Scope, 1, FieldType::Text),
+    row("version", Frame::Scope, 2, FieldType::Text),
+    row("attributes", Frame::Scope, 3, FieldType::Attributes),
+    row(
+        "dropped_attributes_count",
+        Frame::Scope,
+        4,
+        FieldType::Count,
+    ),
+    row("schema_url", Frame::ScopeEntry, 3, FieldType::Text),
 ];
 
 const LOG: &[Row] = &[
-    row("time_unix_nano", Frame::Item, 1, Form::Nanoseconds),
+    row("time_unix_nano", Frame::Item, 1, FieldType::Nanoseconds),
     row(
         "observed_time_unix_nano",
         Frame::Item,
         11,
-        Form::Nanoseconds,
+        FieldType::Nanoseconds,
     ),
-    row("time", Frame::Item, 1, Form::Time),
-    row("observed_time", Frame::Item, 11, Form::Time),
-    row("severity_number", Frame::Item, 2, Form::Enum),
-    row("severity_text", Frame::Item, 3, Form::Text),
-    row("body", Frame::Item, 5, Form::Body),
-    row("body.string", Frame::Item, 5, Form::BodyText),
-    row("attributes", Frame::Item, 6, Form::Attributes),
-    row("dropped_attributes_count", Frame::Item, 7, Form::Count),
-    row("flags", Frame::Item, 8, Form::Flags),
-    row("trace_id", Frame::Item, 9, Form::TraceId),
-    row("trace_id.string", Frame::Item, 9, Form::TraceIdText),
-    row("span_id", Frame::Item, 10, Form::SpanId),
-    row("span_id.string", Frame::Item, 10, Form::SpanIdText),
-    row("event_name", Frame::Item, 12, Form::Text),
+    row("time", Frame::Item, 1, FieldType::Time),
+    row("observed_time", Frame::Item, 11, FieldType::Time),
+    row("severity_number", Frame::Item, 2, FieldType::Enum),
+    row("severity_text", Frame::Item, 3, FieldType::Text),
+    row("body", Frame::Item, 5, FieldType::Body),
+    row("body.string", Frame::Item, 5, FieldType::BodyText),
+    row("attributes", Frame::Item, 6, FieldType::Attributes),
+    row("dropped_attributes_count", Frame::Item, 7, FieldType::Count),
+    row("flags", Frame::Item, 8, FieldType::Flags),
+    row("trace_id", Frame::Item, 9, FieldType::TraceId),
+    row("trace_id.string", Frame::Item, 9, FieldType::TraceIdText),
+    row("span_id", Frame::Item, 10, FieldType::SpanId),
+    row("span_id.string", Frame::Item, 10, FieldType::SpanIdText),
+    row("event_name", Frame::Item, 12, FieldType::Text),
 ];
 
 const SPAN: &[Row] = &[
-    row("trace_id", Frame::Item, 1, Form::TraceId),
-    row("trace_id.string", Frame::Item, 1, Form::TraceIdText),
-    row("span_id", Frame::Item, 2, Form::SpanId),
-    row("span_id.string", Frame::Item, 2, Form::SpanIdText),
-    row("trace_state", Frame::Item, 3, Form::TraceState),
-    row("parent_span_id", Frame::Item, 4, Form::SpanId),
-    row("parent_span_id.string", Frame::Item, 4, Form::SpanIdText),
-    row("name", Frame::Item, 5, Form::Text),
-    row("kind", Frame::Item, 6, Form::Enum),
-    row("kind.string", Frame::Item, 6, Form::KindText),
-    row("kind.deprecated_string", Frame::Item, 6, Form::KindSymbol),
-    row("start_time_unix_nano", Frame::Item, 7, Form::Nanoseconds),
-    row("end_time_unix_nano", Frame::Item, 8, Form::Nanoseconds),
-    row("start_time", Frame::Item, 7, Form::Time),
-    row("end_time", Frame::Item, 8, Form::Time),
-    row("attributes", Frame::Item, 9, Form::Attributes),
-    row("dropped_attributes_count", Frame::Item, 10, Form::Count),
+    row("trace_id", Frame::Item, 1, FieldType::TraceId),
+    row("trace_id.string", Frame::Item, 1, FieldType::TraceIdText),
+    row("span_id", Frame::Item, 2, FieldType::SpanId),
+    row("span_id.string", Frame::Item, 2, FieldType::SpanIdText),
+    row("trace_state", Frame::Item, 3, FieldType::TraceState),
+    row("parent_span_id", Frame::Item, 4, FieldType::SpanId),
+    row(
+        "parent_span_id.string",
+        Frame::Item,
+        4,
+        FieldType::SpanIdText,
+    ),
+    row("name", Frame::Item, 5, FieldType::Text),
+    row("kind", Frame::Item, 6, FieldType::Enum),
+    row("kind.string", Frame::Item, 6, FieldType::KindText),
+    row(
+        "kind.deprecated_string",
+        Frame::Item,
+        6,
+        FieldType::KindSymbol,
+    ),
+    row(
+        "start_time_unix_nano",
+        Frame::Item,
+        7,
+        FieldType::Nanoseconds,
+    ),
+    row("end_time_unix_nano", Frame::Item, 8, FieldType::Nanoseconds),
+    row("start_time", Frame::Item, 7, FieldType::Time),
+    row("end_time", Frame::Item, 8, FieldType::Time),
+    row("attributes", Frame::Item, 9, FieldType::Attributes),
+    row(
+        "dropped_attributes_count",
+        Frame::Item,
+        10,
+        FieldType::Count,
+    ),
     row(
         "events",
         Frame::Item,
         11,
-        Form::Messages("ptrace.SpanEventSlice"),
+        FieldType::Messages("ptrace.SpanEventSlice"),
     ),
-    row("dropped_events_count", Frame::Item, 12, Form::Count),
+    row("dropped_events_count", Frame::Item, 12, FieldType::Count),
     row(
         "links",
         Frame::Item,
         13,
-        Form::Messages("ptrace.SpanLinkSlice"),
+        FieldType::Messages("ptrace.SpanLinkSlice"),
     ),
-    row("dropped_links_count", Frame::Item, 14, Form::Count),
-    row("status", Frame::Item, 15, Form::Status),
-    row("status.code", Frame::Item, 15, Form::StatusCode),
-    row("status.message", Frame::Item, 15, Form::StatusMessage),
-    row("flags", Frame::Item, 16, Form::Flags),
+    row("dropped_links_count", Frame::Item, 14, FieldType::Count),
+    row("status", Frame::Item, 15, FieldType::Status),
+    row("status.code", Frame::Item, 15, FieldType::StatusCode),
+    row("status.message", Frame::Item, 15, FieldType::StatusMessage),
+    row("flags", Frame::Item, 16, FieldType::Flags),
 ];
 
 const SPAN_EVENT: &[Row] = &[
-    row("time_unix_nano", Frame::Part, 1, Form::Nanoseconds),
-    row("time", Frame::Part, 1, Form::Time),
-    row("name", Frame::Part, 2, Form::Text),
-    row("attributes", Frame::Part, 3, Form::Attributes),
-    row("dropped_attributes_count", Frame::Part, 4, Form::Count),
-    row("event_index", Frame::Part, 0, Form::EventIndex),
+    row("time_unix_nano", Frame::Part, 1, FieldType::Nanoseconds),
+    row("time", Frame::Part, 1, FieldType::Time),
+    row("name", Frame::Part, 2, FieldType::Text),
+    row("attributes", Frame::Part, 3, FieldType::Attributes),
+    row("dropped_attributes_count", Frame::Part, 4, FieldType::Count),
+    row("event_index", Frame::Part, 0, FieldType::EventIndex),
 ];
 
 const METRIC: &[Row] = &[
-    row("name", Frame::Item, 1, Form::Text),
-    row("description", Frame::Item, 2, Form::Text),
-    row("unit", Frame::Item, 3, Form::Text),
-    row("type", Frame::Item, 0, Form::MetricType),
-    row("aggregation_temporality", Frame::Data, 2, Form::Temporality),
-    row("is_monotonic", Frame::Data, 3, Form::IsMonotonic),
-    row("data_points", Frame::Data, 1, Form::DataPoints),
-    row("metadata", Frame::Item, 12, Form::Attributes),
+    row("name", Frame::Item, 1, FieldType::Text),
+    row("description", Frame::Item, 2, FieldType::Text),
+    row("unit", Frame::Item, 3, FieldType::Text),
+    row("type", Frame::Item, 0, FieldType::MetricType),
+    row(
+        "aggregation_temporality",
+        Frame::Data,
+        2,
+        FieldType::Temporality,
+    ),
+    row("is_monotonic", Frame::Data, 3, FieldType::IsMonotonic),
+    row("data_points", Frame::Data, 1, FieldType::DataPoints),
+    row("metadata", Frame::Item, 12, FieldType::Attributes),
 ];
 
 const fn point(name: &'static str, field: PointField) -> Row {
-    row(name, Frame::Part, 0, Form::Point(field))
+    row(name, Frame::Part, 0, FieldType::Point(field))
 }
 
 const DATA_POINT: &[Row] = &[
     point("attributes", PointField::Attributes),
-    row("start_time_unix_nano", Frame::Part, 2, Form::Nanoseconds),
-    row("time_unix_nano", Frame::Part, 3, Form::Nanoseconds),
-    row("start_time", Frame::Part, 2, Form::Time),
-    row("time", Frame::Part, 3, Form::Time),
+    row(
+        "start_time_unix_nano",
+        Frame::Part,
+        2,
+        FieldType::Nanoseconds,
+    ),
+    row("time_unix_nano", Frame::Part, 3, FieldType::Nanoseconds),
+    row("start_time", Frame::Part, 2, FieldType::Time),
+    row("time", Frame::Part, 3, FieldType::Time),
     point("value_double", PointField::ValueDouble),
     point("value_int", PointField::ValueInt),
     point("exemplars", PointField::Exemplars),
@@ -157,32 +197,52 @@ const DATA_POINT: &[Row] = &[
 /// The OTTL name of a data point field.
 pub(super) fn point_name(field: PointField) -> &'static str {
     let mut rows = DATA_POINT.iter();
-    let found = rows.find(|(_, place)| place.form == Form::Point(field));
+    let found = rows.find(|(_, place)| place.form == FieldType::Point(field));
     found.map_or("", |(name, _)| name)
 }
 
 const EXEMPLAR: &[Row] = &[
-    row("time_unix_nano", Frame::Exemplar, 2, Form::Nanoseconds),
-    row("time", Frame::Exemplar, 2, Form::Time),
-    row("double_value", Frame::Exemplar, 3, Form::ExemplarDouble),
-    row("int_value", Frame::Exemplar, 6, Form::ExemplarInt),
-    row("trace_id", Frame::Exemplar, 5, Form::TraceId),
-    row("trace_id.string", Frame::Exemplar, 5, Form::TraceIdText),
-    row("span_id", Frame::Exemplar, 4, Form::SpanId),
-    row("span_id.string", Frame::Exemplar, 4, Form::SpanIdText),
-    row("filtered_attributes", Frame::Exemplar, 7, Form::Attributes),
+    row("time_unix_nano", Frame::Exemplar, 2, FieldType::Nanoseconds),
+    row("time", Frame::Exemplar, 2, FieldType::Time),
+    row(
+        "double_value",
+        Frame::Exemplar,
+        3,
+        FieldType::ExemplarDouble,
+    ),
+    row("int_value", Frame::Exemplar, 6, FieldType::ExemplarInt),
+    row("trace_id", Frame::Exemplar, 5, FieldType::TraceId),
+    row(
+        "trace_id.string",
+        Frame::Exemplar,
+        5,
+        FieldType::TraceIdText,
+    ),
+    row("span_id", Frame::Exemplar, 4, FieldType::SpanId),
+    row("span_id.string", Frame::Exemplar, 4, FieldType::SpanIdText),
+    row(
+        "filtered_attributes",
+        Frame::Exemplar,
+        7,
+        FieldType::Attributes,
+    ),
 ];
 
 /// The `otelcol` paths, which describe the client.
 pub(super) const CLIENT: &[Row] = &[
-    row("client.addr", Frame::Item, 0, Form::ClientAddress),
-    row("client.metadata", Frame::Item, 0, Form::ClientMetadata),
-    row("client.auth.attributes", Frame::Item, 0, Form::ClientAuth),
-    row("grpc.metadata", Frame::Item, 0, Form::ClientMetadata),
+    row("client.addr", Frame::Item, 0, FieldType::ClientAddress),
+    row("client.metadata", Frame::Item, 0, FieldType::ClientMetadata),
+    row(
+        "client.auth.attributes",
+        Frame::Item,
+        0,
+        FieldType::ClientAuth,
+    ),
+    row("grpc.metadata", Frame::Item, 0, FieldType::ClientMetadata),
 ];
 
 /// Temporary storage shared by the statements that run on one item.
-pub(super) const CACHE: Row = row("cache", Frame::Item, 0, Form::Cache);
+pub(super) const CACHE: Row = row("cache", Frame::Item, 0, FieldType::Cache);
 
 #[cfg(test)]
 mod tests {

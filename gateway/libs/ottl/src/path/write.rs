@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use protos::{MetricKind, write};
 
-use super::keys::{Picked, put, value_type};
+use super::keys::{Selection, put, value_type};
 use super::read::{KINDS, point_field, points_name};
-use super::{Form, Key, Path, Place, PointField, table, tracestate};
+use super::{FieldRef, FieldType, Key, Path, PointField, table, tracestate};
 use crate::Failure;
 use crate::coerce::{double, int};
 use crate::context::Context;
@@ -29,8 +29,8 @@ impl Path {
         encoded.clear();
         let scope = Scope::of(context);
         let number = match place.form {
-            Form::Attributes => Some(place.number),
-            Form::Point(_) => {
+            FieldType::Attributes => Some(place.number),
+            FieldType::Point(_) => {
                 let kind = context.kind.ok_or_else(no_point)?;
                 Some(kind.attributes())
             }
@@ -44,8 +44,8 @@ impl Path {
             if rest.is_empty() {
                 value.encode(&mut encoded)?;
             } else {
-                let keys = rest.iter().map(|key| key.picked(scope));
-                let keys: Vec<Picked<'_>> = keys.collect::<Result<_, _>>()?;
+                let keys = rest.iter().map(|key| key.selection(scope));
+                let keys: Vec<Selection<'_>> = keys.collect::<Result<_, _>>()?;
                 let old = context.frame(place.frame).attribute(number, &name);
                 let mut whole = old.map_or(Value::Nil, Value::decode).into_owned();
                 put(&mut whole, &keys, value.clone().into_owned())?;
@@ -57,7 +57,7 @@ impl Path {
             return Ok(());
         }
         match place.form {
-            Form::TraceState => {
+            FieldType::TraceState => {
                 let name = first.name(scope)?;
                 let state = context.frame(place.frame).text(place.number);
                 if let Some(state) = tracestate::insert(state, &name, text(value)?) {
@@ -66,7 +66,7 @@ impl Path {
                 }
                 Ok(())
             }
-            Form::Body | Form::Cache => {
+            FieldType::Body | FieldType::Cache => {
                 let whole = Self {
                     place: *place,
                     keys: Vec::new(),
@@ -77,8 +77,8 @@ impl Path {
                     let message = format!("log bodies of type {kind} cannot be indexed");
                     return Err(Failure::new(message));
                 }
-                let keys = self.keys.iter().map(|key| key.picked(scope));
-                let keys: Vec<Picked<'_>> = keys.collect::<Result<_, _>>()?;
+                let keys = self.keys.iter().map(|key| key.selection(scope));
+                let keys: Vec<Selection<'_>> = keys.collect::<Result<_, _>>()?;
                 put(&mut old, &keys, value.clone().into_owned())?;
                 place.write(context, &old)
             }
@@ -91,7 +91,7 @@ impl Path {
     /// Copies the value of `from` without decoding it. Returns false, and does nothing, unless both
     /// paths are attributes or bodies and `from` has a value.
     pub(crate) fn copy(&self, from: &Self, context: &mut Context<'_>) -> bool {
-        let places = (from.encoded_place(context), self.encoded_place(context));
+        let places = (from.encoded_target(context), self.encoded_target(context));
         let (Some((source, source_key)), Some((number, key))) = places else {
             return false;
         };
@@ -124,7 +124,10 @@ impl Path {
     /// The key, if the path is an attribute with a literal key.
     pub(crate) fn attribute_key(&self) -> Option<&str> {
         match (self.place.form, &*self.keys) {
-            (Form::Attributes | Form::Point(PointField::Attributes), [Key::Text(key)]) => Some(key),
+            (
+                FieldType::Attributes | FieldType::Point(PointField::Attributes),
+                [Key::Text(key)],
+            ) => Some(key),
             _ => None,
         }
     }
@@ -136,7 +139,7 @@ impl Path {
         entry: &Entry,
     ) -> Result<(), Failure> {
         let number = match self.place.form {
-            Form::Point(_) => context.kind.ok_or_else(no_point)?.attributes(),
+            FieldType::Point(_) => context.kind.ok_or_else(no_point)?.attributes(),
             _ => self.place.number,
         };
         context.frame_mut(self.place.frame).set_entry(number, entry);
@@ -145,27 +148,29 @@ impl Path {
 
     /// The field number, and the attribute key if any, under which the value is stored as an
     /// `AnyValue`.
-    fn encoded_place(&self, context: &Context<'_>) -> Option<(u32, Option<&str>)> {
+    fn encoded_target(&self, context: &Context<'_>) -> Option<(u32, Option<&str>)> {
         match (self.place.form, &*self.keys) {
-            (Form::Body, []) => Some((self.place.number, None)),
-            (Form::Attributes, [Key::Text(key)]) => Some((self.place.number, Some(key))),
-            (Form::Point(_), [Key::Text(key)]) => Some((context.kind?.attributes(), Some(key))),
+            (FieldType::Body, []) => Some((self.place.number, None)),
+            (FieldType::Attributes, [Key::Text(key)]) => Some((self.place.number, Some(key))),
+            (FieldType::Point(_), [Key::Text(key)]) => {
+                Some((context.kind?.attributes(), Some(key)))
+            }
             _ => None,
         }
     }
 }
 
-impl Place {
+impl FieldRef {
     fn write(&self, context: &mut Context<'_>, value: &Value<'_>) -> Result<(), Failure> {
         let kind = context.kind;
         let number = self.number;
         let record = context.frame_mut(self.frame);
         match self.form {
-            Form::Text | Form::TraceState => record.set_text(number, text(value)?),
-            Form::Count => record.set_varint(number, (int(value)? as u32).into()),
+            FieldType::Text | FieldType::TraceState => record.set_text(number, text(value)?),
+            FieldType::Count => record.set_varint(number, (int(value)? as u32).into()),
             // Protobuf sign-extends negative enum values to ten bytes.
-            Form::Enum => record.set_varint(number, i64::from(int(value)? as i32) as u64),
-            Form::Flags => {
+            FieldType::Enum => record.set_varint(number, i64::from(int(value)? as i32) as u64),
+            FieldType::Flags => {
                 let flags = int(value)?;
                 let flags = u32::try_from(flags).map_err(|_| {
                     Failure::new(format!("value {flags} is out of range for uint32"))
@@ -176,38 +181,38 @@ impl Place {
                     }
                 });
             }
-            Form::Nanoseconds => record.set_fixed64(number, int(value)? as u64),
-            Form::Time => match value {
+            FieldType::Nanoseconds => record.set_fixed64(number, int(value)? as u64),
+            FieldType::Time => match value {
                 Value::Time(time) => record.set_fixed64(number, time.unix_nanoseconds() as u64),
                 other => return Err(expected("time.Time", other)),
             },
-            Form::TraceId => match value {
+            FieldType::TraceId => match value {
                 Value::Id(Id::Trace(id)) => set_id(record, number, id),
                 other => return Err(expected("pcommon.TraceID", other)),
             },
-            Form::SpanId => match value {
+            FieldType::SpanId => match value {
                 Value::Id(Id::Span(id)) => set_id(record, number, id),
                 other => return Err(expected("pcommon.SpanID", other)),
             },
-            Form::TraceIdText => set_id(record, number, &parse_id(value, 16, "trace")?),
-            Form::SpanIdText => set_id(record, number, &parse_id(value, 8, "span")?),
-            Form::Attributes => set_attributes(record, number, value)?,
-            Form::Body => {
+            FieldType::TraceIdText => set_id(record, number, &parse_id(value, 16, "trace")?),
+            FieldType::SpanIdText => set_id(record, number, &parse_id(value, 8, "span")?),
+            FieldType::Attributes => set_attributes(record, number, value)?,
+            FieldType::Body => {
                 let encoded = value.encoded()?;
                 record.set(number, |out| write::bytes(out, number, &encoded));
             }
-            Form::BodyText => {
+            FieldType::BodyText => {
                 let value = Value::from(text(value)?);
                 return Self {
-                    form: Form::Body,
+                    form: FieldType::Body,
                     ..*self
                 }
                 .write(context, &value);
             }
-            Form::KindText | Form::KindSymbol => {
+            FieldType::KindText | FieldType::KindSymbol => {
                 let text = text(value)?;
                 let is_meant = |(short, symbol): &(&str, &str)| match self.form {
-                    Form::KindText => *short == text,
+                    FieldType::KindText => *short == text,
                     _ => *symbol == text,
                 };
                 let found = KINDS.iter().position(is_meant);
@@ -215,63 +220,63 @@ impl Place {
                     .ok_or_else(|| Failure::new(format!("unknown span kind string, {text}")))?;
                 record.set_varint(number, found as u64);
             }
-            Form::Status => match value {
+            FieldType::Status => match value {
                 Value::Messages("ptrace.Status", status) => {
                     record.set_bytes(number, status.first().map_or(&[], |status| status));
                 }
                 other => return Err(expected("ptrace.Status", other)),
             },
-            Form::StatusCode => {
+            FieldType::StatusCode => {
                 let code = i64::from(int(value)? as i32) as u64;
                 change(record, number, |status| status.set_varint(3, code));
             }
-            Form::StatusMessage => {
+            FieldType::StatusMessage => {
                 let text = text(value)?;
                 change(record, number, |status| status.set_text(2, text));
             }
-            Form::Messages(name) => set_messages(record, number, name, value)?,
-            Form::MetricType => {}
-            Form::Temporality => {
+            FieldType::Messages(name) => set_messages(record, number, name, value)?,
+            FieldType::MetricType => {}
+            FieldType::Temporality => {
                 let value = int(value)? as u64;
                 if !matches!(kind, None | Some(MetricKind::Gauge | MetricKind::Summary)) {
                     record.set_varint(number, value);
                 }
             }
-            Form::IsMonotonic => match value {
+            FieldType::IsMonotonic => match value {
                 Value::Bool(value) if kind == Some(MetricKind::Sum) => {
                     record.set_varint(number, u64::from(*value));
                 }
                 Value::Bool(_) => {}
                 other => return Err(expected("bool", other)),
             },
-            Form::DataPoints => {
+            FieldType::DataPoints => {
                 if let Some(kind) = kind {
                     set_messages(record, number, points_name(kind), value)?;
                 }
             }
-            Form::Point(field) => {
+            FieldType::Point(field) => {
                 let kind = kind.ok_or_else(no_point)?;
                 return write_point(record, kind, field, value);
             }
-            Form::ExemplarDouble => {
+            FieldType::ExemplarDouble => {
                 let number = double(value)?.to_bits();
                 set_either(record, (self.number, 6), number);
             }
-            Form::ExemplarInt => {
+            FieldType::ExemplarInt => {
                 let number = int(value)? as u64;
                 set_either(record, (self.number, 3), number);
             }
-            Form::EventIndex => {
+            FieldType::EventIndex => {
                 return Err(Failure::new("the 'event_index' path cannot be modified"));
             }
-            Form::Cache => {
+            FieldType::Cache => {
                 context.cache = match value {
                     Value::Nil => Map::default(),
                     Value::Map(map) => map.clone().into_owned(),
                     other => return Err(no_map(other)),
                 };
             }
-            Form::ClientAddress | Form::ClientMetadata | Form::ClientAuth => {
+            FieldType::ClientAddress | FieldType::ClientMetadata | FieldType::ClientAuth => {
                 let message = "client information is read-only and cannot be modified";
                 return Err(Failure::new(message));
             }

@@ -61,7 +61,7 @@ fn is_same(left: &Value<'_>, right: &Value<'_>) -> bool {
             if entries.len() != right.0.len() {
                 return false;
             }
-            let mut right = super::MapBuilder::from(right.lend());
+            let mut right = super::MapBuilder::from(right.borrowed());
             entries
                 .iter()
                 .all(|(key, value)| right.get(key).is_some_and(|other| is_same(value, other)))

@@ -78,11 +78,11 @@ pub(super) fn parse(source: &str, compile: Compile) -> Result<Node, String> {
     let node = parser.expression()?;
     match parser.tokens.get(parser.at) {
         None => Ok(node),
-        Some(token) => Err(format!("unexpected token {}", shown(token))),
+        Some(token) => Err(format!("unexpected token {}", describe(token))),
     }
 }
 
-fn shown(token: &Token) -> String {
+fn describe(token: &Token) -> String {
     match token {
         Token::Name(text) | Token::Text(text) => format!("{text:?}"),
         Token::Int(number) => number.to_string(),
@@ -97,7 +97,7 @@ impl Parser {
     }
 
     /// Consumes the next token if it is this operator or keyword.
-    fn takes(&mut self, wanted: &str) -> bool {
+    fn accept(&mut self, wanted: &str) -> bool {
         let found = match self.peek() {
             Some(Token::Sign(sign)) => *sign == wanted,
             Some(Token::Name(name)) => name == wanted,
@@ -107,8 +107,8 @@ impl Parser {
         found
     }
 
-    fn needs(&mut self, wanted: &str) -> Result<(), String> {
-        match self.takes(wanted) {
+    fn expect(&mut self, wanted: &str) -> Result<(), String> {
+        match self.accept(wanted) {
             true => Ok(()),
             false => Err(format!("{wanted:?} is missing")),
         }
@@ -119,9 +119,9 @@ impl Parser {
             return Err(format!("nested more than {NESTING_MAX} levels deep"));
         }
         self.depth += 1;
-        let node = if self.takes("let") {
+        let node = if self.accept("let") {
             self.declaration()
-        } else if self.takes("if") {
+        } else if self.accept("if") {
             self.conditional()
         } else {
             self.choice()
@@ -136,9 +136,9 @@ impl Parser {
             return Err("expected a variable name after \"let\"".to_owned());
         };
         self.at += 1;
-        self.needs("=")?;
+        self.expect("=")?;
         let value = self.expression()?;
-        self.needs(";")?;
+        self.expect(";")?;
         self.variables.push(name);
         let body = self.expression();
         self.variables.pop();
@@ -149,7 +149,7 @@ impl Parser {
     fn conditional(&mut self) -> Result<Node, String> {
         let condition = self.expression()?;
         let then = self.block()?;
-        self.needs("else")?;
+        self.expect("else")?;
         let otherwise = match self.peek() {
             Some(Token::Name(name)) if name == "if" => self.expression()?,
             _ => self.block()?,
@@ -162,9 +162,9 @@ impl Parser {
     }
 
     fn block(&mut self) -> Result<Node, String> {
-        self.needs("{")?;
+        self.expect("{")?;
         let node = self.expression()?;
-        self.needs("}")?;
+        self.expect("}")?;
         Ok(node)
     }
 
@@ -174,7 +174,7 @@ impl Parser {
             .iter()
             .filter(|(sign, ..)| sign.starts_with(['<', '>']));
         orderings
-            .find(|(sign, ..)| self.takes(sign))
+            .find(|(sign, ..)| self.accept(sign))
             .map(|(_, operator, _)| *operator)
     }
 
@@ -197,10 +197,10 @@ impl Parser {
 
     fn choice(&mut self) -> Result<Node, String> {
         let condition = self.binary(0)?;
-        if !self.takes("?") {
+        if !self.accept("?") {
             return Ok(condition);
         }
-        if self.takes(":") {
+        if self.accept(":") {
             let other = self.expression()?;
             return Ok(Node::Binary(
                 Operator::Coalesce,
@@ -209,7 +209,7 @@ impl Parser {
             ));
         }
         let one = self.expression()?;
-        self.needs(":")?;
+        self.expect(":")?;
         let other = self.expression()?;
         Ok(Node::Choice(
             Box::new(condition),
@@ -287,7 +287,7 @@ impl Parser {
             return Err("expected a function name after \"|\"".to_owned());
         };
         self.at += 1;
-        self.needs("(")?;
+        self.expect("(")?;
         let call = self.call(&name, Some(first))?;
         self.members(call)
     }
@@ -297,11 +297,11 @@ impl Parser {
             return Err(format!("nested more than {NESTING_MAX} levels deep"));
         }
         self.depth += 1;
-        let node = if self.takes("not") || self.takes("!") {
+        let node = if self.accept("not") || self.accept("!") {
             self.binary(NOT).map(|node| Node::Not(Box::new(node)))
-        } else if self.takes("-") {
+        } else if self.accept("-") {
             self.binary(SIGN).map(|node| Node::Minus(Box::new(node)))
-        } else if self.takes("+") {
+        } else if self.accept("+") {
             self.binary(SIGN)
         } else {
             self.primary().and_then(|node| self.members(node))
@@ -314,14 +314,14 @@ impl Parser {
         // After `?.`, a nil value short-circuits the rest of the chain.
         let mut is_optional = false;
         loop {
-            let has_dot = self.takes("?.");
+            let has_dot = self.accept("?.");
             is_optional |= has_dot;
-            if (has_dot && !matches!(self.peek(), Some(Token::Sign("[")))) || self.takes(".") {
+            if (has_dot && !matches!(self.peek(), Some(Token::Sign("[")))) || self.accept(".") {
                 let Some(Token::Name(name)) = self.peek().cloned() else {
                     return Err("expected a name after the dot".to_owned());
                 };
                 self.at += 1;
-                if self.takes("(") {
+                if self.accept("(") {
                     let mut arguments = vec![node];
                     arguments.extend(self.list(")", Self::expression)?);
                     node = Node::Method(time::method(&name, arguments.len() - 1)?, arguments);
@@ -332,7 +332,7 @@ impl Parser {
                     name: Box::new(Node::Literal(name.into())),
                     is_optional,
                 };
-            } else if self.takes("[") {
+            } else if self.accept("[") {
                 node = self.bracket(node, is_optional)?;
             } else {
                 return Ok(node);
@@ -346,8 +346,8 @@ impl Parser {
             Some(Token::Sign(":")) => None,
             _ => Some(Box::new(self.expression()?)),
         };
-        if !self.takes(":") {
-            self.needs("]")?;
+        if !self.accept(":") {
+            self.expect("]")?;
             let name = from.ok_or("an index is missing")?;
             return Ok(Node::Member {
                 of,
@@ -359,7 +359,7 @@ impl Parser {
             Some(Token::Sign("]")) => None,
             _ => Some(Box::new(self.expression()?)),
         };
-        self.needs("]")?;
+        self.expect("]")?;
         Ok(Node::Slice { of, from, to })
     }
 
@@ -370,11 +370,11 @@ impl Parser {
             Token::Text(text) => Node::Literal(text.into()),
             Token::Int(number) => Node::Literal(number.into()),
             Token::Double(number) => Node::Literal(number.into()),
-            Token::Name(name) if self.takes("(") => self.call(&name, None)?,
+            Token::Name(name) if self.accept("(") => self.call(&name, None)?,
             Token::Name(name) => self.variable(&name)?,
             Token::Sign("(") => {
                 let node = self.expression()?;
-                self.needs(")")?;
+                self.expect(")")?;
                 node
             }
             Token::Sign("[") => Node::Array(self.list("]", Self::expression)?),
@@ -387,7 +387,7 @@ impl Parser {
                 self.at -= 1;
                 Node::Element
             }
-            token => return Err(format!("a value is missing before {}", shown(&token))),
+            token => return Err(format!("a value is missing before {}", describe(&token))),
         })
     }
 
@@ -398,13 +398,13 @@ impl Parser {
                 Node::Literal(name.into())
             }
             _ => {
-                self.needs("(")?;
+                self.expect("(")?;
                 let name = self.expression()?;
-                self.needs(")")?;
+                self.expect(")")?;
                 name
             }
         };
-        self.needs(":")?;
+        self.expect(":")?;
         Ok((name, self.expression()?))
     }
 
@@ -415,10 +415,10 @@ impl Parser {
         element: impl Fn(&mut Self) -> Result<T, String>,
     ) -> Result<Vec<T>, String> {
         let mut elements = Vec::new();
-        while !self.takes(end) {
+        while !self.accept(end) {
             if !elements.is_empty() {
-                self.needs(",")?;
-                if self.takes(end) {
+                self.expect(",")?;
+                if self.accept(end) {
                     break;
                 }
             }
@@ -434,20 +434,20 @@ impl Parser {
                 Some(first) => (first, true),
                 None => (self.expression()?, false),
             };
-            if self.takes(")") {
+            if self.accept(")") {
                 return Ok(Node::Each(*predicate, Box::new(list), Vec::new()));
             }
             if !is_piped {
-                self.needs(",")?;
+                self.expect(",")?;
             }
             self.predicates += 1;
             let question = self.question();
             self.predicates -= 1;
             let mut arguments = vec![question?];
-            if predicate.has_extra_argument() && self.takes(",") {
+            if predicate.has_extra_argument() && self.accept(",") {
                 arguments.push(self.expression()?);
             }
-            self.needs(")")?;
+            self.expect(")")?;
             return Ok(Node::Each(*predicate, Box::new(list), arguments));
         }
         let function = functions::find(name)?;

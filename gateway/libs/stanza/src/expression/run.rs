@@ -54,14 +54,14 @@ impl<'e> Scope<'e> {
 
 const NULL: Value = Value::Null;
 
-type Found<'e> = Result<Cow<'e, Value>, String>;
+type Evaluated<'e> = Result<Cow<'e, Value>, String>;
 
-fn new<'e>(value: impl Into<Value>) -> Found<'e> {
+fn new<'e>(value: impl Into<Value>) -> Evaluated<'e> {
     Ok(Cow::Owned(value.into()))
 }
 
 impl Node {
-    pub(super) fn value<'e>(&'e self, scope: &Scope<'e>) -> Found<'e> {
+    pub(super) fn value<'e>(&'e self, scope: &Scope<'e>) -> Evaluated<'e> {
         match self {
             Self::Literal(value) => Ok(Cow::Borrowed(value)),
             Self::Root(root) => Ok(Cow::Borrowed(root.of(scope.entry))),
@@ -174,7 +174,12 @@ impl Node {
     }
 }
 
-fn binary<'e>(operator: Operator, one: &'e Node, other: &'e Node, scope: &Scope<'e>) -> Found<'e> {
+fn binary<'e>(
+    operator: Operator,
+    one: &'e Node,
+    other: &'e Node,
+    scope: &Scope<'e>,
+) -> Evaluated<'e> {
     let left = one.value(scope)?;
     match operator {
         Operator::Or => return new(truth(&left)? || truth(&*other.value(scope)?)?),
@@ -213,7 +218,7 @@ fn binary<'e>(operator: Operator, one: &'e Node, other: &'e Node, scope: &Scope<
     }
 }
 
-fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Found<'e> {
+fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Evaluated<'e> {
     if let (Operator::Plus, Value::String(one), Value::String(other)) = (operator, left, right) {
         return new(format!("{one}{other}"));
     }
@@ -245,7 +250,7 @@ fn calculate<'e>(operator: Operator, left: &Value, right: &Value) -> Found<'e> {
 }
 
 /// Indexes a map, array or string.
-pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) -> Found<'e> {
+pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) -> Evaluated<'e> {
     let found = match (&*of, name) {
         (Value::Null, _) if is_optional => return Ok(Cow::Owned(NULL)),
         (Value::Object(_), name) => text(name)?.to_owned(),
@@ -276,7 +281,7 @@ fn place(index: i64, length: usize) -> Option<usize> {
     }
 }
 
-fn slice<'e>(of: &Value, from: Option<i64>, to: Option<i64>) -> Found<'e> {
+fn slice<'e>(of: &Value, from: Option<i64>, to: Option<i64>) -> Evaluated<'e> {
     let bounds = |length: usize| {
         let bound = |index: i64| place(index, length).unwrap_or_default().min(length);
         let (from, to) = (from.map_or(0, bound), to.map_or(length, bound));

@@ -23,19 +23,19 @@ struct Parser {
     from: Field,
     to: Field,
     body: Option<Field>,
-    found: Found,
+    found: Parsed,
 }
 
 /// Parsers that run on the extracted fields.
 #[derive(Default)]
-struct Found {
+struct Parsed {
     time: Option<TimeParser>,
     severity: Option<SeverityParser>,
     trace: Option<TraceParser>,
     scope_name: Option<Field>,
 }
 
-impl Found {
+impl Parsed {
     fn new(settings: &Settings<'_>) -> Result<Self, String> {
         fn inside<T>(
             settings: &Settings<'_>,
@@ -51,7 +51,7 @@ impl Found {
             severity: inside(settings, "severity", SeverityParser::new)?,
             trace: inside(settings, "trace", TraceParser::new)?,
             scope_name: inside(settings, "scope_name", |settings| {
-                Settings::needed("parse_from", settings.field("parse_from", false)?)
+                Settings::required("parse_from", settings.field("parse_from", false)?)
             })?,
         })
     }
@@ -81,7 +81,7 @@ fn parser(settings: &Settings<'_>, parse: Parse) -> Result<Change, String> {
             .field("parse_to", true)?
             .unwrap_or(Field::ATTRIBUTES),
         body: settings.field("body", false)?,
-        found: Found::new(settings)?,
+        found: Parsed::new(settings)?,
     };
     if parser.body.is_some() && parser.to == Field::BODY {
         return Err("'parse_to: body' not allowed when 'body' is configured".to_owned());
@@ -172,7 +172,7 @@ fn named(names: &[String], values: Vec<Value>) -> Result<Value, String> {
 
 pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
     let source = settings.text("regex")?.filter(|source| !source.is_empty());
-    let pattern = compile(Settings::needed("regex", source)?)?;
+    let pattern = compile(Settings::required("regex", source)?)?;
     // The `cache` setting has no effect, because matching is fast enough without one.
     settings.value("cache");
     let names = pattern.capture_names().enumerate();
@@ -315,7 +315,7 @@ pub(crate) fn container(settings: &Settings<'_>) -> Result<Change, String> {
         from: settings.field("parse_from", false)?.unwrap_or(Field::BODY),
         adds_metadata: settings.flag("add_metadata_from_filepath", true)?,
     };
-    let found = Found::new(settings)?;
+    let found = Parsed::new(settings)?;
     Ok(Box::new(move |entry| {
         let parsed = container.parse(entry);
         found.find(entry).and(parsed)
@@ -333,7 +333,7 @@ pub(crate) fn severity(settings: &Settings<'_>) -> Result<Change, String> {
 }
 
 pub(crate) fn scope_name(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("parse_from", settings.field("parse_from", false)?)?;
+    let field = Settings::required("parse_from", settings.field("parse_from", false)?)?;
     Ok(Box::new(move |entry| set_scope_name(&field, entry)))
 }
 
@@ -473,7 +473,7 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, String> {
     let to = settings
         .field("parse_to", true)?
         .unwrap_or(Field::ATTRIBUTES);
-    let found = Found::new(settings)?;
+    let found = Parsed::new(settings)?;
     Ok(Box::new(move |entry| {
         let value = from.get(entry).ok_or_else(|| missing(&from))?;
         let text = value

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The source of entries that lack a source identifier.
-const NOWHERE: &str = "";
+const DEFAULT_SOURCE: &str = "";
 
 /// How the boundaries of a combined entry are detected.
 pub(crate) enum Rule {
@@ -68,7 +68,7 @@ impl Batch {
 }
 
 impl Recombine {
-    pub(crate) fn is_late(&self, batch: &Batch, now: i64) -> bool {
+    pub(crate) fn is_expired(&self, batch: &Batch, now: i64) -> bool {
         let waited = now.saturating_sub(batch.since);
         u128::from(waited.unsigned_abs()) >= self.patience.as_nanos()
     }
@@ -89,7 +89,7 @@ impl Recombine {
                 Some(goes_on) => (Ok(false), Ok(!goes_on)),
                 // Not a container log line.
                 None => {
-                    pipeline.send_on(place, entry, state);
+                    pipeline.forward(place, entry, state);
                     return Ok(());
                 }
             },
@@ -104,13 +104,13 @@ impl Recombine {
         };
         let text = text.to_owned();
         let source = self.source.get(&entry).and_then(Value::as_str);
-        let mut key = (place, source.unwrap_or(NOWHERE).to_owned());
+        let mut key = (place, source.unwrap_or(DEFAULT_SOURCE).to_owned());
         if let (Rule::Marked, Some(stream)) = (&self.rule, entry.attributes.get(STREAM)) {
             // A container may write to one stream while a line on the other is incomplete.
             key.1 += &format!("\0{stream}");
         }
         if is_first && let Some(batch) = state.held.remove(&key) {
-            pipeline.send_on(place, batch.entry(), state);
+            pipeline.forward(place, batch.entry(), state);
         }
         let mut batch = match state.held.remove(&key) {
             Some(mut batch) => {
@@ -128,7 +128,7 @@ impl Recombine {
                 batch
             }
             None => {
-                self.make_room(pipeline, place, state);
+                self.flush_if_full(pipeline, place, state);
                 Batch {
                     field: self.field.clone(),
                     text,
@@ -147,7 +147,7 @@ impl Recombine {
             || reaches(batch.parts, self.parts_max)
             || !batch.is_recognised && reaches(batch.parts, self.unmatched_max);
         match is_whole {
-            true => pipeline.send_on(place, batch.entry(), state),
+            true => pipeline.forward(place, batch.entry(), state),
             false => {
                 state.held.insert(key, batch);
             }
@@ -156,7 +156,7 @@ impl Recombine {
     }
 
     /// Flushes all batches if there are too many sources.
-    fn make_room(&self, pipeline: &Pipeline, place: usize, state: &mut State) {
+    fn flush_if_full(&self, pipeline: &Pipeline, place: usize, state: &mut State) {
         let range = (place, String::new())..(place + 1, String::new());
         if state.held.len() < self.sources_max
             || state.held.range(range.clone()).count() < self.sources_max
@@ -170,7 +170,7 @@ impl Recombine {
             .collect();
         for key in held {
             if let Some(batch) = state.held.remove(&key) {
-                pipeline.send_on(place, batch.entry(), state);
+                pipeline.forward(place, batch.entry(), state);
             }
         }
     }

@@ -12,11 +12,11 @@ pub(crate) struct SeverityParser {
 }
 
 /// Common aliases of the OpenTelemetry severity names.
-const USUAL: [(&str, &str); 2] = [("warning", "warn"), ("err", "error")];
+const DEFAULT_MAPPING: [(&str, &str); 2] = [("warning", "warn"), ("err", "error")];
 
 impl SeverityParser {
     pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, String> {
-        let from = Settings::needed("parse_from", settings.field("parse_from", false)?)?;
+        let from = Settings::required("parse_from", settings.field("parse_from", false)?)?;
         let preset = settings.text("preset")?.unwrap_or("default");
         let mut names = HashMap::new();
         let all = (1..=24).map(Severity);
@@ -28,7 +28,7 @@ impl SeverityParser {
             "otel" => names.extend(all.map(|severity| (severity.0.to_string(), severity))),
             // The Collector treats any other preset as the default.
             _ => {
-                for (usual, name) in USUAL {
+                for (usual, name) in DEFAULT_MAPPING {
                     for degree in ["", "2", "3", "4"] {
                         let severity = Severity::named(&format!("{name}{degree}"));
                         names.extend(severity.map(|found| (format!("{usual}{degree}"), found)));

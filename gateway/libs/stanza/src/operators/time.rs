@@ -19,10 +19,10 @@ enum Layout {
 
 impl TimeParser {
     pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, String> {
-        let from = Settings::needed("parse_from", settings.field("parse_from", false)?)?;
+        let from = Settings::required("parse_from", settings.field("parse_from", false)?)?;
         let kind = settings.text("layout_type")?.unwrap_or("strptime");
         let layout = settings.text("layout")?.filter(|layout| !layout.is_empty());
-        let layout = Settings::needed("layout", layout)?;
+        let layout = Settings::required("layout", layout)?;
         let location = settings.text("location")?.unwrap_or_default();
         let written = |format, is_utc: bool| -> Result<Layout, String> {
             let zone = match location {

@@ -15,8 +15,8 @@ fn absent(field: &Field) -> String {
 }
 
 pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", true)?)?;
-    let value = Settings::needed("value", settings.value("value"))?;
+    let field = Settings::required("field", settings.field("field", true)?)?;
+    let value = Settings::required("value", settings.value("value"))?;
     let expression = value
         .as_str()
         .and_then(|text| text.strip_prefix("EXPR(")?.strip_suffix(')'));
@@ -37,8 +37,8 @@ pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, S
 
 /// Implements `copy`, and `move`, which also removes the source.
 pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, String> {
-    let from = Settings::needed("from", settings.field("from", true)?)?;
-    let to = Settings::needed("to", settings.field("to", true)?)?;
+    let from = Settings::required("from", settings.field("from", true)?)?;
+    let to = Settings::required("to", settings.field("to", true)?)?;
     Ok(Box::new(move |entry| {
         let value = match moves {
             true => from.take(entry),
@@ -50,7 +50,7 @@ pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, Strin
 }
 
 pub(crate) fn remove(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", true)?)?;
+    let field = Settings::required("field", settings.field("field", true)?)?;
     Ok(Box::new(move |entry| {
         field.take(entry).map(drop).ok_or_else(|| absent(&field))
     }))
@@ -86,7 +86,7 @@ pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, String> {
 }
 
 pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", false)?)?;
+    let field = Settings::required("field", settings.field("field", false)?)?;
     if field.keys.is_empty() {
         return Err("field cannot be a root".to_owned());
     }
@@ -94,7 +94,7 @@ pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, String> {
         None => Err(absent(&field)),
         Some(Value::Object(entries)) => {
             for (name, value) in entries {
-                field.beside(&name).set(entry, value);
+                field.sibling(&name).set(entry, value);
             }
             Ok(())
         }
@@ -106,7 +106,7 @@ pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, String> {
 }
 
 pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", true)?)?;
+    let field = Settings::required("field", settings.field("field", true)?)?;
     let keys: Vec<String> = settings
         .texts("keys")?
         .into_iter()
@@ -151,7 +151,7 @@ fn rewrite(
 }
 
 pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", false)?)?;
+    let field = Settings::required("field", settings.field("field", false)?)?;
     let replacement = settings
         .text("replace_with")?
         .unwrap_or_default()
@@ -171,7 +171,7 @@ pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result
 
 /// Unquotes a string like Go's `strconv.Unquote`.
 pub(crate) fn unquote(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", false)?)?;
+    let field = Settings::required("field", settings.field("field", false)?)?;
     Ok(rewrite(field, |text| {
         let wrong = || format!("{text:?} is not quoted");
         if let Some(inside) = text

@@ -39,7 +39,7 @@ pub struct Frames {
     start: usize,
     /// Offset up to which the buffer was searched for a line ending.
     looked: usize,
-    passing: Passing,
+    passing: Skipping,
     /// Whether a complete line is buffered, and the following bytes will decide whether the message
     /// continues.
     may_go_on: bool,
@@ -52,7 +52,7 @@ pub struct Frames {
 
 /// The rest of a truncated message, which is being discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Passing {
+enum Skipping {
     Nothing,
     Bytes(usize),
     /// Everything up to the end of the line.
@@ -77,7 +77,7 @@ impl Frames {
             buffer: Vec::new(),
             start: 0,
             looked: 0,
-            passing: Passing::Nothing,
+            passing: Skipping::Nothing,
             may_go_on: false,
             cut: None,
             is_counting: false,
@@ -112,8 +112,8 @@ impl Frames {
     /// Returns the next complete message. `has_more` is whether more bytes may arrive immediately.
     pub fn next(&mut self, has_more: bool) -> Option<&[u8]> {
         self.may_go_on = false;
-        self.pass_by();
-        if self.passing != Passing::Nothing {
+        self.skip_rest();
+        if self.passing != Skipping::Nothing {
             return None;
         }
         // Some clients also append a newline to octet-counted messages.
@@ -132,7 +132,7 @@ impl Frames {
                 self.start = start + taken;
                 self.is_counting = true;
                 if length > taken {
-                    self.passing = Passing::Bytes(length - taken);
+                    self.passing = Skipping::Bytes(length - taken);
                     self.cut = Some(taken);
                 }
                 Some(&self.buffer[start..start + taken])
@@ -148,7 +148,7 @@ impl Frames {
         };
         self.start = self.buffer.len();
         let rest = &self.buffer[start.min(self.start)..];
-        (self.passing == Passing::Nothing && !rest.is_empty()).then_some(rest)
+        (self.passing == Skipping::Nothing && !rest.is_empty()).then_some(rest)
     }
 
     fn length(&self, at: usize) -> Length {
@@ -184,7 +184,7 @@ impl Frames {
         let end = loop {
             let Some(found) = memchr2(self.framing.end, other, &self.buffer[from..]) else {
                 if self.buffer.len() - start > LINE_BYTES_MAX {
-                    self.passing = Passing::Line;
+                    self.passing = Skipping::Line;
                     self.cut = Some(LINE_BYTES_MAX);
                     self.start = start + LINE_BYTES_MAX;
                     return Some(&self.buffer[start..start + LINE_BYTES_MAX]);
@@ -193,7 +193,7 @@ impl Frames {
                 return None;
             };
             let end = from + found;
-            if !self.goes_on_after_lines(start) {
+            if !self.continues_after_newline(start) {
                 break end;
             }
             let between = self.buffer[end..].iter();
@@ -216,7 +216,7 @@ impl Frames {
     }
 
     /// Whether the message at `start` may have continuation lines.
-    fn goes_on_after_lines(&self, start: usize) -> bool {
+    fn continues_after_newline(&self, start: usize) -> bool {
         !self.framing.is_raw && (self.framing.is_datagram || priority(&self.buffer[start..]))
     }
 
@@ -229,24 +229,24 @@ impl Frames {
             || stamp::read(&beginning).is_some()
     }
 
-    fn pass_by(&mut self) {
+    fn skip_rest(&mut self) {
         let waiting = self.buffer.len() - self.start;
         match self.passing {
-            Passing::Nothing => {}
-            Passing::Bytes(left) => {
+            Skipping::Nothing => {}
+            Skipping::Bytes(left) => {
                 let passed = left.min(waiting);
                 self.start += passed;
                 self.passing = match left - passed {
-                    0 => Passing::Nothing,
-                    left => Passing::Bytes(left),
+                    0 => Skipping::Nothing,
+                    left => Skipping::Bytes(left),
                 };
             }
-            Passing::Line => {
+            Skipping::Line => {
                 let mut rest = self.buffer[self.start..].iter();
                 match rest.position(|byte| *byte == self.framing.end) {
                     Some(end) => {
                         self.start += end + 1;
-                        self.passing = Passing::Nothing;
+                        self.passing = Skipping::Nothing;
                     }
                     None => self.start = self.buffer.len(),
                 }

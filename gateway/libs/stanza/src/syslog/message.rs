@@ -6,7 +6,7 @@
 
 use std::{borrow::Cow, net::Ipv6Addr};
 
-use super::stamp::{self, Stamp};
+use super::stamp::{self, SyslogTime};
 
 /// Severity names by number.
 const SEVERITIES: [&str; 8] = [
@@ -36,7 +36,7 @@ pub struct Message<'t> {
     /// The severity and facility.
     pub priority: Option<Priority>,
     /// The timestamp.
-    pub time: Option<Stamp>,
+    pub time: Option<SyslogTime>,
     /// The RFC 5424 version.
     pub version: Option<u16>,
     /// The sending host.
@@ -214,7 +214,7 @@ impl<'t> Message<'t> {
     }
 
     /// Parses a timestamp that follows Cisco's counters, host name or unsynchronized-clock marker.
-    fn counted(&mut self, text: &'t str) -> Option<(Stamp, &'t str)> {
+    fn counted(&mut self, text: &'t str) -> Option<(SyslogTime, &'t str)> {
         const PARTS_MAX: usize = 4;
         let (mut rest, mut numbers, mut name) = (text, Vec::new(), "");
         for _ in 0..PARTS_MAX {

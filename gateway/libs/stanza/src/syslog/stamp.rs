@@ -43,7 +43,7 @@ const ZONES: [(&str, i32); 24] = [
 
 /// A parsed syslog timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct SyslogTime {
     year: Option<i16>,
     month: i8,
     day: i8,
@@ -54,7 +54,7 @@ pub struct Stamp {
     offset: Option<i32>,
 }
 
-impl Stamp {
+impl SyslogTime {
     /// Converts to Unix nanoseconds. A missing year is chosen to be closest to `now`; without
     /// `now`, the result is then `None`.
     #[must_use]
@@ -97,7 +97,7 @@ impl Stamp {
 
 /// Splits off a leading timestamp.
 #[must_use]
-pub(super) fn read(text: &str) -> Option<(Stamp, &str)> {
+pub(super) fn read(text: &str) -> Option<(SyslogTime, &str)> {
     let text = match word(text, &DAYS) {
         Some((_, rest)) => rest.trim_start_matches([',', ' ']),
         None => text,
@@ -111,7 +111,7 @@ pub(super) fn read(text: &str) -> Option<(Stamp, &str)> {
 }
 
 /// `Jan  7 10:00:00`, with an optional year before or after the time.
-fn named(text: &str) -> Option<(Stamp, &str)> {
+fn named(text: &str) -> Option<(SyslogTime, &str)> {
     let (month, rest) = word(text, &MONTHS)?;
     let (day, rest) = digits(between(rest)?, 1, 2)?;
     let rest = between(rest)?;
@@ -134,7 +134,7 @@ fn named(text: &str) -> Option<(Stamp, &str)> {
 }
 
 /// `2026-01-07T10:00:00Z`, `2026/01/07 10:00:00` and `2026 Jan  7 10:00:00`.
-fn numbers(text: &str) -> Option<(Stamp, &str)> {
+fn numbers(text: &str) -> Option<(SyslogTime, &str)> {
     let (year, rest) = digits(text, 4, 4)?;
     let rest = between(rest)?;
     let (month, rest) = match word(rest, &MONTHS) {
@@ -152,7 +152,7 @@ fn numbers(text: &str) -> Option<(Stamp, &str)> {
 }
 
 /// `07 Jan 2026 10:00:00` and `07-Jan-2026 10:00:00`.
-fn day_first(text: &str) -> Option<(Stamp, &str)> {
+fn day_first(text: &str) -> Option<(SyslogTime, &str)> {
     let (day, rest) = digits(text, 1, 2)?;
     let (month, rest) = word(between(rest)?, &MONTHS)?;
     let (year, rest) = digits(between(rest)?, 4, 4)?;
@@ -162,13 +162,13 @@ fn day_first(text: &str) -> Option<(Stamp, &str)> {
 }
 
 /// `1767780000.123456789`.
-fn epoch(text: &str) -> Option<(Stamp, &str)> {
+fn epoch(text: &str) -> Option<(SyslogTime, &str)> {
     let (seconds, rest) = digits(text, 10, 10)?;
     let (nanoseconds, rest) = fraction(rest);
     let time = jiff::Timestamp::new(i64::from(seconds), nanoseconds).ok()?;
     let time = time.to_zoned(TimeZone::UTC).datetime();
     rest.starts_with(' ').then_some(())?;
-    let stamp = Stamp {
+    let stamp = SyslogTime {
         year: Some(time.year()),
         month: time.month(),
         day: time.day(),
@@ -180,13 +180,13 @@ fn epoch(text: &str) -> Option<(Stamp, &str)> {
 }
 
 /// Parses a time of day such as `10:00:00.123`.
-fn clock(text: &str, month: u32, day: u32) -> Option<(Stamp, &str)> {
+fn clock(text: &str, month: u32, day: u32) -> Option<(SyslogTime, &str)> {
     let (hour, rest) = digits(text, 1, 2)?;
     let (minute, rest) = digits(rest.strip_prefix(':')?, 2, 2)?;
     let (second, rest) = digits(rest.strip_prefix(':')?, 2, 2)?;
     let (nanoseconds, rest) = fraction(rest);
     let small = |number: u32| i8::try_from(number).ok();
-    let stamp = Stamp {
+    let stamp = SyslogTime {
         year: None,
         month: small(month)?,
         day: small(day)?,
@@ -205,12 +205,12 @@ fn clock(text: &str, month: u32, day: u32) -> Option<(Stamp, &str)> {
 }
 
 /// Parses an optional time zone after the time.
-fn zone(stamp: Stamp, text: &str) -> (Stamp, &str) {
+fn zone(stamp: SyslogTime, text: &str) -> (SyslogTime, &str) {
     let rest = text.strip_prefix(' ').unwrap_or(text);
     let ends = |rest: &str| rest.is_empty() || rest.starts_with([' ', ':']);
     if let Some(rest) = text.strip_prefix(['Z', 'z']).filter(|rest| ends(rest)) {
         let offset = Some(0);
-        return (Stamp { offset, ..stamp }, rest);
+        return (SyslogTime { offset, ..stamp }, rest);
     }
     let named = ZONES.iter().find_map(|(name, hours)| {
         let rest = rest.strip_prefix(name).filter(|rest| ends(rest))?;
@@ -219,7 +219,7 @@ fn zone(stamp: Stamp, text: &str) -> (Stamp, &str) {
     match named.or_else(|| offset(rest).filter(|(_, rest)| ends(rest))) {
         Some((offset, rest)) => {
             let offset = Some(offset);
-            (Stamp { offset, ..stamp }, rest)
+            (SyslogTime { offset, ..stamp }, rest)
         }
         None => (stamp, own_zone(rest).unwrap_or(text)),
     }

@@ -15,11 +15,11 @@ use super::{DELTA, attributes_mut, text_attribute};
 use crate::Failure;
 use crate::context::Context;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Check, Function, Kind, editor, may, need, written_text};
+use crate::functions::{Argument, Check, Function, Kind, editor, literal_text, optional, required};
 
 const NAMES: [&str; 6] = ["sum", "mean", "min", "max", "median", "count"];
 
-const CHECK: Check = |arguments, _| match written_text(arguments, 0) {
+const CHECK: Check = |arguments, _| match literal_text(arguments, 0) {
     Some(name) if !NAMES.contains(&name) => Err(format!(
         "invalid aggregation function: '{name}', valid options: {}",
         NAMES.join(", ")
@@ -31,8 +31,8 @@ pub(super) const TABLE: &[Function] = &[
     editor(
         "aggregate_on_attributes",
         &[
-            need("aggregation_function", Kind::WrittenText),
-            may("attributes", Kind::WrittenTexts),
+            required("aggregation_function", Kind::WrittenText),
+            optional("attributes", Kind::WrittenTexts),
         ],
         |arguments, context| {
             let mut metric = context.metric()?;
@@ -55,10 +55,10 @@ pub(super) const TABLE: &[Function] = &[
     editor(
         "aggregate_on_attribute_value",
         &[
-            need("aggregation_function", Kind::WrittenText),
-            need("attribute", Kind::WrittenText),
-            need("values", Kind::WrittenTexts),
-            need("new_value", Kind::WrittenText),
+            required("aggregation_function", Kind::WrittenText),
+            required("attribute", Kind::WrittenText),
+            required("values", Kind::WrittenTexts),
+            required("new_value", Kind::WrittenText),
         ],
         |arguments, context| {
             let mut metric = context.metric()?;

@@ -6,15 +6,17 @@ use protos::otlp::metrics::v1::{
 
 use crate::context::{Context, Frame};
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, editor, may, need, written, written_text};
+use crate::functions::{
+    Argument, Function, Kind, editor, literal_text, optional, required, written,
+};
 use crate::record::Record;
 use crate::{Failure, Value, coerce};
 
 pub(super) const METRIC: &[Function] = &[editor(
     "convert_exponential_histogram_to_histogram",
     &[
-        need("distribution_fn", Kind::WrittenText),
-        need("explicit_bounds", Kind::WrittenDoubles),
+        required("distribution_fn", Kind::WrittenText),
+        required("explicit_bounds", Kind::WrittenDoubles),
     ],
     convert,
 )
@@ -22,7 +24,7 @@ pub(super) const METRIC: &[Function] = &[editor(
     if matches!(arguments.get(1), Some(Argument::List(bounds)) if bounds.is_empty()) {
         return Err("explicit bounds cannot be empty: []".to_owned());
     }
-    match written_text(arguments, 0) {
+    match literal_text(arguments, 0) {
         Some("" | "upper" | "midpoint" | "random" | "uniform") | None => Ok(()),
         Some(name) => Err(format!(
             "invalid conversion function: {name}, must be one of [upper, midpoint, random, uniform]"
@@ -33,12 +35,12 @@ pub(super) const METRIC: &[Function] = &[editor(
 pub(super) const DATA_POINT: &[Function] = &[editor(
     "merge_histogram_buckets",
     &[
-        need("target_value", Kind::DoubleLike),
-        may("method", Kind::WrittenText),
+        required("target_value", Kind::DoubleLike),
+        optional("method", Kind::WrittenText),
     ],
     merge,
 )
-.checked(|arguments, _| match written_text(arguments, 1) {
+.checked(|arguments, _| match literal_text(arguments, 1) {
     None | Some("remove_explicit_bound") => Ok(()),
     Some("limit_buckets") => match written(arguments, 0) {
         Some(value) => limit_of(value).map(drop).map_err(|error| error.to_string()),

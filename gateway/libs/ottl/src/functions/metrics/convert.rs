@@ -11,13 +11,13 @@ use super::{CHECK_TEMPORALITY, add, temporality, text_attribute};
 use crate::Failure;
 use crate::context::Context;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, Parameter, editor, may, need};
+use crate::functions::{Argument, Function, Kind, Parameter, editor, optional, required};
 
 const TO_SUM: [Parameter; 2] = [
-    need("string_agg_temp", Kind::WrittenText),
-    need("monotonic", Kind::WrittenBool),
+    required("string_agg_temp", Kind::WrittenText),
+    required("monotonic", Kind::WrittenBool),
 ];
-const SUFFIX: Parameter = may("suffix", Kind::WrittenText);
+const SUFFIX: Parameter = optional("suffix", Kind::WrittenText);
 
 pub(super) const METRIC: &[Function] = &[
     editor("convert_gauge_to_sum", &TO_SUM, |arguments, context| {
@@ -42,15 +42,15 @@ pub(super) const METRIC: &[Function] = &[
     }),
     editor(
         "convert_summary_quantile_val_to_gauge",
-        &[may("attribute_key", Kind::WrittenText), SUFFIX],
+        &[optional("attribute_key", Kind::WrittenText), SUFFIX],
         quantiles_to_gauge,
     ),
     editor(
         "copy_metric",
         &[
-            may("name", Kind::Text),
-            may("description", Kind::Text),
-            may("unit", Kind::Text),
+            optional("name", Kind::Text),
+            optional("description", Kind::Text),
+            optional("unit", Kind::Text),
         ],
         |arguments, context| {
             let mut metric = context.metric()?;
@@ -67,8 +67,8 @@ pub(super) const METRIC: &[Function] = &[
     editor(
         "scale_metric",
         &[
-            need("multiplier", Kind::WrittenDouble),
-            may("unit", Kind::Text),
+            required("multiplier", Kind::WrittenDouble),
+            optional("unit", Kind::Text),
         ],
         scale,
     ),
@@ -111,7 +111,7 @@ fn sum_of(
 }
 
 /// Creates a metric derived from `metric`, with the same description and unit and a suffixed name.
-pub(super) fn beside(metric: &Metric, suffix: &str, data: Data) -> Metric {
+pub(super) fn sibling(metric: &Metric, suffix: &str, data: Data) -> Metric {
     Metric {
         name: format!("{}{suffix}", metric.name),
         description: metric.description.clone(),
@@ -140,7 +140,7 @@ fn summary_to_sum(
     });
     let sum = sum_of(arguments, context, points.collect())?;
     let suffix = inputs(arguments, context).text_or(2, suffix)?.into_owned();
-    add(context, &beside(&metric, &suffix, Data::Sum(sum)))
+    add(context, &sibling(&metric, &suffix, Data::Sum(sum)))
 }
 
 fn quantiles_to_gauge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
@@ -168,7 +168,7 @@ fn quantiles_to_gauge(arguments: &[Argument], context: &mut Context<'_>) -> Resu
     let suffix = inputs.text_or(1, ".quantiles")?.into_owned();
     add(
         context,
-        &beside(&metric, &suffix, Data::Gauge(Gauge { data_points })),
+        &sibling(&metric, &suffix, Data::Gauge(Gauge { data_points })),
     )
 }
 

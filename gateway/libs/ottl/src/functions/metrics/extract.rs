@@ -9,11 +9,11 @@ use super::{CUMULATIVE, add, kind_name};
 use crate::Failure;
 use crate::context::Context;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, Parameter, editor, may, need};
+use crate::functions::{Argument, Function, Kind, Parameter, editor, optional, required};
 
 const PARAMETERS: &[Parameter] = &[
-    need("monotonic", Kind::WrittenBool),
-    may("suffix", Kind::WrittenText),
+    required("monotonic", Kind::WrittenBool),
+    optional("suffix", Kind::WrittenText),
 ];
 
 pub(super) const TABLE: &[Function] = &[

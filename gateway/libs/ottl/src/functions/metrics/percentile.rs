@@ -10,14 +10,14 @@ use super::add;
 use super::convert::beside;
 use crate::context::Context;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, editor, may, need, written};
+use crate::functions::{Argument, Function, Kind, editor, optional, required, written};
 use crate::{Failure, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[editor(
     "extract_percentile_metric",
     &[
-        need("percentile", Kind::WrittenDouble),
-        may("suffix", Kind::WrittenText),
+        required("percentile", Kind::WrittenDouble),
+        optional("suffix", Kind::WrittenText),
     ],
     extract,
 )

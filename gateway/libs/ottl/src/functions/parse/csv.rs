@@ -2,23 +2,23 @@
 
 use std::borrow::Cow;
 
-use crate::functions::{Argument, Check, Inputs, written_text};
+use crate::functions::{Argument, Check, Inputs, literal_text};
 use crate::value::Map;
 use crate::{Failure, Value};
 
 pub(super) const CHECK: Check = |arguments, _| {
     for (index, name) in [(2, "delimiter"), (3, "header_delimiter")] {
-        let delimiter = written_text(arguments, index);
+        let delimiter = literal_text(arguments, index);
         if delimiter.is_some_and(|text| text.chars().count() != 1) {
             return Err(format!("{name} must be a single character"));
         }
     }
-    match written_text(arguments, 4) {
+    match literal_text(arguments, 4) {
         None | Some("strict" | "lazyQuotes" | "ignoreQuotes") => {}
         Some(mode) => return Err(format!("unknown mode: {mode}")),
     }
-    let delimiter = written_text(arguments, 3).or(written_text(arguments, 2));
-    let header = written_text(arguments, 1).filter(|header| !header.is_empty());
+    let delimiter = literal_text(arguments, 3).or(literal_text(arguments, 2));
+    let header = literal_text(arguments, 1).filter(|header| !header.is_empty());
     if let Some(header) = header {
         let names = header.split(delimiter.unwrap_or(DELIMITER));
         let names: Vec<String> = names.map(str::to_owned).collect();

@@ -11,45 +11,45 @@ const UNKNOWN: &str = "Other";
 
 /// A client and the marker that precedes its version. `others` gives alternative names that apply
 /// if the user agent also contains a keyword.
-struct Program {
+struct Client {
     mark: &'static str,
     name: &'static str,
     others: &'static [(&'static str, &'static str)],
 }
 
-const fn program(mark: &'static str, name: &'static str) -> Program {
+const fn client(mark: &'static str, name: &'static str) -> Client {
     let others = &[];
-    Program { mark, name, others }
+    Client { mark, name, others }
 }
 
 const fn mobile(
     mark: &'static str,
     name: &'static str,
     others: &'static [(&'static str, &'static str)],
-) -> Program {
-    Program { mark, name, others }
+) -> Client {
+    Client { mark, name, others }
 }
 
 /// The first match wins, because browsers also list the browsers that they are compatible with.
-const PROGRAMS: &[Program] = &[
-    program("facebookexternalhit/", "FacebookBot"),
-    program("Slackbot-LinkExpanding ", "Slackbot-LinkExpanding"),
-    program("Pingdom.com_bot_version_", "PingdomBot"),
-    program("UptimeRobot/", "UptimeRobot"),
-    program("FBAV/", "Facebook"),
-    program("Instagram ", "Instagram"),
-    program("Electron/", "Electron"),
-    program("HeadlessChrome/", "HeadlessChrome"),
-    program("EdgA/", "Edge Mobile"),
-    program("EdgiOS/", "Edge Mobile"),
-    program("Edg/", "Edge"),
-    program("Edge/", "Edge"),
+const CLIENTS: &[Client] = &[
+    client("facebookexternalhit/", "FacebookBot"),
+    client("Slackbot-LinkExpanding ", "Slackbot-LinkExpanding"),
+    client("Pingdom.com_bot_version_", "PingdomBot"),
+    client("UptimeRobot/", "UptimeRobot"),
+    client("FBAV/", "Facebook"),
+    client("Instagram ", "Instagram"),
+    client("Electron/", "Electron"),
+    client("HeadlessChrome/", "HeadlessChrome"),
+    client("EdgA/", "Edge Mobile"),
+    client("EdgiOS/", "Edge Mobile"),
+    client("Edg/", "Edge"),
+    client("Edge/", "Edge"),
     mobile("OPR/", "Opera", &[("Mobile", "Opera Mobile")]),
-    program("YaBrowser/", "Yandex Browser"),
-    program("Vivaldi/", "Vivaldi"),
-    program("SamsungBrowser/", "Samsung Internet"),
-    program("CriOS/", "Chrome Mobile iOS"),
-    program("FxiOS/", "Firefox iOS"),
+    client("YaBrowser/", "Yandex Browser"),
+    client("Vivaldi/", "Vivaldi"),
+    client("SamsungBrowser/", "Samsung Internet"),
+    client("CriOS/", "Chrome Mobile iOS"),
+    client("FxiOS/", "Firefox iOS"),
     mobile(
         "Firefox/",
         "Firefox",
@@ -63,26 +63,26 @@ const PROGRAMS: &[Program] = &[
             ("Mobile", "Chrome Mobile"),
         ],
     ),
-    program("MSIE ", "IE"),
-    program("Trident/7.0; rv:", "IE"),
+    client("MSIE ", "IE"),
+    client("Trident/7.0; rv:", "IE"),
     mobile("Version/", "Safari", &[("Mobile/", "Mobile Safari")]),
-    program("aiohttp/", "Python aiohttp"),
-    program("python-requests/", "Python Requests"),
-    program("curl/", "curl"),
-    program("Wget/", "Wget"),
-    program("Python-urllib/", "Python-urllib"),
-    program("Go-http-client/", "Go-http-client"),
-    program("okhttp/", "okhttp"),
-    program("Apache-HttpClient/", "Apache-HttpClient"),
-    program("PostmanRuntime/", "PostmanRuntime"),
-    program("ReactorNetty/", "ReactorNetty"),
-    program("aws-sdk-go/", "aws-sdk-go"),
-    program("aws-cli/", "aws-cli"),
-    program("Boto3/", "Boto3"),
-    program("libwww-perl/", "libwww-perl"),
-    program("Jersey/", "Jersey"),
-    program("axios/", "axios"),
-    program("Java/", "Java"),
+    client("aiohttp/", "Python aiohttp"),
+    client("python-requests/", "Python Requests"),
+    client("curl/", "curl"),
+    client("Wget/", "Wget"),
+    client("Python-urllib/", "Python-urllib"),
+    client("Go-http-client/", "Go-http-client"),
+    client("okhttp/", "okhttp"),
+    client("Apache-HttpClient/", "Apache-HttpClient"),
+    client("PostmanRuntime/", "PostmanRuntime"),
+    client("ReactorNetty/", "ReactorNetty"),
+    client("aws-sdk-go/", "aws-sdk-go"),
+    client("aws-cli/", "aws-cli"),
+    client("Boto3/", "Boto3"),
+    client("libwww-perl/", "libwww-perl"),
+    client("Jersey/", "Jersey"),
+    client("axios/", "axios"),
+    client("Java/", "Java"),
 ];
 
 /// Suffixes of crawler names.
@@ -119,7 +119,7 @@ const WINDOWS: &[(&str, &str)] = &[
 
 pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let agent = inputs.text(0)?;
-    let (name, version) = program_of(&agent);
+    let (name, version) = client_of(&agent);
     let (system, system_version) = system_of(&agent);
     let mut parts = Map::default();
     parts.set("user_agent.name", name.to_owned().into());
@@ -152,7 +152,7 @@ fn version(text: &str, most: usize) -> String {
     version
 }
 
-fn program_of(agent: &str) -> (&str, String) {
+fn client_of(agent: &str) -> (&str, String) {
     // Apps on Apple platforms put their name before that of the HTTP library.
     if agent.contains(" CFNetwork/")
         && let Some((name, rest)) = agent.split_once('/')
@@ -162,16 +162,16 @@ fn program_of(agent: &str) -> (&str, String) {
     if let Some(found) = crawler(agent) {
         return found;
     }
-    for program in PROGRAMS {
-        let Some((before, rest)) = agent.split_once(program.mark) else {
+    for client in CLIENTS {
+        let Some((before, rest)) = agent.split_once(client.mark) else {
             continue;
         };
         // A name in parentheses is the platform, not the client.
         if before.ends_with('(') {
             continue;
         }
-        let other = program.others.iter().find(|(word, _)| agent.contains(word));
-        let name = other.map_or(program.name, |(_, name)| name);
+        let other = client.others.iter().find(|(word, _)| agent.contains(word));
+        let name = other.map_or(client.name, |(_, name)| name);
         let most = if name == "Python Requests" { 2 } else { 3 };
         return (name, version(rest, most));
     }
@@ -239,7 +239,7 @@ mod tests {
         let mut wrong = Vec::new();
         for line in KNOWN.lines() {
             let (expected, agent) = line.split_once(" # ").unwrap();
-            let (name, version) = program_of(agent);
+            let (name, version) = client_of(agent);
             let (system, system_version) = system_of(agent);
             let found = format!("{name} | {version} | {system} | {system_version}");
             if found.trim_end() != expected.trim_end() {

@@ -54,12 +54,12 @@ enum Predicate {
 
 /// A selected node or attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Found {
+pub(super) enum Match {
     Node(usize),
     Attribute(usize, String),
 }
 
-impl Found {
+impl Match {
     /// The value of an attribute.
     pub(super) fn text<'d>(&self, document: &'d Document) -> &'d str {
         match self {
@@ -89,12 +89,12 @@ impl XPath {
         }
         match reader.rest.trim().is_empty() {
             true => Ok(Self(routes)),
-            false => Err(reader.wrong()),
+            false => Err(reader.error()),
         }
     }
 
     /// Returns the selected nodes in document order.
-    pub(super) fn find(&self, document: &Document) -> Vec<Found> {
+    pub(super) fn find(&self, document: &Document) -> Vec<Match> {
         let mut seen = HashSet::new();
         let all = self.0.iter().flat_map(|route| route.find(document, ROOT));
         all.filter(|found| seen.insert(found.clone())).collect()
@@ -102,18 +102,18 @@ impl XPath {
 }
 
 impl Route {
-    fn find(&self, document: &Document, from: usize) -> Vec<Found> {
+    fn find(&self, document: &Document, from: usize) -> Vec<Match> {
         let start = if self.is_absolute { ROOT } else { from };
-        let mut present = vec![Found::Node(start)];
+        let mut present = vec![Match::Node(start)];
         for step in &self.steps {
             let mut next = Vec::new();
             let mut seen = HashSet::new();
             for found in &present {
-                let Found::Node(node) = found else {
+                let Match::Node(node) = found else {
                     continue;
                 };
                 let tops = match step.is_deep {
-                    true => below(document, *node),
+                    true => descendants(document, *node),
                     false => vec![*node],
                 };
                 for top in tops {
@@ -131,7 +131,7 @@ impl Route {
 }
 
 /// A node and its descendants.
-fn below(document: &Document, node: usize) -> Vec<usize> {
+fn descendants(document: &Document, node: usize) -> Vec<usize> {
     let mut all = Vec::new();
     let mut open = vec![node];
     while let Some(node) = open.pop() {
@@ -142,30 +142,30 @@ fn below(document: &Document, node: usize) -> Vec<usize> {
 }
 
 impl Step {
-    fn find(&self, document: &Document, node: usize) -> Vec<Found> {
+    fn find(&self, document: &Document, node: usize) -> Vec<Match> {
         let children = || document.node(node).children.iter().copied();
         let kind = |node: usize| &document.node(node).kind;
-        let attribute = |(name, _): &(String, String)| Found::Attribute(node, name.clone());
-        let mut found: Vec<Found> = match &self.test {
+        let attribute = |(name, _): &(String, String)| Match::Attribute(node, name.clone());
+        let mut found: Vec<Match> = match &self.test {
             Test::Name(name) => {
                 let named = children().filter(|child| document.name(*child) == Some(name));
-                named.map(Found::Node).collect()
+                named.map(Match::Node).collect()
             }
             Test::AnyElement => {
                 let elements = children().filter(|child| document.name(*child).is_some());
-                elements.map(Found::Node).collect()
+                elements.map(Match::Node).collect()
             }
             Test::Text => {
                 let is_text = |child: &usize| matches!(kind(*child), Kind::Text(_) | Kind::Data(_));
-                children().filter(is_text).map(Found::Node).collect()
+                children().filter(is_text).map(Match::Node).collect()
             }
             Test::Comment => {
                 let is_comment = |child: &usize| matches!(kind(*child), Kind::Comment(_));
-                children().filter(is_comment).map(Found::Node).collect()
+                children().filter(is_comment).map(Match::Node).collect()
             }
-            Test::AnyNode => children().map(Found::Node).collect(),
-            Test::Own => vec![Found::Node(node)],
-            Test::Parent => vec![Found::Node(document.node(node).parent)],
+            Test::AnyNode => children().map(Match::Node).collect(),
+            Test::Own => vec![Match::Node(node)],
+            Test::Parent => vec![Match::Node(document.node(node).parent)],
             Test::AnyAttribute => document.attributes(node).iter().map(attribute).collect(),
             Test::Attribute(name) => {
                 let attributes = document.attributes(node).iter();
@@ -180,7 +180,7 @@ impl Step {
             let mut position = 0;
             found.retain(|found| {
                 position += 1;
-                predicate.is_met(document, found, position, count)
+                predicate.matches(document, found, position, count)
             });
         }
         found
@@ -188,15 +188,15 @@ impl Step {
 }
 
 impl Predicate {
-    fn is_met(&self, document: &Document, found: &Found, position: usize, count: usize) -> bool {
+    fn matches(&self, document: &Document, found: &Match, position: usize, count: usize) -> bool {
         let texts = |route: &Route| match found {
-            Found::Node(node) => {
+            Match::Node(node) => {
                 let found = route.find(document, *node).into_iter();
                 found.map(|found| found.content(document)).collect()
             }
             attribute => vec![attribute.content(document)],
         };
-        let is_met = |inner: &Self| inner.is_met(document, found, position, count);
+        let matches = |inner: &Self| inner.matches(document, found, position, count);
         match self {
             Self::Position(wanted) => position == *wanted,
             Self::Last => position == count,
@@ -208,9 +208,9 @@ impl Predicate {
             Self::StartsWith(route, text) => {
                 texts(route).iter().any(|found| found.starts_with(text))
             }
-            Self::Not(inner) => !is_met(inner),
-            Self::All(inner) => inner.iter().all(is_met),
-            Self::Any(inner) => inner.iter().any(is_met),
+            Self::Not(inner) => !matches(inner),
+            Self::All(inner) => inner.iter().all(matches),
+            Self::Any(inner) => inner.iter().any(matches),
         }
     }
 }
@@ -221,7 +221,7 @@ struct Reader<'p> {
 }
 
 impl<'p> Reader<'p> {
-    fn wrong(&self) -> String {
+    fn error(&self) -> String {
         let at = self.path.len() - self.rest.len() + 1;
         format!("invalid xpath {:?} at character {at}", self.path)
     }
@@ -237,10 +237,10 @@ impl<'p> Reader<'p> {
         }
     }
 
-    fn need(&mut self, sign: &str) -> Result<(), String> {
+    fn expect(&mut self, sign: &str) -> Result<(), String> {
         match self.take(sign) {
             true => Ok(()),
-            false => Err(self.wrong()),
+            false => Err(self.error()),
         }
     }
 
@@ -275,7 +275,7 @@ impl<'p> Reader<'p> {
             match self.take("*") {
                 true => Test::AnyAttribute,
                 false => match self.name() {
-                    "" => return Err(self.wrong()),
+                    "" => return Err(self.error()),
                     name => Test::Attribute(name.to_owned()),
                 },
             }
@@ -287,17 +287,17 @@ impl<'p> Reader<'p> {
             Test::Own
         } else {
             match self.name() {
-                "" => return Err(self.wrong()),
-                name if name.contains("::") => return Err(self.wrong()),
+                "" => return Err(self.error()),
+                name if name.contains("::") => return Err(self.error()),
                 name if self.rest.starts_with('(') => {
                     let test = match name {
                         "text" => Test::Text,
                         "node" => Test::AnyNode,
                         "comment" => Test::Comment,
-                        _ => return Err(self.wrong()),
+                        _ => return Err(self.error()),
                     };
-                    self.need("(")?;
-                    self.need(")")?;
+                    self.expect("(")?;
+                    self.expect(")")?;
                     test
                 }
                 name => Test::Name(name.to_owned()),
@@ -306,7 +306,7 @@ impl<'p> Reader<'p> {
         let mut predicates = Vec::new();
         while self.take("[") {
             predicates.push(self.any()?);
-            self.need("]")?;
+            self.expect("]")?;
         }
         Ok(Step {
             is_deep,
@@ -355,25 +355,25 @@ impl<'p> Reader<'p> {
             return Ok(Predicate::Last);
         }
         if self.take("position()") {
-            self.need("=")?;
+            self.expect("=")?;
         }
         let digits = self.rest.bytes().take_while(u8::is_ascii_digit).count();
         if digits > 0 {
-            let position = self.rest[..digits].parse().map_err(|_| self.wrong())?;
+            let position = self.rest[..digits].parse().map_err(|_| self.error())?;
             self.rest = &self.rest[digits..];
             return Ok(Predicate::Position(position));
         }
         if self.take("not(") {
             let inner = self.any()?;
-            self.need(")")?;
+            self.expect(")")?;
             return Ok(Predicate::Not(Box::new(inner)));
         }
         let is_contains = self.take("contains(");
         if is_contains || self.take("starts-with(") {
             let route = self.route()?;
-            self.need(",")?;
+            self.expect(",")?;
             let text = self.literal()?;
-            self.need(")")?;
+            self.expect(")")?;
             return Ok(match is_contains {
                 true => Predicate::Contains(route, text),
                 false => Predicate::StartsWith(route, text),
@@ -381,7 +381,7 @@ impl<'p> Reader<'p> {
         }
         if self.take("(") {
             let inner = self.any()?;
-            self.need(")")?;
+            self.expect(")")?;
             return Ok(inner);
         }
         let route = self.route()?;
@@ -398,13 +398,13 @@ impl<'p> Reader<'p> {
     fn literal(&mut self) -> Result<String, String> {
         for quote in ["'", "\""] {
             if self.take(quote) {
-                let (text, rest) = self.rest.split_once(quote).ok_or_else(|| self.wrong())?;
+                let (text, rest) = self.rest.split_once(quote).ok_or_else(|| self.error())?;
                 self.rest = rest;
                 return Ok(text.to_owned());
             }
         }
         match self.name() {
-            "" => Err(self.wrong()),
+            "" => Err(self.error()),
             number => Ok(number.to_owned()),
         }
     }
