@@ -8,17 +8,17 @@
 //! most fields, have a fast path in `attribute.rs`.
 
 mod attribute;
+mod counter;
 mod skip;
 mod table;
-mod tally;
 mod text;
 
 use crate::budget::NESTING;
 use crate::error::{RawError, Reason};
 use crate::schema::Name;
 use crate::{Budget, Counts, Signal, WireError, varint};
+use counter::Counter;
 use table::{Action, MessageTable, Scalar};
-use tally::Counter;
 
 /// Validates an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
 /// `ExportTraceServiceRequest` and counts its contents without allocating.

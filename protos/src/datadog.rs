@@ -24,7 +24,7 @@ pub use self::logs::LogOptions;
 use self::{names::translated, span::DatadogSpan, tree::Tree};
 use crate::{
     Budget,
-    spans::{AttributeMap, ElementCounter, FormatError, RequestBuilder, ScopeId},
+    translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder, ScopeId},
 };
 
 /// Instrumentation scope name for all translated data.

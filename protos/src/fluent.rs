@@ -16,7 +16,7 @@ use crate::{
     Budget,
     lenient::{self, SECOND},
     msgpack::{Head, Reader, head},
-    spans::{ElementCounter, FormatError, RequestBuilder, ScopeId, attribute},
+    translate::{ElementCounter, FormatError, RequestBuilder, ScopeId, attribute},
 };
 
 /// Attribute that holds the event's tag.

@@ -16,7 +16,7 @@ use opentelemetry_proto::tonic::{
 
 use crate::{
     Budget, Translated, lenient,
-    spans::{ElementCounter, FormatError, RequestBuilder, ScopeId},
+    translate::{ElementCounter, FormatError, RequestBuilder, ScopeId},
 };
 
 /// The measurement whose fields are Prometheus metric names (Telegraf's `metric_version = 2`).

@@ -18,7 +18,7 @@ use opentelemetry_proto::tonic::{
     },
 };
 
-use crate::spans::{
+use crate::translate::{
     AttributeMap, ERROR, FormatError, OK, RequestBuilder, ResourceId, UNSET, status_of_http,
 };
 

@@ -7,10 +7,10 @@
 //! Like the OpenTelemetry Collector's receiver, the reader also accepts enum names, duplicate keys,
 //! lone surrogates and invalid UTF-8.
 
-mod answer;
 mod error;
 mod parser;
 mod read;
+mod response;
 mod scalar;
 mod write;
 

@@ -48,12 +48,12 @@ pub mod response;
 mod schema;
 mod signal;
 mod span;
-mod spans;
 mod split;
 pub mod splunk;
 pub mod status;
 mod temporality;
 mod thrift;
+mod translate;
 mod varint;
 pub mod zipkin;
 
@@ -71,12 +71,12 @@ pub use outline::Grain;
 pub use resource::{Resource, Scope, count_items, resource_attribute, resources};
 pub use signal::{ParseSignalError, Signal};
 pub use span::{Span, SpanHead};
-pub use spans::{FormatError, Translated};
 pub use split::{Part, split, split_bytes, split_items};
 pub use temporality::{
     AppliedDeltas, Begin, Converted, Deltas, ExpiringState, First, Parts, Starts, Totals,
     UndoableState, totals,
 };
+pub use translate::{FormatError, Translated};
 
 /// Helpers for encoding protobuf fields by hand.
 pub mod write {

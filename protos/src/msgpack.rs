@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::spans::{ElementCounter, FormatError};
+use crate::translate::{ElementCounter, FormatError};
 
 /// The header of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -2,17 +2,17 @@
 //! A profile has sample types, samples (a stack of locations, one value per type, and labels), and
 //! tables of locations, functions and strings that the samples refer to.
 
+mod builder;
 mod delta;
 mod flame;
-mod maker;
 
 use std::fmt;
 
 use crate::field::{Fields, Value};
 
+pub use builder::{Mapping, ProfileBuilder, Times};
 pub use delta::Delta;
 pub use flame::{FlameGraph, FlameNode, flame_graph};
-pub use maker::{Mapping, ProfileBuilder, Times};
 
 /// Field numbers of `Profile`.
 const SAMPLE_TYPE: u32 = 1;

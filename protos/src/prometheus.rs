@@ -17,7 +17,6 @@
 //! ([`merge`](crate::merge)), and no information is lost.
 
 mod accept;
-mod cut;
 mod edit;
 mod exemplars;
 pub mod exposition;
@@ -30,6 +29,7 @@ mod labels;
 pub mod messages;
 mod native;
 mod spans;
+mod split;
 mod symbols;
 #[cfg(test)]
 mod tests;
@@ -39,7 +39,6 @@ mod view;
 mod write;
 
 pub use accept::{Accepted, Version, Written, accept, check_write};
-pub use cut::{UpTo, select, series_hashes, split_points, up_to, without_metadata};
 pub use edit::{Edit, edit};
 pub use families::{Families, Family};
 pub use float::{format_float, parse_float};
@@ -47,6 +46,7 @@ pub use histogram::{HistogramError, check_histogram};
 pub use kind::MetricKind;
 pub use labels::{DuplicateLabelError, LabelSet, Labels};
 pub use native::{coarser, count_buckets, from_classic, schema_of, without_observations};
+pub use split::{UpTo, select, series_hashes, split_points, up_to, without_metadata};
 pub use translate::{Translator, families_of};
 pub use view::{ExemplarView, HistogramView, SampleView, SeriesView, metadata, series};
 pub use write::{Metadata, Parts, SeriesWriter};

@@ -15,7 +15,7 @@ use crate::{
     Budget, Signal,
     json::{JsonError, Parser},
     lenient::{self, SECOND},
-    spans::{ElementCounter, FormatError, RequestBuilder, attribute},
+    translate::{ElementCounter, FormatError, RequestBuilder, attribute},
 };
 
 /// Prefix of the fields that hold metric values.

@@ -1,7 +1,7 @@
 //! Converts metrics between cumulative and delta temporality.
 
-mod amount;
 mod deltas;
+mod point_value;
 mod starts;
 mod totals;
 

@@ -1,6 +1,6 @@
 //! A zero-copy reader for Thrift's binary and compact protocols.
 
-use crate::{spans::FormatError, varint};
+use crate::{translate::FormatError, varint};
 
 /// Maximum nesting depth of skipped values.
 const LEVELS: u32 = 64;

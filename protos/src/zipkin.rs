@@ -21,7 +21,7 @@ use opentelemetry_proto::tonic::{
 
 use crate::{
     Budget, Translated, lenient,
-    spans::{AttributeMap, ERROR, ElementCounter, FormatError, OK, RequestBuilder, UNSET},
+    translate::{AttributeMap, ERROR, ElementCounter, FormatError, OK, RequestBuilder, UNSET},
 };
 
 /// Attribute that marks a span without a start time.

@@ -4,7 +4,7 @@
 
 use std::mem::size_of;
 
-use super::tally::GROWTH;
+use super::counter::GROWTH;
 use crate::error::{RawError, Reason};
 use crate::otlp::{common, logs, metrics, resource, trace};
 use crate::prometheus::messages::{self as prometheus, v1, v2};

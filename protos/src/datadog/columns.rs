@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use super::tree::Tree;
 use crate::{
     field::{Fields, Value, all, bytes, varints},
-    spans::{ElementCounter, FormatError},
+    translate::{ElementCounter, FormatError},
     varint,
 };
 

@@ -1,7 +1,7 @@
 //! The indexed span format with a string table, which agents send since version 7.73.
 
 use super::tree::Tree;
-use crate::spans::{ElementCounter, FormatError};
+use crate::translate::{ElementCounter, FormatError};
 
 type Result<T> = std::result::Result<T, FormatError>;
 

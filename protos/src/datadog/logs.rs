@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     lenient::{self, MILLISECOND},
-    spans::{ElementCounter, FormatError, RequestBuilder},
+    translate::{ElementCounter, FormatError, RequestBuilder},
 };
 
 /// Timestamp field names in order of preference.

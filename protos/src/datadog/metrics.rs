@@ -13,7 +13,7 @@ use prost::Message;
 use super::{SCOPE, names::split_tags, sketch::point, tree::Tree};
 use crate::{
     lenient::{self, SECOND},
-    spans::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
+    translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
 };
 
 // Field numbers of the metric types in `Metric`.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, any_value::Value};
 
-use crate::spans::AttributeMap;
+use crate::translate::AttributeMap;
 
 const IMAGE_TAGS: &str = "container.image.tags";
 

@@ -5,7 +5,7 @@ use super::tree::{
     Scalar::{Double, Fixed, Id, Int, Message, Text, Zigzag},
     Schema, Tree,
 };
-use crate::spans::{ElementCounter, FormatError};
+use crate::translate::{ElementCounter, FormatError};
 
 /// `AgentPayload`. Field names match those of `TracerPayload`.
 pub(super) const AGENT: &Schema = &[

@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 };
 
 use super::tree::Tree;
-use crate::spans::{ElementCounter, FormatError};
+use crate::translate::{ElementCounter, FormatError};
 
 /// Ratio of a Datadog bucket's upper bound to its lower bound.
 const GROWTH: f64 = 1.0 + 1.0 / 64.0;

@@ -13,7 +13,7 @@ use opentelemetry_proto::tonic::{
 use super::{names::translated, tree::Tree};
 use crate::{
     Budget,
-    spans::{AttributeMap, ERROR, ElementCounter, OK},
+    translate::{AttributeMap, ERROR, ElementCounter, OK},
 };
 
 /// Tags that hold JSON arrays, used by tracers without dedicated fields.

@@ -11,7 +11,7 @@ use crate::{
     Fields, field,
     json::{Parser, Problem},
     msgpack::{Head, Reader},
-    spans::{ElementCounter, FormatError},
+    translate::{ElementCounter, FormatError},
     varint,
 };
 

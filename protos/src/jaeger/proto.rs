@@ -5,7 +5,7 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value as Attribute;
 use super::{JaegerSpan, Process, Reference, SAMPLED};
 use crate::{
     Budget, Fields, Value,
-    spans::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
+    translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
 };
 
 /// Translates a request to OTLP.

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
 use super::*;
-use crate::{Budget, Signal, json as otlp_json, spans::FormatError, varint, write};
+use crate::{Budget, Signal, json as otlp_json, translate::FormatError, varint, write};
 
 fn shown(request: Result<Vec<u8>, FormatError>) -> Json {
     let text = otlp_json::from_protobuf(Signal::Traces, &request.unwrap()).unwrap();

@@ -5,8 +5,8 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use super::{JaegerSpan, Process, Reference, SAMPLED};
 use crate::{
     Budget, lenient,
-    spans::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
     thrift::{Kind, Protocol, Reader},
+    translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder},
 };
 
 /// Translates the body of a collector HTTP request to OTLP.

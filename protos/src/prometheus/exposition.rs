@@ -23,7 +23,7 @@
 //! format 0.0.4 but not in OpenMetrics, and a NUL byte does not end the input.
 
 mod entry;
-mod fault;
+mod error;
 mod line;
 mod lines;
 mod protobuf;
@@ -31,10 +31,10 @@ mod series;
 mod write;
 
 pub use entry::{Entry, Exemplar, Exemplars, Histogram, Sample, Series, Text};
-pub use fault::{ParseError, Place, Problem};
+pub use error::{ParseError, Place, Problem};
 pub use write::{Exposition, FamilyWriter};
 
-use fault::LineError;
+use error::LineError;
 use line::{Content, Line};
 use lines::Lines;
 use protobuf::Protobuf;

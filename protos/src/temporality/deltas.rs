@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::amount::{Discontinuity, PointValue};
+use super::point_value::{Discontinuity, PointValue};
 use super::{Converted, DELTA, ExpiringState, NO_VALUE, Outcome, UndoableState, convert, is_total};
 use crate::field::write_fixed64;
 use crate::latest::Identity;

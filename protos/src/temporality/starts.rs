@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use super::amount::PointValue;
+use super::point_value::PointValue;
 use super::{Converted, ExpiringState, NO_VALUE, Outcome, convert, is_total};
 use crate::field::write_fixed64;
 use crate::latest::Identity;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::amount::PointValue;
+use super::point_value::PointValue;
 use super::{
     CUMULATIVE, Converted, DELTA, ExpiringState, NO_VALUE, Outcome, UndoableState, convert,
 };

@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::{common::v1::any_value::Value, trace::v1::span::
 use super::{Endpoint, ZipkinSpan, v1::V1Span};
 use crate::{
     json::{Parser, Problem},
-    spans::{AttributeMap, ElementCounter, FormatError},
+    translate::{AttributeMap, ElementCounter, FormatError},
 };
 
 type Result<T> = std::result::Result<T, FormatError>;

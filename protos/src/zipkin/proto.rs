@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use super::{Endpoint, ZipkinSpan};
 use crate::{
     Fields, Value,
-    spans::{ElementCounter, FormatError},
+    translate::{ElementCounter, FormatError},
 };
 
 type Result<T> = std::result::Result<T, FormatError>;

@@ -14,8 +14,10 @@ use opentelemetry_proto::tonic::{
 
 use super::{Endpoint, NO_START, Options, nanoseconds, typed};
 use crate::{
-    spans::{AttributeMap, ERROR, ElementCounter, FormatError, OK, RequestBuilder, status_of_http},
     thrift::{Kind, Protocol, Reader},
+    translate::{
+        AttributeMap, ERROR, ElementCounter, FormatError, OK, RequestBuilder, status_of_http,
+    },
 };
 
 /// Service name for spans without one.

@@ -2,8 +2,8 @@
 
 mod frames;
 mod message;
-mod stamp;
+mod time;
 
 pub use frames::{Frames, Framing};
 pub use message::{Cisco, Message, Priority};
-pub use stamp::SyslogTime;
+pub use time::SyslogTime;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::fault::Problem;
+use super::error::Problem;
 use super::line::Content;
 use super::protobuf;
 use super::series::{Dialect, Sink, unescape, utf8, walk, walk_exemplar};

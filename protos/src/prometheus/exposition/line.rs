@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::str;
 
-use super::fault::{LineError, Problem};
+use super::error::{LineError, Problem};
 use super::series::{Dialect, metric_name_end, quoted, skip_whitespace, walk, walk_exemplar};
 use crate::prometheus::{MetricKind, parse_float};
 

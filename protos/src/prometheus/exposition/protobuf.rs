@@ -7,7 +7,7 @@ use std::str;
 
 use super::Options;
 use super::entry::{Entry, Exemplar, Exemplars, Histogram, Sample, Series, Text};
-use super::fault::{ParseError, Place, Problem};
+use super::error::{ParseError, Place, Problem};
 use crate::field::{self, Fields, Value};
 use crate::prometheus::{MetricKind, check_histogram, histogram};
 use crate::varint;

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::str;
 
-use super::fault::{LineError, Problem};
+use super::error::{LineError, Problem};
 
 /// The text format variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -226,7 +226,7 @@ impl Frames {
         let beginning = String::from_utf8_lossy(&line[..line.len().min(BEGINNING)]);
         priority(line)
             || matches!(self.length(at), Length::Is(..))
-            || stamp::read(&beginning).is_some()
+            || time::read(&beginning).is_some()
     }
 
     fn skip_rest(&mut self) {

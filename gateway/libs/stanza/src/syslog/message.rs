@@ -6,7 +6,7 @@
 
 use std::{borrow::Cow, net::Ipv6Addr};
 
-use super::stamp::{self, SyslogTime};
+use super::time::{self, SyslogTime};
 
 /// Severity names by number.
 const SEVERITIES: [&str; 8] = [
@@ -156,7 +156,7 @@ impl<'t> Message<'t> {
             return false;
         };
         if !time.is_empty() {
-            match stamp::read(time) {
+            match time::read(time) {
                 Some((stamp, "")) => self.time = Some(stamp),
                 _ => return false,
             }
@@ -194,9 +194,9 @@ impl<'t> Message<'t> {
         // Some clients write a version followed by a non-standard timestamp.
         let rest = rest
             .strip_prefix("1 ")
-            .filter(|rest| stamp::read(rest).is_some())
+            .filter(|rest| time::read(rest).is_some())
             .unwrap_or(rest);
-        let Some((stamp, behind)) = stamp::read(rest).or_else(|| self.counted(rest)) else {
+        let Some((stamp, behind)) = time::read(rest).or_else(|| self.counted(rest)) else {
             self.text = text;
             // Without a timestamp, only a process ID proves that the first word is an application
             // name.
@@ -219,7 +219,7 @@ impl<'t> Message<'t> {
         let (mut rest, mut numbers, mut name) = (text, Vec::new(), "");
         for _ in 0..PARTS_MAX {
             let time = rest.strip_prefix(['*', '.']).unwrap_or(rest);
-            if let Some(found) = stamp::read(time) {
+            if let Some(found) = time::read(time) {
                 self.msg_counter = numbers.first().copied().unwrap_or_default();
                 self.sequence = numbers.get(1).copied().unwrap_or_default();
                 self.hostname = name;
@@ -281,7 +281,7 @@ impl<'t> Message<'t> {
             (hostname, rest) = (name, behind.trim_start_matches(' '));
         }
         let rest = rest.strip_prefix(['*', '.']).unwrap_or(rest);
-        stamp::read(rest)?;
+        time::read(rest)?;
         (self.msg_counter, self.sequence, self.hostname) = (counter, sequence, hostname);
         Some(rest)
     }
