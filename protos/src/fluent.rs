@@ -399,7 +399,7 @@ mod tests {
             .flat_map(|logs| logs.scope_logs);
         let records = scopes.flat_map(|scope| scope.log_records).map(|record| {
             let Some(Value::StringValue(body)) = record.body.unwrap().value else {
-                panic!("no text");
+                panic!("expected a string");
             };
             let keys: Vec<&str> = record.attributes.iter().map(|found| &*found.key).collect();
             format!("{}: {body} {}", record.time_unix_nano, keys.join(","))

@@ -2,30 +2,25 @@
 //! A request is a list of streams, each with a label string and a list of entries. Entries are
 //! numbered from 0 across the whole request.
 
-use std::{collections::HashMap, fmt};
+use std::collections::HashMap;
 
 use crate::{
     field::{self, Fields, Value},
     varint,
 };
 
+pub use crate::deprecated::loki::*;
+
 /// Nanoseconds in a second.
 const SECOND: i64 = 1_000_000_000;
 
 /// A malformed push request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the push request {reason}")]
 pub struct PushRequestError {
     /// The problem, phrased to follow "the push request".
     pub reason: &'static str,
 }
-
-impl fmt::Display for PushRequestError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "the push request {}", self.reason)
-    }
-}
-
-impl std::error::Error for PushRequestError {}
 
 /// The contents of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,13 +6,13 @@ mod builder;
 mod delta;
 mod flame;
 
-use std::fmt;
-
 use crate::field::{Fields, Value};
 
 pub use builder::{Mapping, ProfileBuilder, Times};
 pub use delta::Delta;
 pub use flame::{FlameGraph, FlameNode, flame_graph};
+
+pub use crate::deprecated::pprof::*;
 
 /// Field numbers of `Profile`.
 const SAMPLE_TYPE: u32 = 1;
@@ -26,19 +26,12 @@ const DURATION: u32 = 10;
 const PERIOD_TYPE: u32 = 11;
 
 /// A malformed profile.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the profile {reason}")]
 pub struct ProfileError {
     /// The problem, phrased to follow "the profile".
     pub reason: &'static str,
 }
-
-impl fmt::Display for ProfileError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "the profile {}", self.reason)
-    }
-}
-
-impl std::error::Error for ProfileError {}
 
 const fn malformed<T>(reason: &'static str) -> Result<T, ProfileError> {
     Err(ProfileError { reason })

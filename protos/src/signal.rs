@@ -62,20 +62,9 @@ impl fmt::Display for Signal {
 }
 
 /// An unknown signal name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown signal {0:?}, expected logs, metrics or traces")]
 pub struct ParseSignalError(String);
-
-impl fmt::Display for ParseSignalError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "unknown signal {:?}, expected logs, metrics or traces",
-            self.0
-        )
-    }
-}
-
-impl std::error::Error for ParseSignalError {}
 
 impl FromStr for Signal {
     type Err = ParseSignalError;

@@ -18,6 +18,8 @@ use crate::{
     translate::{ElementCounter, FormatError, RequestBuilder, attribute},
 };
 
+pub use crate::deprecated::splunk::*;
+
 /// Prefix of the fields that hold metric values.
 const METRIC: &str = "metric_name:";
 
@@ -156,7 +158,7 @@ pub fn events(
     let (mut items, mut has_others, mut count) = (RequestBuilder::new(budget), false, 0);
     let is_list = parser.peek() == Some(b'[');
     if is_list {
-        let opened = parser.open(b'[', "a list");
+        let opened = parser.open(b'[', "an array");
         opened.map_err(|error| fail(0)(error.into()))?;
     }
     loop {
@@ -476,7 +478,7 @@ fn value(
         }
         Some(b'[') => {
             let levels = deeper()?;
-            parser.open(b'[', "a list")?;
+            parser.open(b'[', "an array")?;
             let mut values = Vec::new();
             while parser.element(values.is_empty())? {
                 let value = value(parser, elements, levels)?;

@@ -249,7 +249,7 @@ async fn what_is_no_push_request_is_refused_with_words() {
     for (path, headers, body, status, words) in [
         (push, &[JSON][..], b"{".to_vec(), 400, "not JSON"),
         (push, &[], b"\xff\xff\xff".to_vec(), 400, "not snappy"),
-        (push, &[], snappy(b"\x0a\x05x"), 400, "cut off"),
+        (push, &[], snappy(b"\x0a\x05x"), 400, "truncated"),
         (
             push,
             &[JSON, ("content-encoding", "br")],

@@ -63,7 +63,7 @@ async fn good_series_are_taken_and_bad_ones_named() {
         (
             2,
             series(&[("__name__", "a"), ("b", "1"), ("b", "2")], &[(1.0, THEN)]),
-            "twice",
+            "duplicate label",
         ),
         (
             3,

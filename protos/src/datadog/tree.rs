@@ -290,7 +290,7 @@ fn read_json<'a>(
         Some(b'"') => Ok(Tree::Text(parser.string()?)),
         Some(b'[') => {
             let levels = deeper(levels)?;
-            parser.open(b'[', "a list")?;
+            parser.open(b'[', "an array")?;
             let mut list = Vec::new();
             while parser.element(list.is_empty())? {
                 list.push(read_json(parser, elements, levels)?);

@@ -69,7 +69,7 @@ impl<'a> Parser<'a> {
 
     /// Returns whether an array has another element. `first` is true for the first call.
     pub(crate) fn element(&mut self, first: bool) -> Result<bool, JsonError> {
-        self.more(b']', first, "a comma or the end of the list")
+        self.more(b']', first, "a comma or the end of the array")
     }
 
     fn more(&mut self, end: u8, first: bool, name: &'static str) -> Result<bool, JsonError> {
@@ -120,7 +120,7 @@ impl<'a> Parser<'a> {
 
     /// Consumes a string.
     pub(crate) fn string(&mut self) -> Result<Cow<'a, str>, JsonError> {
-        self.expect(b'"', "a text")?;
+        self.expect(b'"', "a string")?;
         let start = self.at;
         let plain = self.plain();
         if self.text.as_bytes().get(self.at) == Some(&b'"') {

@@ -158,7 +158,7 @@ impl Reader<'_> {
         if field.label != Label::Repeated {
             return self.value(field, level);
         }
-        self.parser.open(b'[', "a list")?;
+        self.parser.open(b'[', "an array")?;
         if matches!(field.kind.wire_type(), 0 | 1) {
             return self.packed(field);
         }

@@ -60,7 +60,7 @@ impl Status {
                 }
                 "message" => status.message = scalar::text(parser)?.into_owned(),
                 "details" => {
-                    parser.open(b'[', "a list")?;
+                    parser.open(b'[', "an array")?;
                     let mut first = true;
                     while parser.element(first)? {
                         status.details.push(Detail::read_json(parser)?);

@@ -143,7 +143,7 @@ pub(super) fn text<'a>(parser: &mut Parser<'a>) -> Result<std::borrow::Cow<'a, s
         return Ok("".into());
     }
     if parser.peek() != Some(b'"') {
-        return Err(parser.error(Problem::Type("a text")));
+        return Err(parser.error(Problem::Type("a string")));
     }
     parser.string()
 }

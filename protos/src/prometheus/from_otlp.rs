@@ -15,6 +15,8 @@ use crate::{Attribute, AttributeValue, Metric, MetricKind as Kind, Resource, Sco
 use buckets::Buckets;
 use name::{label_name, metric_name};
 
+pub use crate::deprecated::from_otlp::*;
+
 /// Attributes that map to the `job` and `instance` labels.
 const IDENTIFYING: [&str; 3] = ["service.name", "service.namespace", "service.instance.id"];
 

@@ -2,8 +2,6 @@
 //! Both encodings hold the same values under different field numbers, so conversion only rewrites
 //! tags.
 
-use std::fmt;
-
 use crate::check::check_message;
 use crate::field::{self, Fields, Value};
 use crate::schema::Name;
@@ -22,7 +20,8 @@ const EXPONENTIAL: std::ops::RangeInclusive<i32> = -4..=8;
 const BUCKETS_MAX: u64 = 2560;
 
 /// Why a native histogram is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.as_str())]
 #[non_exhaustive]
 pub enum HistogramError {
     /// The message is malformed.
@@ -61,14 +60,6 @@ impl HistogramError {
         }
     }
 }
-
-impl fmt::Display for HistogramError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.as_str())
-    }
-}
-
-impl std::error::Error for HistogramError {}
 
 /// Whether an encoded `io.prometheus.client.Histogram` has a native part: a span, or a zero bucket.
 pub(super) fn is_native(client: &[u8]) -> bool {

@@ -106,16 +106,9 @@ pub(super) fn write_label(out: &mut Vec<u8>, number: u32, name: &str, value: &st
 }
 
 /// A duplicate label name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("duplicate label {0:?}")]
 pub struct DuplicateLabelError(pub String);
-
-impl fmt::Display for DuplicateLabelError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "duplicate label {:?}", self.0)
-    }
-}
-
-impl std::error::Error for DuplicateLabelError {}
 
 /// A mutable label set. Reusing one avoids allocations.
 #[derive(Clone, Debug, Default)]

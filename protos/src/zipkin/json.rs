@@ -59,7 +59,7 @@ fn list(
     if parser.null()? {
         return Ok(());
     }
-    parser.open(b'[', "a list")?;
+    parser.open(b'[', "an array")?;
     let mut is_first = true;
     while parser.element(is_first)? {
         is_first = false;

@@ -298,7 +298,7 @@ fn thrift_is_read() {
 #[test]
 fn malformed_body_is_rejected_with_offset() {
     for (body, why) in [
-        ("{}", "wrong type, expected a list at byte 0"),
+        ("{}", "wrong type, expected an array at byte 0"),
         (
             r#"[{"traceId": "xyz"}]"#,
             "invalid hexadecimal id at byte 13",

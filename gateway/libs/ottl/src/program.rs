@@ -26,21 +26,14 @@ pub enum ErrorMode {
 pub type Report<'r> = &'r mut dyn FnMut(&str, &Failure);
 
 /// An invalid statement or condition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", error.explain(text))]
 pub struct Wrong {
     /// Its source.
     pub text: String,
     /// The error.
     pub error: Error,
 }
-
-impl std::fmt::Display for Wrong {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.error.explain(&self.text))
-    }
-}
-
-impl std::error::Error for Wrong {}
 
 /// Statements that run in order in one context.
 #[derive(Clone, Debug)]

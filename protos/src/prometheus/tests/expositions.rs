@@ -576,13 +576,13 @@ fn malformed_protobuf_is_reported() {
     let error = read(Format::Protobuf, &body, 1000, Options::default()).unwrap_err();
     assert!(error.contains("native histogram"), "{error}");
     let table: &[(&[u8], &str)] = &[
-        (b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", "broken"),
+        (b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", "malformed"),
         (b"\x02\x22\x00", "must come before"),
         (b"\x05\x0a\x01a\x18\x09", "unknown metric type"),
-        (b"\x03\x0a\x05abcde", "broken"),
+        (b"\x03\x0a\x05abcde", "malformed"),
         (b"\x03\x0a\x01\xff", "not UTF-8"),
         (b"\x07\x0a\x01a\x22\x00\x18\x01", "must come before"),
-        (b"\x08\x0a\x01a\x22\x03\x0a\x01\x0a", "broken"),
+        (b"\x08\x0a\x01a\x22\x03\x0a\x01\x0a", "malformed"),
     ];
     for (body, expected) in table {
         for chunk in [1, 1000] {

@@ -334,7 +334,7 @@ fn v2_rules_are_enforced() {
         (one(&[1, 2, 3]), Some("symbol reference")),
         (one(&[1, 2, 3, 5]), Some("symbol reference")),
         (one(&[3, 4]), Some("has no name")),
-        (one(&[1, 2, 3, 4, 3, 2]), Some("twice")),
+        (one(&[1, 2, 3, 4, 3, 2]), Some("duplicate label")),
         (
             v2::TimeSeries {
                 samples: Vec::new(),

@@ -3,7 +3,7 @@
 
 use memchr::memchr2;
 
-use super::stamp;
+use super::time;
 
 /// Size at which a message without a length prefix is truncated, so that input without newlines
 /// cannot exhaust memory.

@@ -325,7 +325,7 @@ mod tests {
         for (form, body, words) in [
             (Form::Json, &b"["[..], "not JSON"),
             (Form::Json, br#"{"series": 1}"#, "expected a sequence"),
-            (Form::Protobuf, b"\x0a\x05x", "cut off"),
+            (Form::Protobuf, b"\x0a\x05x", "truncated"),
         ] {
             let Err(refusal) = push(form, body) else {
                 panic!("{body:?}")

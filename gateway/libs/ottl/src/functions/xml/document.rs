@@ -112,7 +112,7 @@ impl Document {
         let mut top = document.nodes[ROOT].children.iter();
         match top.any(|node| document.name(*node).is_some()) {
             true => Ok(document),
-            false => Err("invalid XML document, it has no element".to_owned()),
+            false => Err("invalid XML document: no root element".to_owned()),
         }
     }
 
