@@ -238,7 +238,7 @@ fn what_is_wrong_with_custom_components_is_said() {
         ),
         (
             "declare \"a\" { }\na \"y\" { b { } }",
-            "has no blocks inside",
+            "cannot contain nested blocks",
         ),
         ("declare \"ab\" { }\nac \"y\" { }", "component name \"ac\""),
         (
@@ -353,7 +353,7 @@ async fn custom_components_cannot_grow_without_bound() {
     );
     let found = refused(&engine, &deep).await;
     assert!(
-        found.contains("more than 32 custom components are inside of each other"),
+        found.contains("custom components are nested more than 32 levels deep"),
         "{found}"
     );
 }

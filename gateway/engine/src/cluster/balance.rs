@@ -1,18 +1,18 @@
-//! Sees to it that no member does much more than the others.
+//! Evens out the load between members by pinning heavy keys.
 
 use std::{sync::Arc, time::Duration};
 
 use ring::Cluster;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{tier::Shared, workload::Workload};
+use super::{node::Shared, workload::Workload};
 
-/// Windows for which owners stay the same before any are changed: what members say they do is an average of
-/// two, and none of them begins when ours does.
-const SETTLED: u32 = 3;
+/// Number of windows for which ownership must be stable before keys are pinned. Reported loads
+/// average two windows, and members' windows are not aligned.
+const STABLE_WINDOWS: u32 = 3;
 
-/// Tells the others what this node does, in windows of this length; and if it is the first of the members,
-/// pins heavy keys to others where some do much more.
+/// Publishes this node's load once per window. The first member by name also pins heavy keys when
+/// the load is uneven.
 pub(super) async fn run(
     cluster: Arc<Cluster>,
     shared: Arc<Shared>,
@@ -33,13 +33,13 @@ pub(super) async fn run(
             settled = 0;
         }
         let view = shared.view();
-        if settled < SETTLED || !view.is_balancer() {
+        if settled < STABLE_WINDOWS || !view.is_balancer() {
             continue;
         }
         if let Some(pins) = view.improved_pins() {
             tracing::info!(
                 pinned = pins.len(),
-                "some members do much more than others: heavy targets and streams move"
+                "cluster load is uneven; moving heavy targets and streams"
             );
             cluster.pin(&pins).await;
         }

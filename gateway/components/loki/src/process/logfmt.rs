@@ -1,51 +1,48 @@
-//! `stage.logfmt`: takes values out of `key=value` pairs.
+//! `stage.logfmt`: extracts values from `key=value` pairs.
 
 use std::collections::BTreeMap;
 
 use regex::Regex;
 
-use common::logfmt::Pairs;
+use common::{ArgumentError, logfmt::Pairs};
 
 use super::{
     line::Line,
-    stage::{Each, pattern},
+    stage::{LineStage, pattern},
 };
 
-/// Takes values out of `key=value` pairs.
+/// Extracts values from logfmt `key=value` pairs.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LogfmtStage {
-    /// Keys by the name of the value that they become; the name itself where a key is empty.
+    /// Maps extracted value names to logfmt keys. An empty key defaults to the name.
     #[attr(default)]
     mapping: BTreeMap<String, String>,
-    /// Keys that match become values too.
+    /// Regular expression. Keys that match are also extracted.
     #[attr(default)]
     regex: String,
-    /// The value that is read; the line if it is empty.
+    /// Name of the extracted value to parse. Defaults to the line.
     #[attr(default)]
     source: String,
 }
 
-/// The stage, compiled.
 pub(super) struct Stage {
-    /// Keys, and the names of the values that they become.
+    /// Pairs of logfmt key and extracted value name.
     names: Vec<(String, String)>,
     regex: Option<Regex>,
     source: Option<String>,
 }
 
 impl LogfmtStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.mapping.is_empty() && self.regex.is_empty() {
             return Err(("mapping", "or regex must be set".to_owned()));
         }
         self.build().map(drop).map_err(|error| ("regex", error))
     }
 
-    /// Compiles the stage.
-    ///
     /// # Errors
-    /// If the pattern is none.
+    /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<Stage, String> {
         let names = self.mapping.iter().map(|(name, key)| {
             let key = if key.is_empty() { name } else { key };
@@ -62,7 +59,7 @@ impl LogfmtStage {
     }
 }
 
-impl Each for Stage {
+impl LineStage for Stage {
     fn apply(&self, line: &mut Line) -> bool {
         line.read(self.source.as_deref(), |line, text| {
             for (key, value) in Pairs::new(text) {

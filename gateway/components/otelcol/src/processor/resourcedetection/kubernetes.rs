@@ -1,4 +1,4 @@
-//! What the API server of a cluster knows.
+//! The detectors that query the Kubernetes API server.
 
 use http::Request;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Node};
@@ -6,41 +6,43 @@ use kube::{Api, Client, Config, config::KubeConfigOptions};
 use syntax::stdlib::parse_yaml_texts;
 
 use super::{
-    around::Around,
-    found::{Found, Trouble},
-    toggles::catalogue,
+    found::{DetectedAttributes, DetectionError},
+    host_env::HostEnvironment,
+    toggles::attribute_catalog,
 };
 
-catalogue! {
+attribute_catalog! {
     Kubeadm: ["k8s.cluster.name", "k8s.cluster.uid"] or [];
     KubernetesNode: ["k8s.node.name", "k8s.node.uid"] or [];
 }
 
-/// Where kubeadm leaves what a cluster was made of.
+/// The location of kubeadm's cluster configuration.
 const SYSTEM: &str = "kube-system";
 const KUBEADM: &str = "kubeadm-config";
 
-/// How an API server is asked.
+/// How to authenticate to the API server.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AuthType {
-    /// Without credentials, and whoever answers is believed.
+    /// Without credentials, and without verifying the server certificate.
     #[keyword("none")]
     None,
-    /// As the pod that Corten runs in.
+    /// With the service account of Corten's pod.
     #[keyword("serviceAccount")]
     ServiceAccount,
-    /// As the user's kubeconfig says.
+    /// With the user's kubeconfig file.
     #[keyword("kubeConfig")]
     KubeConfig,
 }
 
 impl AuthType {
-    async fn connect(self, context: &str, around: &Around) -> Result<Client, String> {
+    async fn connect(self, context: &str, host_env: &HostEnvironment) -> Result<Client, String> {
         let config = match self {
             Self::None => {
                 let part = |name: &str| {
-                    let value = around.variable(name);
-                    value.ok_or_else(|| format!("{name} is not set: Corten runs in no pod"))
+                    let value = host_env.variable(name);
+                    value.ok_or_else(|| {
+                        format!("Corten is not running in a pod ({name} is not set)")
+                    })
                 };
                 let host = part("KUBERNETES_SERVICE_HOST")?;
                 let host = if host.contains(':') {
@@ -51,7 +53,7 @@ impl AuthType {
                 let url = format!("https://{host}:{}", part("KUBERNETES_SERVICE_PORT")?);
                 let url = url
                     .parse::<http::Uri>()
-                    .map_err(|error| format!("{url:?} is no URL: {error}"))?;
+                    .map_err(|error| format!("{url:?} is not a valid URL: {error}"))?;
                 let mut config = Config::new(url);
                 config.accept_invalid_certs = true;
                 config
@@ -71,42 +73,43 @@ impl AuthType {
     }
 }
 
-/// The node that a variable names.
+/// Detects the node whose name is in an environment variable.
 pub(super) async fn node(
-    around: &Around,
+    host_env: &HostEnvironment,
     auth: AuthType,
     context: &str,
     variable: &str,
-) -> Result<Found, Trouble> {
-    let name = around.variable(variable).ok_or_else(|| {
-        let why = format!("{variable} is not set: it must hold the name of the node");
-        Trouble::Failed(why)
+) -> Result<DetectedAttributes, DetectionError> {
+    let name = host_env.variable(variable).ok_or_else(|| {
+        let why = format!("{variable} is not set; it must contain the node name");
+        DetectionError::Failed(why)
     })?;
-    node_of(auth.connect(context, around).await?, &name).await
+    node_of(auth.connect(context, host_env).await?, &name).await
 }
 
-async fn node_of(client: Client, name: &str) -> Result<Found, Trouble> {
+async fn node_of(client: Client, name: &str) -> Result<DetectedAttributes, DetectionError> {
     let node = Api::<Node>::all(client).get(name).await;
-    let node = node.map_err(|error| format!("cannot ask for the node {name}: {error}"))?;
-    let mut found = Found::conventional([]);
+    let node = node.map_err(|error| format!("failed to get node {name}: {error}"))?;
+    let mut found = DetectedAttributes::conventional([]);
     found.add_known("k8s.node.name", node.metadata.name);
     found.add_known("k8s.node.uid", node.metadata.uid);
     Ok(found)
 }
 
-/// The cluster, as kubeadm made it.
+/// Detects a cluster created by kubeadm.
 pub(super) async fn kubeadm(
-    around: &Around,
+    host_env: &HostEnvironment,
     auth: AuthType,
     context: &str,
-) -> Result<Found, Trouble> {
-    cluster_of(auth.connect(context, around).await?).await
+) -> Result<DetectedAttributes, DetectionError> {
+    cluster_of(auth.connect(context, host_env).await?).await
 }
 
-async fn cluster_of(client: Client) -> Result<Found, Trouble> {
+async fn cluster_of(client: Client) -> Result<DetectedAttributes, DetectionError> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let map = maps.get(KUBEADM).await;
-    let map = map.map_err(|error| format!("cannot ask for {SYSTEM}/{KUBEADM}: {error}"))?;
+    let map =
+        map.map_err(|error| format!("failed to get ConfigMap {SYSTEM}/{KUBEADM}: {error}"))?;
     let made = map
         .data
         .unwrap_or_default()
@@ -117,8 +120,8 @@ async fn cluster_of(client: Client) -> Result<Found, Trouble> {
         .as_object()
         .and_then(|made| made.get("clusterName").cloned());
     let space = Api::<Namespace>::all(client).get(SYSTEM).await;
-    let space = space.map_err(|error| format!("cannot ask for the namespace {SYSTEM}: {error}"))?;
-    let mut found = Found::conventional([]);
+    let space = space.map_err(|error| format!("failed to get namespace {SYSTEM}: {error}"))?;
+    let mut found = DetectedAttributes::conventional([]);
     if let Some(syntax::Value::String(name)) = name {
         found.add("k8s.cluster.name", &*name);
     }
@@ -126,13 +129,13 @@ async fn cluster_of(client: Client) -> Result<Found, Trouble> {
     Ok(found)
 }
 
-/// Whether the cluster that Corten runs in is one of Amazon's.
-pub(super) async fn is_eks(around: &Around) -> Result<bool, String> {
-    if around.variable("KUBERNETES_SERVICE_HOST").is_none() {
+/// Whether Corten runs on Amazon EKS.
+pub(super) async fn is_eks(host_env: &HostEnvironment) -> Result<bool, String> {
+    if host_env.variable("KUBERNETES_SERVICE_HOST").is_none() {
         return Ok(false);
     }
     let has = |variable: &str, part: &str| {
-        around
+        host_env
             .variable(variable)
             .is_some_and(|value| value.contains(part))
     };
@@ -141,7 +144,7 @@ pub(super) async fn is_eks(around: &Around) -> Result<bool, String> {
     {
         return Ok(true);
     }
-    is_eks_behind(AuthType::ServiceAccount.connect("", around).await?).await
+    is_eks_behind(AuthType::ServiceAccount.connect("", host_env).await?).await
 }
 
 async fn is_eks_behind(client: Client) -> Result<bool, String> {
@@ -153,7 +156,7 @@ async fn is_eks_behind(client: Client) -> Result<bool, String> {
     }
     let version = client.apiserver_version().await;
     let version =
-        version.map_err(|error| format!("cannot ask for the cluster's version: {error}"))?;
+        version.map_err(|error| format!("failed to get the Kubernetes version: {error}"))?;
     Ok(version.git_version.contains("-eks-"))
 }
 
@@ -166,7 +169,7 @@ mod tests {
 
     use super::*;
 
-    /// A client of an API server that knows these paths.
+    /// A client for a mock API server with fixed responses by path.
     fn client(answers: &'static [(&'static str, &'static str)]) -> Client {
         let service = tower::service_fn(move |request: Request<Body>| async move {
             let path = request.uri().path().to_owned();
@@ -182,7 +185,7 @@ mod tests {
         Client::new(service, "default")
     }
 
-    fn texts(found: &Found) -> Vec<(&str, String)> {
+    fn texts(found: &DetectedAttributes) -> Vec<(&str, String)> {
         let texts = found.attributes.iter();
         texts
             .map(|(name, value)| (&**name, value.view().to_text().into_owned()))
@@ -190,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_and_a_cluster_are_known_to_the_api_server() {
+    async fn detects_node_and_kubeadm_cluster() {
         let node = client(&[(
             "/api/v1/nodes/n1",
             r#"{"metadata": {"name": "n1", "uid": "u1"}}"#,
@@ -203,7 +206,7 @@ mod tests {
         assert_eq!(texts(&found), expected);
         assert!(matches!(
             node_of(node, "n2").await,
-            Err(Trouble::Missing(_))
+            Err(DetectionError::Missing(_))
         ));
         let cluster = client(&[
             (
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clusters_of_amazon_are_recognised() {
+    async fn detects_eks() {
         const ISSUER: &str = "/.well-known/openid-configuration";
         for (client, expected) in [
             (

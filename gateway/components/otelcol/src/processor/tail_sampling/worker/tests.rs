@@ -1,4 +1,4 @@
-//! Stories of traces on a real log, with a clock that stands still unless it is moved.
+//! Tests of the component with a real WAL and a paused clock.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +31,7 @@ const ERRORS: &str = "policy {
     status_code { status_codes = [\"ERROR\"] }
 }";
 
-/// Remembers the spans it is handed, by trace.
+/// Counts the received spans per trace.
 #[derive(Default)]
 struct Output {
     is_full: AtomicBool,
@@ -56,18 +56,18 @@ impl Consumer for Output {
     }
 }
 
-/// A process with the component in it.
-struct Rig {
+/// A running component with its services.
+struct Fixture {
     services: Services,
     component: Arc<Component>,
     output: Arc<Output>,
     stop: CancellationToken,
     running: JoinHandle<Result<(), String>>,
-    /// As long as something blocks, the clock does not go on by itself.
+    /// A blocking task stops the paused clock from auto-advancing.
     _stands_still: mpsc::Sender<()>,
 }
 
-impl Rig {
+impl Fixture {
     fn new(folder: &tempfile::TempDir, blocks: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
@@ -89,8 +89,14 @@ impl Rig {
         }
     }
 
-    /// Takes a request with spans of these traces; with an error where the number is negative.
+    /// Submits one span per trace. A negative number gives the span an error status.
     async fn send(&self, traces: &[i64]) {
+        let before = self.queue().map_or(0, |stats| stats.accepted);
+        self.send_as("", traces).await;
+        assert_eq!(self.queue().unwrap().accepted, before + traces.len() as u64);
+    }
+
+    async fn send_as(&self, tenant: &str, traces: &[i64]) {
         let span = |trace: &i64| {
             let code = if *trace < 0 { 2 } else { 0 };
             let mut trace_id = vec![0; 8];
@@ -115,17 +121,17 @@ impl Rig {
         let request = ExportTraceServiceRequest { resource_spans };
         let body = request.encode_to_vec().into();
         let batch = Batch {
-            context: Context::default(),
+            context: Context {
+                tenant: engine::batch::Tenant::new(tenant).unwrap(),
+                ..Context::default()
+            },
             payload: Payload::Otlp(Otlp::plain(Signal::Traces, traces.len() as u64, body)),
         };
         let intake = Intake::new(&ComponentContext::alone(
             "otelcol.receiver.otlp.x",
             self.services.clone(),
         ));
-        let before = self.queue().map_or(0, |stats| stats.accepted);
         intake.submit(&*self.component, batch).await.unwrap();
-        let sent = traces.len() as u64;
-        assert_eq!(self.queue().unwrap().accepted, before + sent);
     }
 
     fn queue(&self) -> Option<wal::QueueStats> {
@@ -134,12 +140,12 @@ impl Rig {
         spans.next()
     }
 
-    /// Traces that wait.
+    /// The number of undecided traces.
     fn open(&self) -> usize {
         self.component.common.open.load(Ordering::Relaxed)
     }
 
-    fn handed_on(&self) -> Vec<(u64, u64)> {
+    fn forwarded(&self) -> Vec<(u64, u64)> {
         let spans = self.output.spans.lock().unwrap();
         spans
             .iter()
@@ -147,7 +153,7 @@ impl Rig {
             .collect()
     }
 
-    /// Ends the process, after telling it or without a word.
+    /// Stops the component gracefully, or simulates a crash.
     async fn end(self, is_told: bool) {
         match is_told {
             true => {
@@ -162,7 +168,7 @@ impl Rig {
     }
 }
 
-/// Waits until it is so, while the clock stands still.
+/// Waits for a condition without advancing the clock.
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     for _ in 0..20_000 {
         if is_so() {
@@ -171,14 +177,14 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
         yield_now().await;
         std::thread::sleep(Duration::from_micros(500));
     }
-    panic!("it never was so: {what}");
+    panic!("timed out waiting until {what}");
 }
 
 async fn wait(seconds: u64) {
     tokio::time::advance(Duration::from_secs(seconds)).await;
 }
 
-/// Lets time pass, a second at once, until it is so.
+/// Advances the clock by a second at a time until a condition holds.
 async fn later(what: &str, is_so: impl Fn() -> bool) {
     for _ in 0..1000 {
         if is_so() {
@@ -190,36 +196,36 @@ async fn later(what: &str, is_so: impl Fn() -> bool) {
             std::thread::sleep(Duration::from_micros(500));
         }
     }
-    panic!("it never was so: {what}");
+    panic!("timed out waiting until {what}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn sampled_traces_are_handed_on_whole_and_the_others_are_accounted_for() {
+async fn sampled_traces_are_forwarded_and_the_rest_counted() {
     let folder = tempfile::tempdir().unwrap();
-    let rig = Rig::new(&folder, ERRORS);
-    rig.send(&[1, 2, 2, 3]).await;
-    rig.send(&[-1, 3, 4]).await;
-    until("all are read", || rig.open() == 4).await;
+    let fixture = Fixture::new(&folder, ERRORS);
+    fixture.send(&[1, 2, 2, 3]).await;
+    fixture.send(&[-1, 3, 4]).await;
+    until("all are read", || fixture.open() == 4).await;
     wait(29).await;
-    rig.send(&[1, 2, 5]).await;
-    until("a further one is read", || rig.open() == 5).await;
-    assert_eq!(rig.handed_on(), []);
+    fixture.send(&[1, 2, 5]).await;
+    until("a further one is read", || fixture.open() == 5).await;
+    assert_eq!(fixture.forwarded(), []);
     wait(2).await;
-    until("the trace is there", || rig.handed_on() == [(1, 3)]).await;
+    until("the trace is there", || fixture.forwarded() == [(1, 3)]).await;
     until("two records are settled", || {
-        rig.queue().unwrap().items == 3
+        fixture.queue().unwrap().items == 3
     })
     .await;
-    later("all is settled", || rig.queue().unwrap().items == 0).await;
-    let account = rig.queue().unwrap();
+    later("all is settled", || fixture.queue().unwrap().items == 0).await;
+    let account = fixture.queue().unwrap();
     assert!(account.balances(), "{account:?}");
     assert_eq!((account.accepted, account.delivered), (10, 3));
     assert_eq!(account.dropped.get("not_sampled"), Some(&7));
 
-    rig.send(&[1, 2]).await;
-    later("a late span follows", || rig.handed_on() == [(1, 4)]).await;
-    until("the other one, too", || rig.queue().unwrap().items == 0).await;
-    let metrics = rig.services.metrics().encode().unwrap();
+    fixture.send(&[1, 2]).await;
+    later("a late span follows", || fixture.forwarded() == [(1, 4)]).await;
+    until("the other one, too", || fixture.queue().unwrap().items == 0).await;
+    let metrics = fixture.services.metrics().encode().unwrap();
     for row in [
         "otelcol_processor_tail_sampling_global_count_traces_sampled_total{component_id=\"otelcol.processor.tail_sampling.x\",sampled=\"true\",decision=\"sampled\"} 1",
         "policy=\"errors\",sampled=\"false\",decision=\"not_sampled\"} 4",
@@ -227,13 +233,14 @@ async fn sampled_traces_are_handed_on_whole_and_the_others_are_accounted_for() {
     ] {
         assert!(metrics.contains(row), "{row} is not in {metrics}");
     }
-    rig.end(true).await;
+    fixture.end(true).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kill_loses_and_splits_nothing() {
+async fn crash_neither_loses_nor_splits_traces() {
     let folder = tempfile::tempdir().unwrap();
-    // A trace without an error is sampled: a part of another may look like one.
+    // Sample traces without errors, so that a fragment of a failed trace would be sampled by
+    // mistake.
     let fine = "policy {
         name = \"no-errors\"
         type = \"not\"
@@ -245,75 +252,94 @@ async fn a_kill_loses_and_splits_nothing() {
             }
         }
     }";
-    let rig = Rig::new(&folder, fine);
-    rig.send(&[-1, 2]).await;
-    until("both are read", || rig.open() == 2).await;
+    let fixture = Fixture::new(&folder, fine);
+    fixture.send(&[-1, 2]).await;
+    until("both are read", || fixture.open() == 2).await;
     wait(20).await;
-    // In a record with a trace that is open for longer.
-    rig.send(&[1, 2, 3]).await;
-    until("all are read", || rig.open() == 3).await;
+    // This record also has a trace that stays undecided for longer.
+    fixture.send(&[1, 2, 3]).await;
+    until("all are read", || fixture.open() == 3).await;
     wait(11).await;
-    until("the first two are decided", || rig.open() == 1).await;
-    assert_eq!(rig.handed_on(), [(2, 2)]);
-    rig.end(false).await;
+    until("the first two are decided", || fixture.open() == 1).await;
+    assert_eq!(fixture.forwarded(), [(2, 2)]);
+    fixture.end(false).await;
 
-    // The last decisions may not have been carried out: what was sampled comes again, and what was not
-    // does not come at all.
-    let rig = Rig::new(&folder, fine);
-    until("what was not settled is read", || rig.open() == 2).await;
-    rig.send(&[3, 4]).await;
-    until("what follows, too", || rig.open() == 3).await;
+    // The last decisions may not have been carried out, so sampled spans are repeated. Unsampled
+    // ones never appear.
+    let fixture = Fixture::new(&folder, fine);
+    until("what was not settled is read", || fixture.open() == 2).await;
+    fixture.send(&[3, 4]).await;
+    until("what follows, too", || fixture.open() == 3).await;
     later("it is whole", || {
-        rig.handed_on() == [(2, 1), (3, 2), (4, 1)]
+        fixture.forwarded() == [(2, 1), (3, 2), (4, 1)]
     })
     .await;
-    until("all is settled", || rig.queue().unwrap().items == 0).await;
-    rig.end(true).await;
+    until("all is settled", || fixture.queue().unwrap().items == 0).await;
+    fixture.end(true).await;
 
-    let rig = Rig::new(&folder, fine);
-    rig.send(&[1, 2]).await;
+    let fixture = Fixture::new(&folder, fine);
+    fixture.send(&[1, 2]).await;
     later("decisions are remembered", || {
-        rig.queue().unwrap().items == 0
+        fixture.queue().unwrap().items == 0
     })
     .await;
-    assert_eq!(rig.handed_on(), [(2, 1)]);
-    rig.end(true).await;
+    assert_eq!(fixture.forwarded(), [(2, 1)]);
+    fixture.end(true).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_queue_behind_it_is_waited_for() {
+async fn full_output_is_retried() {
     let folder = tempfile::tempdir().unwrap();
-    let rig = Rig::new(&folder, ERRORS);
-    rig.output.is_full.store(true, Ordering::Relaxed);
-    rig.send(&[-1, 2]).await;
-    until("both are read", || rig.open() == 2).await;
+    let fixture = Fixture::new(&folder, ERRORS);
+    fixture.output.is_full.store(true, Ordering::Relaxed);
+    fixture.send(&[-1, 2]).await;
+    until("both are read", || fixture.open() == 2).await;
     wait(31).await;
-    rig.send(&[-1, 3]).await;
-    assert_eq!((rig.handed_on(), rig.queue().unwrap().items), (vec![], 4));
-    rig.output.is_full.store(false, Ordering::Relaxed);
-    later("all is there", || rig.handed_on() == [(1, 2)]).await;
-    later("all is settled", || rig.queue().unwrap().items == 0).await;
-    rig.end(true).await;
+    fixture.send(&[-1, 3]).await;
+    assert_eq!(
+        (fixture.forwarded(), fixture.queue().unwrap().items),
+        (vec![], 4)
+    );
+    fixture.output.is_full.store(false, Ordering::Relaxed);
+    later("all is there", || fixture.forwarded() == [(1, 2)]).await;
+    later("all is settled", || fixture.queue().unwrap().items == 0).await;
+    fixture.end(true).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn too_many_traces_are_decided_early_or_wait_in_the_log() {
+async fn overflow_decides_early_or_blocks() {
     for blocks in [false, true] {
         let folder = tempfile::tempdir().unwrap();
         let bound = format!("num_traces = 10\n block_on_overflow = {blocks}\n {ERRORS}");
-        let rig = Rig::new(&folder, &bound);
+        let fixture = Fixture::new(&folder, &bound);
         for trace in 1..=20 {
-            rig.send(&[-trace]).await;
+            fixture.send(&[-trace]).await;
         }
         let early = if blocks { 0 } else { 10 };
         until("there are as many as there may be", || {
-            rig.open() == 10 && rig.handed_on().len() == early
+            fixture.open() == 10 && fixture.forwarded().len() == early
         })
         .await;
         if !blocks {
-            assert_eq!(rig.handed_on()[9], (10, 1), "the oldest");
+            assert_eq!(fixture.forwarded()[9], (10, 1), "the oldest");
         }
-        later("all are there", || rig.handed_on().len() == 20).await;
-        rig.end(true).await;
+        later("all are there", || fixture.forwarded().len() == 20).await;
+        fixture.end(true).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn overflow_spares_tenants_below_their_share() {
+    let folder = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&folder, &format!("num_traces = 100\n{ERRORS}"));
+    fixture.send_as("noisy", &Vec::from_iter(1..=99)).await;
+    until("the flood is read", || fixture.open() == 99).await;
+
+    fixture.send_as("quiet", &[101, 102, 103]).await;
+    until("ten traces are decided early", || fixture.open() == 92).await;
+
+    fixture.send_as("quiet", &[-101, -102, -103]).await;
+    let complete = [(101, 2), (102, 2), (103, 2)];
+    later("the errors are sampled", || fixture.forwarded() == complete).await;
+    fixture.end(true).await;
 }
