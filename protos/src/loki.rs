@@ -52,8 +52,8 @@ pub fn check(request: &[u8]) -> Result<Counts, PushRequestError> {
         messages(stream, 2, "has a truncated entry", &mut |entry| {
             counts.entries += 1;
             messages(entry, 1, "has a truncated timestamp", &mut check_fields)?;
-            let cut_off = "has truncated structured metadata";
-            messages(entry, 3, cut_off, &mut |pair| {
+            let truncated = "has truncated structured metadata";
+            messages(entry, 3, truncated, &mut |pair| {
                 counts.pairs += 1;
                 check_fields(pair)
             })
@@ -69,7 +69,7 @@ fn check_fields(message: &[u8]) -> Result<(), PushRequestError> {
 fn messages(
     message: &[u8],
     number: u32,
-    cut_off: &'static str,
+    truncated: &'static str,
     each: &mut dyn FnMut(&[u8]) -> Result<(), PushRequestError>,
 ) -> Result<(), PushRequestError> {
     let mut fields = Fields::new(message);
@@ -88,7 +88,7 @@ fn messages(
     }
     fields
         .finish()
-        .map_err(|_| PushRequestError { reason: cut_off })
+        .map_err(|_| PushRequestError { reason: truncated })
 }
 
 /// The streams of a request.

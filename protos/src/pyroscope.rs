@@ -48,8 +48,8 @@ fn messages(
             _ => return Err("the push request has a field with the wrong wire type"),
         }
     }
-    let cut_off = "the push request has a truncated message";
-    fields.finish().map_err(|_| cut_off)
+    let truncated = "the push request has a truncated message";
+    fields.finish().map_err(|_| truncated)
 }
 
 /// The series of a request.

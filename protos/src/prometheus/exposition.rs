@@ -81,18 +81,18 @@ impl Default for Options {
 /// A streaming parser for one exposition.
 #[derive(Debug)]
 pub struct Parser {
-    form: Form,
+    form: FormatParser,
 }
 
 #[derive(Debug)]
-enum Form {
-    Lines(TextForm),
+enum FormatParser {
+    Lines(TextParser),
     Protobuf(Box<Protobuf>),
 }
 
 /// State for the two text formats.
 #[derive(Debug)]
-struct TextForm {
+struct TextParser {
     lines: Lines,
     dialect: Dialect,
     /// The most recently declared metric type.
@@ -105,7 +105,7 @@ impl Parser {
     /// Creates a parser.
     pub fn new(format: Format, options: Options) -> Self {
         let text = |dialect| {
-            Form::Lines(TextForm {
+            FormatParser::Lines(TextParser {
                 lines: Lines::new(options.line_bytes),
                 dialect,
                 kind: MetricKind::Unknown,
@@ -115,7 +115,7 @@ impl Parser {
         let form = match format {
             Format::Text => text(Dialect::Text),
             Format::OpenMetrics => text(Dialect::OpenMetrics),
-            Format::Protobuf => Form::Protobuf(Box::new(Protobuf::new(options))),
+            Format::Protobuf => FormatParser::Protobuf(Box::new(Protobuf::new(options))),
         };
         Self { form }
     }
@@ -123,16 +123,16 @@ impl Parser {
     /// Appends a copy of the next chunk. Drain the available entries first to keep memory use low.
     pub fn feed(&mut self, chunk: &[u8]) {
         match &mut self.form {
-            Form::Lines(text) => text.lines.feed(chunk),
-            Form::Protobuf(protobuf) => protobuf.feed(chunk),
+            FormatParser::Lines(text) => text.lines.feed(chunk),
+            FormatParser::Protobuf(protobuf) => protobuf.feed(chunk),
         }
     }
 
     /// Signals the end of input. [`next`](Self::next) returns the remaining entries.
     pub fn finish(&mut self) {
         match &mut self.form {
-            Form::Lines(text) => text.lines.finish(),
-            Form::Protobuf(protobuf) => protobuf.finish(),
+            FormatParser::Lines(text) => text.lines.finish(),
+            FormatParser::Protobuf(protobuf) => protobuf.finish(),
         }
     }
 
@@ -156,13 +156,13 @@ impl Parser {
     #[inline]
     pub fn next_expecting(&mut self, expected: &[u8]) -> Result<Option<Entry<'_>>, ParseError> {
         match &mut self.form {
-            Form::Lines(text) => text.next(expected),
-            Form::Protobuf(protobuf) => protobuf.next(),
+            FormatParser::Lines(text) => text.next(expected),
+            FormatParser::Protobuf(protobuf) => protobuf.next(),
         }
     }
 }
 
-impl TextForm {
+impl TextParser {
     #[inline]
     fn next(&mut self, expected: &[u8]) -> Result<Option<Entry<'_>>, ParseError> {
         let (range, content) = loop {
@@ -205,7 +205,7 @@ impl TextForm {
         )))
     }
 
-    fn may_extend(&self, range: &lines::Place) -> bool {
+    fn may_extend(&self, range: &lines::LineRange) -> bool {
         self.dialect == Dialect::Text && !range.extended
     }
 

@@ -121,13 +121,13 @@ pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramError> {
     let schema = unzigzag32(field::varint(encoded, 4));
     let zero_threshold = f64::from_bits(field::fixed64(encoded, 5));
     let is_float = Fields::new(encoded).any(|field| field.number == 2);
-    let mut tally = Tally::default();
+    let mut bucket_sum = BucketSum::default();
     let positive = spans(encoded, 11)?;
     let negative = spans(encoded, 8)?;
     let bounds = doubles(encoded, 16);
     let have = if is_float { (13, 10) } else { (12, 9) };
-    let positive_buckets = tally.add(encoded, have.0, is_float)?;
-    let negative_buckets = tally.add(encoded, have.1, is_float)?;
+    let positive_buckets = bucket_sum.add(encoded, have.0, is_float)?;
+    let negative_buckets = bucket_sum.add(encoded, have.1, is_float)?;
     if positive.length != positive_buckets || negative.length != negative_buckets {
         return Err(HistogramError::Spans);
     }
@@ -149,7 +149,7 @@ pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramError> {
     } else if bounds.count() > 0 {
         return Err(HistogramError::Mixed);
     }
-    tally.check(encoded, is_float, zero)
+    bucket_sum.check(encoded, is_float, zero)
 }
 
 /// Summary of the spans of one side.
@@ -199,11 +199,11 @@ fn check_bounds(bounds: impl Iterator<Item = f64>, spans: &Spans) -> Result<(), 
 
 /// Sum of the bucket counts.
 #[derive(Default)]
-struct Tally {
+struct BucketSum {
     integers: u64,
 }
 
-impl Tally {
+impl BucketSum {
     /// Adds the buckets in a field and returns their number.
     fn add(&mut self, encoded: &[u8], number: u32, is_float: bool) -> Result<u64, HistogramError> {
         let mut buckets = 0;

@@ -155,3 +155,25 @@ fn any_value(value: &AttributeValue<'_>) -> AnyValue {
     };
     AnyValue { value }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn add_sorted_keeps_the_first_value_of_each_key() {
+        let attributes =
+            [("c", "1"), ("a", "2"), ("c", "3"), ("b", "4")].map(|(key, value)| Attribute {
+                key,
+                value: AttributeValue::Text(value),
+            });
+        let mut labels = Labels::default();
+        labels.add_text("b", "0");
+        labels.add_sorted(attributes.iter());
+        let pairs = labels
+            .0
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"));
+        assert_eq!(pairs.collect::<Vec<_>>(), ["b=0", "a=2", "c=1"]);
+    }
+}

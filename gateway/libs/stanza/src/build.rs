@@ -12,7 +12,7 @@ use crate::{
         recombine::{Recombine, Rule},
         transform,
     },
-    pipeline::{Kind, Operator, Pipeline, Route},
+    pipeline::{ConfigError, Kind, Operator, Pipeline, Route},
     settings::Settings,
 };
 
@@ -30,11 +30,11 @@ struct UnlinkedOperator {
     place: usize,
 }
 
-pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<Pipeline, (usize, String)> {
+pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<Pipeline, ConfigError> {
     let (mut unlinked, mut unknown) = (Vec::new(), Vec::new());
     for (place, value) in all.iter().enumerate() {
         let made = operator(value, place, compile, &mut unlinked, &mut unknown);
-        made.map_err(|why| (place, why))?;
+        made.map_err(|why| ConfigError::new(place, why))?;
     }
     connect(unlinked, unknown)
 }
@@ -42,7 +42,7 @@ pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<Pipeline, (usi
 fn connect(
     mut unlinked: Vec<UnlinkedOperator>,
     unknown: Vec<String>,
-) -> Result<Pipeline, (usize, String)> {
+) -> Result<Pipeline, ConfigError> {
     let mut places = HashMap::new();
     for (at, pending) in unlinked.iter_mut().enumerate() {
         let id = pending.operator.id.clone();
@@ -53,13 +53,13 @@ fn connect(
         places.insert(pending.operator.id.clone(), at);
     }
     let last = unlinked.len();
-    let find = |ids: &[String], next: usize, place: usize| -> Result<Vec<usize>, (usize, String)> {
+    let find = |ids: &[String], next: usize, place: usize| -> Result<Vec<usize>, ConfigError> {
         if ids.is_empty() {
             return Ok(vec![next]);
         }
         let found = ids.iter().map(|id| {
             let found = places.get(id).copied();
-            found.ok_or_else(|| (place, format!("operator '{id}' does not exist")))
+            found.ok_or_else(|| ConfigError::new(place, format!("operator '{id}' does not exist")))
         });
         found.collect()
     };
@@ -78,7 +78,7 @@ fn connect(
         .collect();
     if let Some(at) = (0..last).find(|at| has_cycle(&operators, *at)) {
         let why = format!("operator '{}' is part of a cycle", operators[at].id);
-        return Err((place_of[at], why));
+        return Err(ConfigError::new(place_of[at], why));
     }
     Ok(Pipeline {
         operators,

@@ -70,6 +70,22 @@ pub struct Failure {
     pub why: String,
 }
 
+/// An operator's configuration is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("operator {index}: {message}")]
+pub struct ConfigError {
+    /// Index of the operator in the configured list.
+    pub index: usize,
+    /// Why it is invalid.
+    pub message: String,
+}
+
+impl ConfigError {
+    pub(crate) fn new(index: usize, message: String) -> Self {
+        Self { index, message }
+    }
+}
+
 impl fmt::Debug for Pipeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ids = self.operators.iter().map(|operator| &operator.id);
@@ -82,7 +98,7 @@ impl Pipeline {
     ///
     /// # Errors
     /// Returns the index of the first invalid operator, and the reason.
-    pub fn new(settings: &[Value], compile: Compile) -> Result<Self, (usize, String)> {
+    pub fn new(settings: &[Value], compile: Compile) -> Result<Self, ConfigError> {
         build::pipeline(settings, compile)
     }
 

@@ -7,7 +7,7 @@ use stanza::{Entry, Pipeline, Severity, State, Value};
 
 const OBSERVED: i64 = 1_700_000_000_000_000_000;
 
-fn pipeline(operators: Value) -> Result<Pipeline, (usize, String)> {
+fn pipeline(operators: Value) -> Result<Pipeline, stanza::ConfigError> {
     Pipeline::new(operators.as_array().unwrap(), |source| {
         regex::Regex::new(source).map_err(|error| error.to_string())
     })
@@ -679,7 +679,8 @@ fn invalid_operators_report_the_cause() {
         (json!([{"type": "stdout"}]), 0, "otelcol.exporter.debug"),
     ] {
         let shown = operators.to_string();
-        let (at, why) = pipeline(operators).unwrap_err();
+        let error = pipeline(operators).unwrap_err();
+        let (at, why) = (error.index, error.message);
         assert!(at == place && why.contains(words), "{shown}: {at} {why}");
     }
     let known =

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use memchr::{memchr, memchr_iter, memchr3};
 
-use super::error::{LineError, LineRange as At, ParseError, Problem};
+use super::error::{LineError, ParseError, Place as At, Problem};
 
 /// Buffered input, from the first byte still needed.
 #[derive(Debug)]

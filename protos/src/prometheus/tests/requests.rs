@@ -535,7 +535,7 @@ fn element_limit_is_enforced() {
 
 #[test]
 fn inconsistent_histograms_are_rejected() {
-    use crate::prometheus::HistogramError as Fault;
+    use crate::prometheus::HistogramError;
     use crate::prometheus::messages::{BucketSpan, ZeroCount};
     let span = |offset, length| BucketSpan { offset, length };
     let good = Histogram {
@@ -558,14 +558,14 @@ fn inconsistent_histograms_are_rejected() {
                 schema: 9,
                 ..good.clone()
             },
-            Some(Fault::Schema),
+            Some(HistogramError::Schema),
         ),
         (
             Histogram {
                 count: Some(Count::Int(4)),
                 ..good.clone()
             },
-            Some(Fault::Count),
+            Some(HistogramError::Count),
         ),
         (
             Histogram {
@@ -580,63 +580,63 @@ fn inconsistent_histograms_are_rejected() {
                 zero_count: Some(ZeroCount::Int(1)),
                 ..good.clone()
             },
-            Some(Fault::Count),
+            Some(HistogramError::Count),
         ),
         (
             Histogram {
                 positive_deltas: vec![3],
                 ..good.clone()
             },
-            Some(Fault::Spans),
+            Some(HistogramError::Spans),
         ),
         (
             Histogram {
                 positive_spans: vec![span(0, 1), span(-1, 1)],
                 ..good.clone()
             },
-            Some(Fault::Offset),
+            Some(HistogramError::Offset),
         ),
         (
             Histogram {
                 positive_deltas: vec![1, -2],
                 ..good.clone()
             },
-            Some(Fault::Negative),
+            Some(HistogramError::Negative),
         ),
         (
             Histogram {
                 custom_values: vec![1.0],
                 ..good.clone()
             },
-            Some(Fault::Mixed),
+            Some(HistogramError::Mixed),
         ),
         (
             Histogram {
                 custom_values: vec![],
                 ..custom.clone()
             },
-            Some(Fault::Bounds),
+            Some(HistogramError::Bounds),
         ),
         (
             Histogram {
                 custom_values: vec![2.0, 1.0],
                 ..custom.clone()
             },
-            Some(Fault::Bounds),
+            Some(HistogramError::Bounds),
         ),
         (
             Histogram {
                 custom_values: vec![f64::INFINITY],
                 ..custom.clone()
             },
-            Some(Fault::Bounds),
+            Some(HistogramError::Bounds),
         ),
         (
             Histogram {
                 zero_threshold: 0.1,
                 ..custom
             },
-            Some(Fault::Mixed),
+            Some(HistogramError::Mixed),
         ),
         (
             Histogram {
@@ -645,7 +645,7 @@ fn inconsistent_histograms_are_rejected() {
                 positive_counts: vec![0.5, -0.5],
                 ..good
             },
-            Some(Fault::Negative),
+            Some(HistogramError::Negative),
         ),
     ];
     for (histogram, fault) in table {
@@ -655,7 +655,7 @@ fn inconsistent_histograms_are_rejected() {
             "{histogram:?}"
         );
     }
-    assert_eq!(check_histogram(&[0xff]), Err(Fault::Malformed));
+    assert_eq!(check_histogram(&[0xff]), Err(HistogramError::Malformed));
 }
 
 #[test]

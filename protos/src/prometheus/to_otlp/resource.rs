@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
+
 use super::family::{Family, OtlpType};
 use super::write::{text_attribute, write_text};
 use super::{SCOPE, SCOPE_LABELS};
@@ -53,10 +55,10 @@ pub(super) struct Resource<'a> {
     job: &'a str,
     instance: &'a str,
     /// For duplicate names the last value wins.
-    attributes: Vec<(&'a str, &'a str)>,
-    scopes: Vec<Scope<'a>>,
+    attributes: IndexMap<&'a str, &'a str>,
+    scopes: IndexMap<[&'a str; 3], Scope<'a>>,
     /// Encoded scope attributes.
-    scope_attributes: Vec<([&'a str; 3], Vec<u8>)>,
+    scope_attributes: HashMap<[&'a str; 3], Vec<u8>>,
 }
 
 /// The metrics of a scope.
@@ -103,9 +105,9 @@ impl<'a> Resource<'a> {
         Self {
             job,
             instance,
-            attributes,
-            scopes: Vec::new(),
-            scope_attributes: Vec::new(),
+            attributes: attributes.into_iter().collect(),
+            scopes: IndexMap::new(),
+            scope_attributes: HashMap::new(),
         }
     }
 
@@ -116,12 +118,7 @@ impl<'a> Resource<'a> {
     /// Adds the labels of `target_info` as resource attributes.
     pub(super) fn add_info(&mut self, labels: Labels<'a>) {
         let others = labels.iter().filter(|(name, _)| !is_target_label(name));
-        for (name, value) in others {
-            match self.attributes.iter_mut().find(|(known, _)| *known == name) {
-                Some((_, known)) => *known = value,
-                None => self.attributes.push((name, value)),
-            }
-        }
+        self.attributes.extend(others);
     }
 
     /// Adds the labels of `otel_scope_info` as scope attributes.
@@ -131,22 +128,19 @@ impl<'a> Resource<'a> {
         for (name, value) in labels.iter().filter(|(name, _)| !is_known(name)) {
             text_attribute(&mut encoded, 3, name, value);
         }
-        self.scope_attributes.retain(|(known, _)| *known != key);
-        self.scope_attributes.push((key, encoded));
+        self.scope_attributes.insert(key, encoded);
     }
 
     pub(super) fn scope(&mut self, key: [&'a str; 3]) -> &mut Scope<'a> {
-        // There are few, and most often one.
-        let found = self.scopes.iter().position(|scope| scope.key == key);
-        let place = found.unwrap_or_else(|| {
-            self.scopes.push(Scope {
-                key,
-                families: Vec::new(),
-                index: HashMap::new(),
-            });
-            self.scopes.len() - 1
-        });
-        &mut self.scopes[place]
+        // Most targets have one scope, which this finds without hashing.
+        if self.scopes.first().is_some_and(|(first, _)| *first == key) {
+            return &mut self.scopes[0];
+        }
+        self.scopes.entry(key).or_insert_with(|| Scope {
+            key,
+            families: Vec::new(),
+            index: HashMap::new(),
+        })
     }
 
     /// Appends the resource to a request unless it is empty. Returns the number of points and of
@@ -159,12 +153,11 @@ impl<'a> Resource<'a> {
         }
         write_bytes(&mut message, 1, &attributes);
         let (mut points, mut dropped) = (0, 0);
-        for scope in self.scopes {
-            let known = self
+        for (key, scope) in self.scopes {
+            let attributes = self
                 .scope_attributes
-                .iter()
-                .find(|(key, _)| *key == scope.key);
-            let attributes = known.map_or(&[][..], |(_, attributes)| attributes);
+                .get(&key)
+                .map_or(&[][..], Vec::as_slice);
             let (written, lost) = scope.write(&mut message, attributes, version);
             points += written;
             dropped += lost;

@@ -153,6 +153,7 @@ pub(super) fn pipeline(operators: &[Object]) -> Result<Pipeline, (usize, String)
     Pipeline::new(&operators, |source| {
         search(source).map_err(|error| error.to_string())
     })
+    .map_err(|error| (error.index, error.message))
 }
 
 /// A value of the language as operators know it.

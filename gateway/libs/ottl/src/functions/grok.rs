@@ -98,7 +98,10 @@ fn extract(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
         match grok.fields.get(name) {
             Some((key, kind)) => found.set(key.clone(), kind.read(part)?),
             // The Collector's spelling of a dot in the name of a capture group.
-            None => found.set(name.replace("___", "."), part.to_owned().into()),
+            None => found.set(
+                syntax::pattern::group_name(name).replace("___", "."),
+                part.to_owned().into(),
+            ),
         }
     }
     Ok(found.into())

@@ -135,7 +135,7 @@ fn replace(
     let mut end = 0;
     for groups in pattern.captures_iter(text) {
         let mut expanded = String::new();
-        groups.expand(replacement, &mut expanded);
+        syntax::pattern::expand(pattern, &groups, replacement, &mut expanded);
         // Group 0 is the whole match.
         let range = groups.get(0).map_or(end..end, |whole| whole.range());
         out.push_str(&text[end..range.start]);

@@ -183,6 +183,7 @@ fn extract_patterns(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     if let Some(groups) = pattern.captures(&text) {
         for name in pattern.capture_names().flatten() {
             let group = groups.name(name).map_or("", |group| group.as_str());
+            let name = syntax::pattern::group_name(name);
             found.set(name.to_owned(), group.to_owned().into());
         }
     }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::Failure;
 use document::{Document, Kind as Node, ROOT};
-use xpath::{Found, XPath};
+use xpath::{Match, XPath};
 
 const TARGET: Parameter = required("target", Kind::Text);
 
@@ -32,8 +32,8 @@ pub(super) const TABLE: &[Function] = &[
             let mut out = String::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
-                    Found::Attribute(..) => document::escape(&mut out, found.text(&document)),
-                    Found::Node(node) => match &document.node(node).kind {
+                    Match::Attribute(..) => document::escape(&mut out, found.text(&document)),
+                    Match::Node(node) => match &document.node(node).kind {
                         Node::Element { .. } | Node::Text(_) => document.write(node, &mut out),
                         Node::Data(text) => document::escape(&mut out, text),
                         _ => {}
@@ -55,9 +55,9 @@ pub(super) const TABLE: &[Function] = &[
             let mut nodes = Vec::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
-                    Found::Attribute(node, name) => document.remove_attribute(node, &name),
-                    Found::Node(ROOT) => {}
-                    Found::Node(node) => nodes.push(node),
+                    Match::Attribute(node, name) => document.remove_attribute(node, &name),
+                    Match::Node(ROOT) => {}
+                    Match::Node(node) => nodes.push(node),
                 }
             }
             document.detach(&nodes);
@@ -81,7 +81,7 @@ pub(super) const TABLE: &[Function] = &[
             // The inserted nodes can have only one parent, so only the first match receives them.
             let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
             match places.next() {
-                Some(Found::Node(node)) if document.node(node).can_hold() => {
+                Some(Match::Node(node)) if document.node(node).can_hold() => {
                     document.graft(node, &inserted);
                     Ok(document.text().into())
                 }
@@ -97,7 +97,7 @@ pub(super) const TABLE: &[Function] = &[
         |inputs| {
             let mut document = document(inputs)?;
             for found in inputs.ready::<XPath>(1)?.find(&document) {
-                if let Found::Attribute(node, name) = &found {
+                if let Match::Attribute(node, name) = &found {
                     let text = found.text(&document).to_owned();
                     document.remove_attribute(*node, name);
                     let element = document.add(*node, Node::element(name));
@@ -120,7 +120,7 @@ pub(super) const TABLE: &[Function] = &[
             let name = inputs.text_or(2, "")?;
             let name = if name.is_empty() { "value" } else { &*name };
             for found in inputs.ready::<XPath>(1)?.find(&document) {
-                if let Found::Node(node) = found {
+                if let Match::Node(node) = found {
                     wrap_texts(&mut document, node, name);
                 }
             }

@@ -379,6 +379,24 @@ fn metrics_and_data_points_are_edited() {
 }
 
 #[test]
+fn added_metrics_are_limited() {
+    let names = vec!["a"; 12_000];
+    let found = after(
+        Level::Metric,
+        "copy_metric(name=\"c\") where name == \"a\"",
+        &names,
+    );
+    assert_eq!(found.len(), 24_000);
+
+    let endless = statements(Signal::Metrics, Level::Metric, &["copy_metric()"]);
+    let body = metrics(&["a"]).encode_to_vec();
+    let error = endless
+        .apply(&body, &Client::default(), &mut |_, _| {})
+        .unwrap_err();
+    assert!(error.to_string().contains("too many metrics"), "{error}");
+}
+
+#[test]
 fn context_is_inferred_from_paths() {
     for (signal, texts, expected) in [
         (Signal::Logs, vec!["set(log.body, 1)"], Ok(Level::Log)),

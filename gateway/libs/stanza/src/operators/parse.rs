@@ -177,7 +177,7 @@ pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change,
     settings.value("cache");
     let names = pattern.capture_names().enumerate();
     let names: Vec<(usize, String)> = names
-        .filter_map(|(at, name)| Some((at, name?.to_owned())))
+        .filter_map(|(at, name)| Some((at, syntax::pattern::group_name(name?).to_owned())))
         .collect();
     if names.is_empty() {
         return Err(

@@ -165,7 +165,12 @@ pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result
         _ => return Err("either regex or regex_name must be set".to_owned()),
     };
     Ok(rewrite(field, move |text| {
-        Ok(pattern.replace_all(text, replacement.as_str()).into_owned())
+        let expand = |groups: &regex::Captures<'_>| {
+            let mut expanded = String::new();
+            syntax::pattern::expand(&pattern, groups, &replacement, &mut expanded);
+            expanded
+        };
+        Ok(pattern.replace_all(text, expand).into_owned())
     }))
 }
 

@@ -4,7 +4,7 @@ use protos::otlp::common::v1::KeyValue;
 use protos::otlp::metrics::v1::number_data_point::Value as Number;
 use protos::otlp::metrics::v1::{NumberDataPoint, Sum, metric::Data};
 
-use super::convert::beside;
+use super::convert::sibling;
 use super::{CUMULATIVE, add, kind_name};
 use crate::Failure;
 use crate::context::Context;
@@ -96,7 +96,7 @@ fn extract(
         aggregation_temporality: temporality,
         is_monotonic: inputs.bool_or(0, false)?,
     };
-    let mut extracted = beside(&metric, &inputs.text_or(1, suffix)?, Data::Sum(sum));
+    let mut extracted = sibling(&metric, &inputs.text_or(1, suffix)?, Data::Sum(sum));
     if !is_sum {
         extracted.unit = "1".to_owned();
     }

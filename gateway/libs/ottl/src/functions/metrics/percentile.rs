@@ -7,7 +7,7 @@ use protos::otlp::metrics::v1::{
 };
 
 use super::add;
-use super::convert::beside;
+use super::convert::sibling;
 use crate::context::Context;
 use crate::functions::editors::inputs;
 use crate::functions::{Argument, Function, Kind, editor, optional, required, written};
@@ -62,7 +62,7 @@ fn extract(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Fail
         Value::Text(suffix) if !suffix.is_empty() => suffix.into_owned(),
         _ => format!("_p{percentile}"),
     };
-    let mut extracted = beside(&metric, &suffix, Data::Gauge(Gauge { data_points }));
+    let mut extracted = sibling(&metric, &suffix, Data::Gauge(Gauge { data_points }));
     extracted.description = match &*metric.description {
         "" => format!("p{percentile}"),
         text => format!("{text} (p{percentile})"),
