@@ -11,7 +11,7 @@ use crate::functions::{Call, Compile, Function, Functions, Run, known};
 use crate::path::{Key, Names, Path, resolve};
 use crate::tree::{self, Expression, Node, Segment};
 use crate::value::{Map, compare};
-use crate::{Error, Failure, Value, math, parser};
+use crate::{CompileError, Failure, Value, math, parser};
 
 pub(crate) use infer::{belongs, infer};
 
@@ -33,11 +33,11 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    pub(crate) fn statement(self, text: &str) -> Result<Statement, Error> {
+    pub(crate) fn statement(self, text: &str) -> Result<Statement, CompileError> {
         let tree::Statement { editor, condition } = parser::statement(text)?;
         let mut compiler = self.compiler();
         let Node::Call(call) = &editor.node else {
-            return Err(Error::new(
+            return Err(CompileError::new(
                 editor.at,
                 "expected an editor call, such as set(name, \"value\")",
             ));
@@ -50,7 +50,7 @@ impl Target {
                 "editor names must start with a lowercase letter but got '{}'",
                 call.name
             );
-            return Err(Error::new(editor.at, message));
+            return Err(CompileError::new(editor.at, message));
         }
         Ok(Statement {
             text: text.to_owned(),
@@ -62,12 +62,12 @@ impl Target {
         })
     }
 
-    pub(crate) fn condition(self, text: &str) -> Result<Condition, Error> {
+    pub(crate) fn condition(self, text: &str) -> Result<Condition, CompileError> {
         self.compiler().condition(&parser::expression(text)?)
     }
 
     /// Compiles a value expression.
-    pub(crate) fn value(self, text: &str) -> Result<Expr, Error> {
+    pub(crate) fn value(self, text: &str) -> Result<Expr, CompileError> {
         self.compiler().value(&parser::expression(text)?)
     }
 
@@ -193,7 +193,7 @@ impl Compiler {
     }
 
     /// Compiles an expression that yields a value.
-    fn value(&mut self, expression: &Expression) -> Result<Expr, Error> {
+    fn value(&mut self, expression: &Expression) -> Result<Expr, CompileError> {
         let at = expression.at;
         let literal = match &expression.node {
             Node::Nil => Value::Nil,
@@ -209,7 +209,10 @@ impl Compiler {
                     Some((_, number)) => Value::Int(*number),
                     None => {
                         let meant = nearest(name, symbols.iter().map(|(known, _)| *known));
-                        return Err(Error::new(at, unknown("unknown enum symbol", name, meant)));
+                        return Err(CompileError::new(
+                            at,
+                            unknown("unknown enum symbol", name, meant),
+                        ));
                     }
                 }
             }
@@ -227,7 +230,7 @@ impl Compiler {
                     let value = self.value(value)?;
                     Ok((key.clone(), value))
                 });
-                return Ok(fold_map(entries.collect::<Result<_, Error>>()?));
+                return Ok(fold_map(entries.collect::<Result<_, CompileError>>()?));
             }
             Node::Signed(is_minus, value) => {
                 let value = self.number(value)?;
@@ -252,17 +255,17 @@ impl Compiler {
                 });
             }
             Node::Lambda(..) => {
-                return Err(Error::new(at, "a lambda is not allowed here"));
+                return Err(CompileError::new(at, "a lambda is not allowed here"));
             }
             Node::Compare(..) | Node::Not(_) | Node::All(_) | Node::Any(_) => {
-                return Err(Error::new(at, "expected a value, found a condition"));
+                return Err(CompileError::new(at, "expected a value, found a condition"));
             }
         };
         Ok(Expr::Literal(literal))
     }
 
     /// Compiles an operand of an arithmetic expression.
-    fn number(&mut self, expression: &Expression) -> Result<Expr, Error> {
+    fn number(&mut self, expression: &Expression) -> Result<Expr, CompileError> {
         match &expression.node {
             Node::Nil
             | Node::Bool(_)
@@ -271,13 +274,13 @@ impl Compiler {
             | Node::List(_)
             | Node::Map(_) => {
                 let message = format!("{expression} is not a valid arithmetic operand");
-                Err(Error::new(expression.at, message))
+                Err(CompileError::new(expression.at, message))
             }
             _ => self.value(expression),
         }
     }
 
-    fn path(&mut self, at: usize, segments: &[Segment]) -> Result<Expr, Error> {
+    fn path(&mut self, at: usize, segments: &[Segment]) -> Result<Expr, CompileError> {
         let name = &segments[0].name;
         if !self.is_local(name) {
             return self
@@ -286,21 +289,21 @@ impl Compiler {
         }
         if segments.len() > 1 {
             let message = format!("{name} is a lambda parameter; access its fields with [\"key\"]");
-            return Err(Error::new(at, message));
+            return Err(CompileError::new(at, message));
         }
         let keys = self.keys(&segments[0].keys)?;
         Ok(Expr::Local(name.clone(), keys))
     }
 
     /// Compiles a path to a telemetry field.
-    fn place(&mut self, at: usize, segments: &[Segment]) -> Result<Path, Error> {
+    fn place(&mut self, at: usize, segments: &[Segment]) -> Result<Path, CompileError> {
         let place = resolve(self.target.level, self.target.names, at, segments)?;
         let last = segments.last().map_or(&[][..], |segment| &segment.keys);
         let keys = self.keys(last)?;
         Ok(Path { place, keys })
     }
 
-    fn keys(&mut self, keys: &[Expression]) -> Result<Vec<Key>, Error> {
+    fn keys(&mut self, keys: &[Expression]) -> Result<Vec<Key>, CompileError> {
         let keys = keys.iter().map(|key| {
             Ok(match self.value(key)? {
                 Expr::Literal(Value::Text(text)) => Key::Text(text.into_owned()),
@@ -308,7 +311,7 @@ impl Compiler {
                 Expr::Literal(other) => {
                     let kind = other.type_name();
                     let message = format!("a key must be a string or an int, got {kind}");
-                    return Err(Error::new(key.at, message));
+                    return Err(CompileError::new(key.at, message));
                 }
                 value => Key::Value(value),
             })
@@ -316,7 +319,7 @@ impl Compiler {
         keys.collect()
     }
 
-    fn converter(&mut self, at: usize, call: &tree::Call) -> Result<Call, Error> {
+    fn converter(&mut self, at: usize, call: &tree::Call) -> Result<Call, CompileError> {
         if call
             .name
             .starts_with(|first: char| first.is_ascii_lowercase())
@@ -325,26 +328,29 @@ impl Compiler {
                 "converter names must start with an uppercase letter but got '{}'",
                 call.name
             );
-            return Err(Error::new(at, message));
+            return Err(CompileError::new(at, message));
         }
         self.call(at, call)
     }
 
-    fn call(&mut self, at: usize, call: &tree::Call) -> Result<Call, Error> {
+    fn call(&mut self, at: usize, call: &tree::Call) -> Result<Call, CompileError> {
         let name = &call.name;
         let Some(function) = self.function(name) else {
             let known = known(self.target.functions, self.target.level);
             let meant = nearest(name, known.map(|function| function.name));
-            return Err(Error::new(at, unknown("undefined function", name, meant)));
+            return Err(CompileError::new(
+                at,
+                unknown("undefined function", name, meant),
+            ));
         };
         if let (Run::Edit(_), Some(key)) = (function.run, call.keys.first()) {
             let message = format!("only paths and converters may be indexed, not {name}");
-            return Err(Error::new(key.at, message));
+            return Err(CompileError::new(key.at, message));
         }
         let mut arguments = self.arguments(at, function, &call.arguments)?;
         if let Some(check) = function.check {
             check(&mut arguments, self.target.compile)
-                .map_err(|message| Error::new(at, message))?;
+                .map_err(|message| CompileError::new(at, message))?;
         }
         Ok(Call {
             function,
@@ -354,7 +360,7 @@ impl Compiler {
     }
 
     /// Compiles a boolean expression.
-    fn condition(&mut self, expression: &Expression) -> Result<Condition, Error> {
+    fn condition(&mut self, expression: &Expression) -> Result<Condition, CompileError> {
         let at = expression.at;
         Ok(match &expression.node {
             Node::Bool(value) => Condition::Always(*value),
@@ -401,12 +407,12 @@ impl Compiler {
             Node::Call(call) => Condition::Call(Box::new(self.converter(at, call)?)),
             _ => {
                 let message = "expected a comparison or a converter that returns a boolean";
-                return Err(Error::new(at, message));
+                return Err(CompileError::new(at, message));
             }
         })
     }
 
-    fn conditions(&mut self, parts: &[Expression]) -> Result<Vec<Condition>, Error> {
+    fn conditions(&mut self, parts: &[Expression]) -> Result<Vec<Condition>, CompileError> {
         parts.iter().map(|part| self.condition(part)).collect()
     }
 }

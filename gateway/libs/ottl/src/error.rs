@@ -6,14 +6,14 @@ use std::fmt;
 /// A statement or condition is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message} at byte {offset}")]
-pub struct Error {
+pub struct CompileError {
     /// Byte offset of the error in the source.
     pub offset: usize,
     /// The error message.
     pub message: String,
 }
 
-impl Error {
+impl CompileError {
     pub(crate) fn new(offset: usize, message: impl Into<String>) -> Self {
         Self {
             offset,
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn columns_count_characters() {
         let text = r#"set(body, "é") wher"#;
-        let error = Error::new(text.find("wher").unwrap(), "unexpected text");
+        let error = CompileError::new(text.find("wher").unwrap(), "unexpected text");
         assert_eq!(error.column(text), 16);
         assert_eq!(error.explain(text), "unexpected text, at column 16, `wher`");
     }

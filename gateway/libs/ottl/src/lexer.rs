@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::Error;
+use crate::CompileError;
 
 /// A token and its byte offset.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,7 +44,7 @@ const SIGNS: [&str; 22] = [
 ];
 
 /// Splits `text` into tokens. The last token is `End`.
-pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, Error> {
+pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
     let mut tokens = Vec::new();
     let mut at = 0;
     loop {
@@ -68,7 +68,12 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, Error> {
             }
             _ => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
                 Some(sign) => (Kind::Sign(sign), sign.len()),
-                None => return Err(Error::new(at, format!("unexpected character {first:?}"))),
+                None => {
+                    return Err(CompileError::new(
+                        at,
+                        format!("unexpected character {first:?}"),
+                    ));
+                }
             },
         };
         tokens.push(Token { at, kind });
@@ -80,13 +85,13 @@ fn length_of(text: &str, belongs: impl Fn(u8) -> bool) -> usize {
     text.bytes().take_while(|byte| belongs(*byte)).count()
 }
 
-fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
+fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError> {
     if let Some(digits) = rest.strip_prefix("0x") {
         let digits = &digits[..length_of(digits, |byte| byte.is_ascii_hexdigit())];
         if !digits.is_empty() {
             let bytes = unhex(digits.as_bytes());
             let bytes = bytes.ok_or_else(|| {
-                Error::new(
+                CompileError::new(
                     at,
                     "a bytes literal needs an even number of hexadecimal digits",
                 )
@@ -98,7 +103,7 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
     let mut length = digits(rest);
     if !rest[length..].starts_with('.') {
         let number = rest[..length].parse();
-        let number = number.map_err(|_| Error::new(at, "the number is too large"))?;
+        let number = number.map_err(|_| CompileError::new(at, "the number is too large"))?;
         return Ok((Kind::Int(number), length));
     }
     length += 1;
@@ -112,7 +117,7 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
     }
     match rest[..length].parse::<f64>() {
         Ok(number) if number.is_finite() => Ok((Kind::Double(number), length)),
-        _ => Err(Error::new(at, "the number is too large")),
+        _ => Err(CompileError::new(at, "the number is too large")),
     }
 }
 
@@ -127,25 +132,26 @@ pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Parses a string literal with Go's escape sequences.
-fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
+fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError> {
     let mut bytes = Vec::new();
     let mut letters = rest.char_indices().skip(1);
     while let Some((index, letter)) = letters.next() {
         match letter {
             '"' => {
                 let text = String::from_utf8(bytes);
-                let text = text.map_err(|_| Error::new(at, "the string is not valid UTF-8"))?;
+                let text =
+                    text.map_err(|_| CompileError::new(at, "the string is not valid UTF-8"))?;
                 return Ok((Kind::Text(text), index + 1));
             }
             '\n' => {
-                return Err(Error::new(
+                return Err(CompileError::new(
                     at + index,
                     "a string must not contain a line break",
                 ));
             }
             '\\' => {
                 let (escaped, taken) = escape(&rest[index + 1..]).ok_or_else(|| {
-                    Error::new(
+                    CompileError::new(
                         at + index,
                         "unknown escape sequence; write a backslash as \\\\",
                     )
@@ -158,7 +164,7 @@ fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
             _ => bytes.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    Err(Error::new(at, "unterminated string"))
+    Err(CompileError::new(at, "unterminated string"))
 }
 
 /// Decodes the escape sequence after a backslash. Returns its bytes and its length in characters.

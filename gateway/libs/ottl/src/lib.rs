@@ -33,7 +33,7 @@ mod walk;
 
 pub use clock::{now, tell_time_by};
 pub use context::{Client, Level};
-pub use error::{Error, Failure};
+pub use error::{CompileError, Failure};
 pub use functions::{Compile, csv_fields, parse_duration, split_pairs};
 pub use measure::{AttributeLevel, Item, Measure, Number, measure};
 pub use parser::{NESTING_MAX, STATEMENT_BYTES_MAX};

@@ -9,7 +9,7 @@ use crate::functions::{Compile, Functions};
 use crate::path::Names;
 use crate::program::{ErrorMode, Report, Wrong, keep, matches_any, read};
 use crate::walk::{Visitor, walk};
-use crate::{Error, Failure, Value};
+use crate::{CompileError, Failure, Value};
 
 /// Numeric expressions, evaluated for the items of one context that meet any of the conditions.
 #[derive(Clone, Debug)]
@@ -121,7 +121,7 @@ impl Measure {
         compile: Compile,
     ) -> Result<Self, Vec<Wrong>> {
         if !belongs(level, signal) {
-            let error = Error::new(0, format!("{signal} have no context {}", level.name()));
+            let error = CompileError::new(0, format!("{signal} have no context {}", level.name()));
             let text = String::new();
             return Err(vec![Wrong { text, error }]);
         }

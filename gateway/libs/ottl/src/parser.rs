@@ -1,7 +1,7 @@
 //! A single-pass precedence-climbing parser. The compiler checks which expressions are allowed
 //! where.
 
-use crate::Error;
+use crate::CompileError;
 use crate::lexer::{Kind, Token, tokens};
 use crate::tree::{Call, Comparison, Expression, Node, Operator, Segment, Statement, binding};
 
@@ -11,7 +11,7 @@ pub const STATEMENT_BYTES_MAX: usize = 64 << 10;
 pub const NESTING_MAX: usize = 64;
 
 /// Parses `editor(arguments) where condition`.
-pub(crate) fn statement(text: &str) -> Result<Statement, Error> {
+pub(crate) fn statement(text: &str) -> Result<Statement, CompileError> {
     let mut parser = Parser::new(text)?;
     let editor = parser.expression(binding::ANY)?;
     let condition = match parser.take_word("where") {
@@ -23,7 +23,7 @@ pub(crate) fn statement(text: &str) -> Result<Statement, Error> {
 }
 
 /// Parses a condition or a value.
-pub(crate) fn expression(text: &str) -> Result<Expression, Error> {
+pub(crate) fn expression(text: &str) -> Result<Expression, CompileError> {
     let mut parser = Parser::new(text)?;
     let expression = parser.expression(binding::ANY)?;
     parser.end()?;
@@ -37,10 +37,10 @@ struct Parser<'t> {
 }
 
 impl<'t> Parser<'t> {
-    fn new(text: &'t str) -> Result<Self, Error> {
+    fn new(text: &'t str) -> Result<Self, CompileError> {
         if text.len() > STATEMENT_BYTES_MAX {
             let message = format!("longer than {STATEMENT_BYTES_MAX} bytes");
-            return Err(Error::new(STATEMENT_BYTES_MAX, message));
+            return Err(CompileError::new(STATEMENT_BYTES_MAX, message));
         }
         Ok(Self {
             tokens: tokens(text)?,
@@ -68,29 +68,29 @@ impl<'t> Parser<'t> {
         self.take_if(&Kind::Word(word))
     }
 
-    fn unexpected(&self, wanted: &str) -> Error {
+    fn unexpected(&self, wanted: &str) -> CompileError {
         let Token { at, kind } = self.peek();
-        Error::new(*at, format!("expected {wanted}, found {kind}"))
+        CompileError::new(*at, format!("expected {wanted}, found {kind}"))
     }
 
-    fn expect(&mut self, sign: &'static str) -> Result<(), Error> {
+    fn expect(&mut self, sign: &'static str) -> Result<(), CompileError> {
         match self.take_sign(sign) {
             true => Ok(()),
             false => Err(self.unexpected(&format!("`{sign}`"))),
         }
     }
 
-    fn end(&self) -> Result<(), Error> {
+    fn end(&self) -> Result<(), CompileError> {
         match self.peek().kind {
             Kind::End => Ok(()),
             _ => Err(self.unexpected("the end")),
         }
     }
 
-    fn deeper(&mut self) -> Result<(), Error> {
+    fn deeper(&mut self) -> Result<(), CompileError> {
         self.depth += 1;
         match self.depth > NESTING_MAX {
-            true => Err(Error::new(
+            true => Err(CompileError::new(
                 self.peek().at,
                 format!("nested more than {NESTING_MAX} levels deep"),
             )),
@@ -99,7 +99,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses an expression whose operators have a precedence of at least `floor`.
-    fn expression(&mut self, floor: u8) -> Result<Expression, Error> {
+    fn expression(&mut self, floor: u8) -> Result<Expression, CompileError> {
         let depth = self.depth;
         self.deeper()?;
         let at = self.peek().at;
@@ -160,7 +160,7 @@ impl<'t> Parser<'t> {
         (infix.binding() >= floor).then_some(infix)
     }
 
-    fn signed(&mut self) -> Result<Expression, Error> {
+    fn signed(&mut self) -> Result<Expression, CompileError> {
         let at = self.peek().at;
         let is_minus = self.take_sign("-");
         if !is_minus && !self.take_sign("+") {
@@ -170,7 +170,7 @@ impl<'t> Parser<'t> {
         Ok(Expression { at, node })
     }
 
-    fn value(&mut self) -> Result<Expression, Error> {
+    fn value(&mut self) -> Result<Expression, CompileError> {
         let Token { at, kind } = self.peek().clone();
         let node = match kind {
             Kind::Text(text) => Node::Text(text),
@@ -212,12 +212,12 @@ impl<'t> Parser<'t> {
         Ok(Expression { at, node })
     }
 
-    fn whole(&mut self) -> Result<Expression, Error> {
+    fn whole(&mut self) -> Result<Expression, CompileError> {
         self.expression(binding::ANY)
     }
 
     /// Parses the call, path or symbol that starts with `name`.
-    fn named(&mut self, name: &str) -> Result<Node, Error> {
+    fn named(&mut self, name: &str) -> Result<Node, CompileError> {
         if self.take_sign("(") {
             let arguments = self.list(")", Self::argument)?;
             return Ok(Node::Call(Call {
@@ -246,7 +246,7 @@ impl<'t> Parser<'t> {
         Ok(Node::Path(segments))
     }
 
-    fn argument(&mut self) -> Result<(Option<String>, Expression), Error> {
+    fn argument(&mut self) -> Result<(Option<String>, Expression), CompileError> {
         let name = match (&self.peek().kind, self.tokens.get(self.next + 1)) {
             (Kind::Word(name), Some(next)) if next.kind == Kind::Sign("=") => {
                 Some((*name).to_owned())
@@ -259,7 +259,7 @@ impl<'t> Parser<'t> {
         Ok((name, self.whole()?))
     }
 
-    fn keys(&mut self) -> Result<Vec<Expression>, Error> {
+    fn keys(&mut self) -> Result<Vec<Expression>, CompileError> {
         let mut keys = Vec::new();
         while self.take_sign("[") {
             keys.push(self.whole()?);
@@ -272,8 +272,8 @@ impl<'t> Parser<'t> {
     fn list<T>(
         &mut self,
         end: &'static str,
-        item: impl Fn(&mut Self) -> Result<T, Error>,
-    ) -> Result<Vec<T>, Error> {
+        item: impl Fn(&mut Self) -> Result<T, CompileError>,
+    ) -> Result<Vec<T>, CompileError> {
         let mut items = Vec::new();
         if self.take_sign(end) {
             return Ok(items);
@@ -290,7 +290,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses map entries. The commas between them are optional.
-    fn map(&mut self) -> Result<Vec<(String, Expression)>, Error> {
+    fn map(&mut self) -> Result<Vec<(String, Expression)>, CompileError> {
         let mut entries = Vec::new();
         while !self.take_sign("}") {
             let Kind::Text(key) = self.peek().kind.clone() else {

@@ -8,7 +8,7 @@ use crate::eval::{Condition, Scope};
 use crate::functions::{Compile, Functions};
 use crate::path::Names;
 use crate::walk::{Visitor, walk};
-use crate::{Error, Failure};
+use crate::{CompileError, Failure};
 
 /// How an error in a statement or condition is handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct Wrong {
     /// Its source.
     pub text: String,
     /// The error.
-    pub error: Error,
+    pub error: CompileError,
 }
 
 /// Statements that run in order in one context.
@@ -148,11 +148,14 @@ fn find_level(
     let message = format!("{signal} have no context {}", level.name());
     Err(vec![Wrong {
         text: text.to_owned(),
-        error: Error::new(0, message),
+        error: CompileError::new(0, message),
     }])
 }
 
-pub(crate) fn read<T>(text: &str, read: impl Fn(&str) -> Result<T, Error>) -> Result<T, Wrong> {
+pub(crate) fn read<T>(
+    text: &str,
+    read: impl Fn(&str) -> Result<T, CompileError>,
+) -> Result<T, Wrong> {
     read(text).map_err(|error| Wrong {
         text: text.to_owned(),
         error,

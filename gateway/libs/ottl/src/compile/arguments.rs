@@ -5,7 +5,7 @@ use crate::error::nearest;
 use crate::eval::{Expr, Lambda};
 use crate::functions::{Argument, Function, Glob, Kind, Parameter};
 use crate::tree::{Expression, Node};
-use crate::{Error, Failure, Value, coerce};
+use crate::{CompileError, Failure, Value, coerce};
 
 type CallArgument = (Option<String>, Expression);
 
@@ -16,7 +16,7 @@ impl Compiler {
         at: usize,
         function: &'static Function,
         given: &[CallArgument],
-    ) -> Result<Vec<Argument>, Error> {
+    ) -> Result<Vec<Argument>, CompileError> {
         let parameters = function.parameters;
         let needed = parameters
             .iter()
@@ -31,7 +31,7 @@ impl Compiler {
                 function.name,
                 names.join(", ")
             );
-            return Err(Error::new(at, message));
+            return Err(CompileError::new(at, message));
         }
         let mut arguments = vec![Argument::Absent; parameters.len()];
         let mut has_names = false;
@@ -39,7 +39,7 @@ impl Compiler {
             let index = match name {
                 None if has_names => {
                     let message = "unnamed argument used after named argument";
-                    return Err(Error::new(value.at, message));
+                    return Err(CompileError::new(value.at, message));
                 }
                 None => index,
                 Some(name) => {
@@ -47,7 +47,7 @@ impl Compiler {
                     find(function, name).ok_or_else(|| {
                         let known = parameters.iter().map(|parameter| parameter.name);
                         let what = "no such parameter:";
-                        Error::new(value.at, unknown(what, name, nearest(name, known)))
+                        CompileError::new(value.at, unknown(what, name, nearest(name, known)))
                     })?
                 }
             };
@@ -62,24 +62,28 @@ impl Compiler {
         match missing {
             Some((parameter, _)) => {
                 let message = format!("{} requires the argument {}", function.name, parameter.name);
-                Err(Error::new(at, message))
+                Err(CompileError::new(at, message))
             }
             None => Ok(arguments),
         }
     }
 
-    fn argument(&mut self, parameter: &Parameter, given: &Expression) -> Result<Argument, Error> {
-        let wrong = |why: &str| Error::new(given.at, format!("{} {why}", parameter.name));
+    fn argument(
+        &mut self,
+        parameter: &Parameter,
+        given: &Expression,
+    ) -> Result<Argument, CompileError> {
+        let invalid = |why: &str| CompileError::new(given.at, format!("{} {why}", parameter.name));
         let compile = self.target.compile;
         let argument = match (parameter.kind, &given.node) {
             (Kind::Path, Node::Path(segments)) if !self.is_local(&segments[0].name) => {
                 let path = self.place(given.at, segments)?;
                 if path.place.is_fixed() {
-                    return Err(wrong("is read-only and cannot be modified"));
+                    return Err(invalid("is read-only and cannot be modified"));
                 }
                 Argument::Path(path)
             }
-            (Kind::Path, _) => return Err(wrong("must be a path")),
+            (Kind::Path, _) => return Err(invalid("must be a path")),
             (
                 Kind::Anys | Kind::Texts | Kind::TextLikes | Kind::WrittenTexts,
                 Node::List(values),
@@ -89,7 +93,7 @@ impl Compiler {
                     if parameter.kind == Kind::WrittenTexts
                         && !matches!(compiled, Expr::Literal(Value::Text(_)))
                     {
-                        return Err(Error::new(value.at, "must be a string"));
+                        return Err(CompileError::new(value.at, "must be a string"));
                     }
                     if parameter.kind == Kind::Texts {
                         check(Kind::Text, &compiled, value.at)?;
@@ -101,7 +105,7 @@ impl Compiler {
             (Kind::WrittenDoubles, Node::List(values)) => {
                 let values = values.iter().map(|value| match self.value(value)? {
                     number @ Expr::Literal(Value::Double(_) | Value::Int(_)) => Ok(number),
-                    _ => Err(Error::new(value.at, "must be a float")),
+                    _ => Err(CompileError::new(value.at, "must be a float")),
                 });
                 Argument::List(values.collect::<Result<_, _>>()?)
             }
@@ -113,29 +117,29 @@ impl Compiler {
                 | Kind::WrittenDoubles,
                 _,
             ) => {
-                return Err(wrong("must be a list literal, such as [\"a\", \"b\"]"));
+                return Err(invalid("must be a list literal, such as [\"a\", \"b\"]"));
             }
             (Kind::Function, Node::Name(name)) => {
                 let function = self.function(name).filter(|function| !function.is_editor());
                 let function = function
-                    .ok_or_else(|| wrong(&format!("refers to the undefined function {name}")))?;
+                    .ok_or_else(|| invalid(&format!("refers to the undefined function {name}")))?;
                 if function.parameters.len() != 1 {
-                    return Err(wrong("must be a function of one argument"));
+                    return Err(invalid("must be a function of one argument"));
                 }
                 Argument::Function(function)
             }
-            (Kind::Function, _) => return Err(wrong("must be a function name, such as SHA256")),
+            (Kind::Function, _) => return Err(invalid("must be a function name, such as SHA256")),
             (Kind::Lambda(arity), Node::Lambda(names, body)) => {
                 if names.len() != arity {
                     let found = names.len();
-                    return Err(wrong(&format!(
+                    return Err(invalid(&format!(
                         "should be defined with exactly {arity} formal(s), but has {found}"
                     )));
                 }
                 Argument::Lambda(self.lambda(names, body)?)
             }
             (Kind::Lambda(_), _) => {
-                return Err(wrong("must be a lambda, such as (key, value) => value"));
+                return Err(invalid("must be a lambda, such as (key, value) => value"));
             }
             (kind, _) => {
                 let value = self.value(given)?;
@@ -143,12 +147,12 @@ impl Compiler {
                 match (kind, value) {
                     (Kind::Pattern, Expr::Literal(Value::Text(source))) => {
                         let pattern = compile(&source)
-                            .map_err(|error| wrong(&format!("is invalid: {error}")))?;
+                            .map_err(|error| invalid(&format!("is invalid: {error}")))?;
                         Argument::Pattern(pattern)
                     }
                     (Kind::Pattern, value) => Argument::PatternOf(value, compile),
                     (Kind::Glob, Expr::Literal(Value::Text(source))) => {
-                        Argument::Glob(Glob::new(&source).map_err(|error| wrong(&error))?)
+                        Argument::Glob(Glob::new(&source).map_err(|error| invalid(&error))?)
                     }
                     (Kind::Glob, value) => Argument::GlobOf(value),
                     (_, value) => Argument::Value(value),
@@ -158,11 +162,14 @@ impl Compiler {
         Ok(argument)
     }
 
-    fn lambda(&mut self, names: &[String], body: &Expression) -> Result<Lambda, Error> {
+    fn lambda(&mut self, names: &[String], body: &Expression) -> Result<Lambda, CompileError> {
         let is_twice =
             |(index, name): (usize, &String)| name != "_" && names[..index].contains(name);
         if names.iter().enumerate().any(is_twice) {
-            return Err(Error::new(body.at, "two parameters have the same name"));
+            return Err(CompileError::new(
+                body.at,
+                "two parameters have the same name",
+            ));
         }
         self.locals.push(names.to_vec());
         let compiled = match &body.node {
@@ -188,10 +195,10 @@ fn find(function: &Function, name: &str) -> Option<usize> {
 }
 
 /// Rejects a literal of the wrong type.
-fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), Error> {
+fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), CompileError> {
     let must = |is_true: bool, what: &str| match is_true {
         true => Ok(()),
-        false => Err(Error::new(at, format!("must be {what}"))),
+        false => Err(CompileError::new(at, format!("must be {what}"))),
     };
     let literal = value.literal();
     let is_written = |is_kind: fn(&Value<'_>) -> bool| literal.is_some_and(is_kind);
@@ -226,7 +233,7 @@ fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), Error> {
                 Kind::List => coerce::list(value.borrowed()).map(drop),
                 _ => Ok(()),
             };
-            coerced.map_err(|failure| Error::new(at, failure.to_string()))
+            coerced.map_err(|failure| CompileError::new(at, failure.to_string()))
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use protos::Signal;
 
 use super::symbols;
-use crate::Error;
+use crate::CompileError;
 use crate::context::Level;
 use crate::functions::{Functions, known};
 use crate::parser;
@@ -44,7 +44,7 @@ pub(crate) fn infer(
     functions: Functions,
     statements: &[&str],
     conditions: &[&str],
-) -> Result<Level, (usize, Error)> {
+) -> Result<Level, (usize, CompileError)> {
     let mut trees = Vec::new();
     for (index, text) in statements.iter().enumerate() {
         let statement = parser::statement(text).map_err(|error| (index, error))?;
@@ -70,7 +70,7 @@ pub(crate) fn infer(
     };
     if !hints.has_paths {
         let message = "cannot infer the context because there is no path; specify a context";
-        return Err((0, Error::new(0, message)));
+        return Err((0, CompileError::new(0, message)));
     }
     let Some(named) = named else {
         let names: Vec<&str> = candidates.clone().map(Level::name).collect();
@@ -82,7 +82,7 @@ pub(crate) fn infer(
             "no path starts with a context of {signal}: {}",
             names.join(", ")
         );
-        return found.ok_or((0, Error::new(0, message)));
+        return found.ok_or((0, CompileError::new(0, message)));
     };
     if fits(&named) {
         return Ok(named);

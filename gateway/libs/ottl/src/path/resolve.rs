@@ -1,7 +1,7 @@
 //! Resolves path names to fields.
 
 use super::{FieldRef, FieldType, table};
-use crate::Error;
+use crate::CompileError;
 use crate::context::Level;
 use crate::error::nearest;
 use crate::tree::Segment;
@@ -48,7 +48,7 @@ pub(crate) fn resolve(
     names: Names,
     at: usize,
     segments: &[Segment],
-) -> Result<FieldRef, Error> {
+) -> Result<FieldRef, CompileError> {
     let whole = || {
         let names: Vec<&str> = segments.iter().map(|segment| &*segment.name).collect();
         names.join(".")
@@ -67,7 +67,7 @@ pub(crate) fn resolve(
             whole(),
             examples.join(" or ")
         );
-        return Err(Error::new(at, message));
+        return Err(CompileError::new(at, message));
     }
     if let Some(named) = named.filter(|named| !reach(level).contains(named)) {
         let names: Vec<&str> = reach(level).iter().map(|level| level.name()).collect();
@@ -77,7 +77,7 @@ pub(crate) fn resolve(
             named.name(),
             names.join(", ")
         );
-        return Err(Error::new(at, message));
+        return Err(CompileError::new(at, message));
     }
     let rest = &segments[usize::from(named.is_some() || is_client)..];
     let target = named.unwrap_or(level);
@@ -87,7 +87,7 @@ pub(crate) fn resolve(
         if target != level {
             let own = level.name();
             let message = format!("each context has its own cache; use {own}.cache");
-            return Err(Error::new(at, message));
+            return Err(CompileError::new(at, message));
         }
         return with_keys(at, rest, table::CACHE.1);
     }
@@ -108,24 +108,24 @@ pub(crate) fn resolve(
             message.push_str(&format!(", but {}", known.join(", ")));
         }
     }
-    Err(Error::new(at, message))
+    Err(CompileError::new(at, message))
 }
 
 /// Checks that keys appear only where the path can be indexed.
-fn with_keys(at: usize, segments: &[Segment], place: FieldRef) -> Result<FieldRef, Error> {
+fn with_keys(at: usize, segments: &[Segment], place: FieldRef) -> Result<FieldRef, CompileError> {
     let Some((last, before)) = segments.split_last() else {
         return Ok(place);
     };
     let takes = |segment: &&Segment| segment.keys.is_empty();
-    let wrong = before.iter().find(|segment| !takes(segment));
-    let wrong = wrong.or((!place.form.takes_keys() && !takes(&last)).then_some(last));
-    if let Some(segment) = wrong {
+    let invalid = before.iter().find(|segment| !takes(segment));
+    let invalid = invalid.or((!place.form.takes_keys() && !takes(&last)).then_some(last));
+    if let Some(segment) = invalid {
         let at = segment.keys.first().map_or(at, |key| key.at);
         let message = format!("{} cannot be indexed", segment.name);
-        return Err(Error::new(at, message));
+        return Err(CompileError::new(at, message));
     }
     if place.form == FieldType::TraceState && last.keys.len() > 1 {
-        return Err(Error::new(at, "trace_state takes one key"));
+        return Err(CompileError::new(at, "trace_state takes one key"));
     }
     Ok(place)
 }
