@@ -185,7 +185,7 @@ pub fn derive(
             });
             points.points.len() - 1
         });
-        points.points[at].take(definition, item, numbers);
+        points.points[at].observe(definition, item, numbers);
     };
     ottl::measure(
         signal,
@@ -273,7 +273,7 @@ fn resource<'a>(settings: &'a Settings, definition: &'a Definition, item: Item<'
 }
 
 impl Point {
-    fn take(&mut self, definition: &Definition, item: Item<'_>, numbers: &[Number]) {
+    fn observe(&mut self, definition: &Definition, item: Item<'_>, numbers: &[Number]) {
         let times = item.times();
         if times[1] > 0 {
             let [start, end] = self.times.unwrap_or(times);

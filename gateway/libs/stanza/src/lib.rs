@@ -27,7 +27,7 @@ mod template;
 pub use encode::encode;
 pub use entry::{Entry, Severity};
 pub use field::Field;
-pub use pipeline::{ConfigError, Failure, Pipeline, State};
+pub use pipeline::{ConfigError, OperatorError, Pipeline, State};
 pub use splitter::{Boundary, Piece, Split, Splitter};
 pub use template::Labels;
 

@@ -58,12 +58,12 @@ pub struct State {
     pub(crate) held: BTreeMap<(usize, String), Batch>,
     done: Vec<Entry>,
     dropped: BTreeMap<&'static str, u64>,
-    failures: Vec<Failure>,
+    failures: Vec<OperatorError>,
 }
 
 /// An operator failed on an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct OperatorError {
     /// The operator's ID.
     pub operator: String,
     /// The error message.
@@ -232,7 +232,7 @@ impl State {
     fn fail(&mut self, operator: &Operator, why: String) {
         if !operator.is_quiet && self.failures.len() < FAILURES_MAX {
             let operator = operator.id.clone();
-            self.failures.push(Failure { operator, why });
+            self.failures.push(OperatorError { operator, why });
         }
     }
 
@@ -253,7 +253,7 @@ impl State {
     }
 
     /// Removes and returns the errors since the last call.
-    pub fn take_failures(&mut self) -> Vec<Failure> {
+    pub fn take_failures(&mut self) -> Vec<OperatorError> {
         std::mem::take(&mut self.failures)
     }
 
