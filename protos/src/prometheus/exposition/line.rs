@@ -183,11 +183,9 @@ fn number(line: &[u8], at: usize, problem: Problem) -> Result<(f64, usize), Line
     Ok((value, end))
 }
 
-/// Converts seconds to milliseconds. Returns `None` if out of range.
+/// Converts seconds to milliseconds, saturating at the limits of `i64`. Returns `None` for NaN and infinity.
 fn milliseconds(seconds: f64) -> Option<i64> {
-    let milliseconds = seconds * 1000.0;
-    let fits = milliseconds.is_finite() && milliseconds.abs() < i64::MAX as f64;
-    fits.then_some(milliseconds as i64)
+    seconds.is_finite().then_some((seconds * 1000.0) as i64)
 }
 
 /// Parses an unsigned decimal, the timestamp syntax of format 0.0.4.

@@ -179,6 +179,10 @@ fn open_metrics_is_read() {
         ("# EOF", &[]),
         ("# EOF\n", &[]),
         ("a 1\n# EOF\n", &["__name__=a 1"]),
+        (
+            "a 1 1.2e19\n# EOF\n",
+            &["__name__=a 1 @9223372036854775807"],
+        ),
         ("a{b=\"c\",} 1 1.5\n# EOF\n", &["__name__=a,b=c 1 @1500"]),
         (
             "# TYPE a_seconds counter\n# UNIT a_seconds seconds\n# HELP a_seconds \\\"x\\\"\\n\n# EOF\n",
