@@ -144,7 +144,7 @@ fn date(values: &[Cow<'_, Value>]) -> Result<Value, String> {
     ];
     let input = text(&values[0])?;
     let zone = values.get(2).map_or(Ok(TimeZone::UTC), |name| zone(name))?;
-    let parse = |layout: &str| TimeFormat::of_go(layout).zoned(input, &zone);
+    let parse = |layout: &str| TimeFormat::from_go_layout(layout).zoned(input, &zone);
     if let Some(layout) = values.get(1) {
         return Ok(from_time(&parse(text(layout)?)?));
     }

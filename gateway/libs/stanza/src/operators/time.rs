@@ -39,7 +39,7 @@ impl TimeParser {
                     .map_err(|why| format!("invalid strptime layout: {why}"))?;
                 written(format, layout.ends_with('Z') && !layout.ends_with("%Z"))?
             }
-            "gotime" => written(TimeFormat::of_go(layout), layout.ends_with('Z'))?,
+            "gotime" => written(TimeFormat::from_go_layout(layout), layout.ends_with('Z'))?,
             "epoch" => match layout {
                 "s" => Layout::Epoch(1_000_000_000, None),
                 "ms" => Layout::Epoch(1_000_000, None),
