@@ -144,7 +144,7 @@ async fn invalid_tls_settings_are_rejected_with_a_reason() {
             "cannot read /nowhere",
         ),
         ("max_version = \"1.0\"", "TLS 1.0 and 1.1 are insecure"),
-        ("cert_pem = \"a\"\ncert_file = \"b\"", "both set"),
+        ("cert_pem = \"a\"\ncert_file = \"b\"", "mutually exclusive"),
         ("tpm { enabled = true }", "not supported"),
         ("", "needs a certificate"),
     ] {

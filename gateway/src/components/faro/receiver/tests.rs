@@ -6,9 +6,14 @@ fn arguments(text: &str) -> Arguments {
     common::testing::decode(&format!("{text}\noutput {{ }}")).unwrap()
 }
 
+fn share() -> Share {
+    Share::new(engine::batch::MemoryBudget::new(1 << 30))
+}
+
 fn lines(arguments: &Arguments, item: Pairs) -> Vec<(Arc<Labels>, Entry)> {
     let meta = payload::Meta::default().pairs();
-    let mut lines = Lines::new(arguments, &meta);
+    let mut share = share();
+    let mut lines = Lines::new(arguments, &meta, &mut share);
     lines.add(item).unwrap();
     lines.entries
 }
@@ -100,7 +105,8 @@ fn a_request_cannot_become_more_lines_than_fit() {
     let (arguments, mut meta) = (arguments(""), payload::Meta::default());
     meta.app.name = "x".repeat(LINES_BYTES_MAX / 10);
     let meta = meta.pairs();
-    let mut lines = Lines::new(&arguments, &meta);
+    let mut share = share();
+    let mut lines = Lines::new(&arguments, &meta, &mut share);
     let added = (0..20).map(|_| lines.add(Log::default().pairs()));
     assert_eq!(added.take_while(Result::is_ok).count(), 9);
 }
@@ -110,11 +116,13 @@ fn spans_are_read_and_what_is_none_is_refused() {
     let traces = r#"{"traces": {"resourceSpans": [{"scopeSpans": [{"spans": [
         {"traceId": "a363d4f4417aa83158c437febd2d8838", "spanId": "42876ecc4c1feafa", "name": "click"}]}]}]}}"#;
     let payload: Payload<'_> = read(traces);
-    let spans = spans_of(payload.traces.unwrap()).unwrap();
+    let spans = spans_of(payload.traces.unwrap(), &mut share()).unwrap();
     assert_eq!(spans.unwrap().items(), 1);
     let payload: Payload<'_> = read(r#"{"traces": {"resourceSpans": 1}}"#);
     assert_eq!(
-        spans_of(payload.traces.unwrap()).unwrap_err().reason,
+        spans_of(payload.traces.unwrap(), &mut share())
+            .unwrap_err()
+            .reason,
         "malformed"
     );
 }

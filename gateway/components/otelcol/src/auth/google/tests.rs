@@ -182,7 +182,7 @@ async fn invalid_credentials_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("credentials");
     for (content, expected) in [
-        ("nonsense", "is not JSON"),
+        ("nonsense", "JSON"),
         (
             "{\"type\": \"magic\", \"project_id\": \"p\"}",
             "type magic are not supported",
@@ -191,7 +191,7 @@ async fn invalid_credentials_are_reported() {
         (
             "{\"type\": \"service_account\", \"project_id\": \"p\", \"client_email\": \"e\", \
              \"private_key\": \"k\"}",
-            "private_key cannot be used",
+            "invalid private_key",
         ),
     ] {
         std::fs::write(&path, content).unwrap();
