@@ -13,7 +13,7 @@ use crate::{
     batch::MemoryBudget,
     cluster::ClusterNode,
     ledger::Ledger,
-    net::{Gate, Listeners},
+    net::{AdminAuth, Listeners},
     storage,
     telemetry::{LiveDebugging, Logs, Metrics, MetricsEndpoints},
     trail::Trail,
@@ -33,7 +33,7 @@ struct Shared {
     storage: OnceLock<PathBuf>,
     memory: MemoryBudget,
     listeners: Listeners,
-    gate: Gate,
+    gate: AdminAuth,
     beside: Beside,
     ledger: Ledger,
     live_debugging: LiveDebugging,
@@ -56,8 +56,8 @@ impl Services {
             tier: OnceLock::new(),
             storage: OnceLock::new(),
             memory,
-            listeners: Listeners::default(),
-            gate: Gate::default(),
+            listeners: Listeners::new(&metrics),
+            gate: AdminAuth::default(),
             beside: Beside::default(),
             ledger: Ledger::new(&metrics),
             live_debugging: LiveDebugging::default(),
@@ -158,7 +158,7 @@ impl Services {
     }
 
     /// How the admin server encrypts and whom it lets in.
-    pub fn gate(&self) -> &Gate {
+    pub fn gate(&self) -> &AdminAuth {
         &self.shared.gate
     }
 

@@ -149,6 +149,7 @@ async fn serve(
         listen: address,
         prefix: &options.prefix,
         has_support: !options.no_support,
+        has_pprof: options.has_pprof,
     };
     let router = admin::router(app.clone(), pages);
     let stop_admin = CancellationToken::new();
@@ -161,6 +162,7 @@ async fn serve(
     tokio::select! {
         loaded = app.load() => {
             loaded.map_err(|error| format_hint.unwrap_or_else(|| error.to_string()))?;
+            admin::warn_if_unprotected(&app, address);
             start_background_tasks(&app, address, &options.storage, &options.prefix).await;
             signals.serve(&app).await;
         }

@@ -4,11 +4,11 @@ use std::str::FromStr;
 
 use http::HeaderName;
 
-/// Where to read the tenant ID from. This block is specific to Corten.
+/// Configures how clients name their tenant. Specific to Corten.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Tenant {
-    /// The HTTP header or gRPC metadata key that holds the tenant ID.
+    /// The HTTP header or gRPC metadata key that contains the tenant name.
     #[attr(default = "X-Scope-OrgID")]
     pub header: String,
 }
@@ -18,12 +18,12 @@ impl Tenant {
         self.name().map(drop).map_err(|why| ("header", why))
     }
 
-    /// Returns the header name.
+    /// Parses the header name.
     ///
     /// # Errors
-    /// Fails if it is not a valid header name.
+    /// If it is invalid.
     pub fn name(&self) -> Result<HeaderName, String> {
         HeaderName::from_str(&self.header)
-            .map_err(|_| format!("is not a valid HTTP header name: {:?}", self.header))
+            .map_err(|_| format!("is not a valid header name: {:?}", self.header))
     }
 }

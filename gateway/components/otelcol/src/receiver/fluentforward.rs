@@ -1,7 +1,8 @@
-//! Receives events of Fluentd and Fluent Bit by the Forward protocol.
+//! Receives events from Fluentd and Fluent Bit over the Forward protocol.
 //!
-//! Senders that want to hear it (`require_ack_response` of Fluentd, `Require_ack_response` of Fluent Bit) are told when
-//! their events are on disk. For the others events are on disk before more is read from a connection.
+//! Senders that request acknowledgements (`require_ack_response` in Fluentd, `Require_ack_response`
+//! in Fluent Bit) get them once their events are in the WAL. For other senders, events are written
+//! before more is read from the connection.
 //!
 //! ```alloy
 //! otelcol.receiver.fluentforward "default" {
@@ -28,47 +29,52 @@ use common::{
     senders::{self, Reader, Service, Way},
 };
 use engine::{
-    batch::{Codec, Otlp, Payload, Reservation},
+    batch::{Codec, MemoryBudget, Otlp, Payload},
     graph::{self, ComponentContext},
-    net::{Address, listener::has_port, tls::Encryption},
+    net::{Address, listener::has_port, share::Share, tls::Encryption},
 };
 use protos::{
     Budget, Signal,
-    fluent::{self, Scan},
+    fluent::{self, Event, Scan},
 };
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
 use super::super::{ConsumerHandle, DebugMetrics, Output, failures::Failures};
 
-/// Bytes that an event may have, compressed and not.
+/// Maximum size of an event, before and after decompression.
 const EVENT_BYTES_MAX: u64 = 64 << 20;
 
-/// Bytes of an event for which no memory is asked.
+/// The size up to which an incomplete event is not charged to the memory budget.
 const FREE_BYTES: usize = 1 << 20;
 
-/// How long a connection may be silent.
+/// An event of up to `FREE_BYTES` may use this multiple of its size without a reservation. Most senders do not wait
+/// for an acknowledgement, so closing their connection when memory is short would lose data.
+const FREE_GROWTH: usize = 16;
+
+/// How long a connection may be idle.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Where to listen.
+/// The arguments of `otelcol.receiver.fluentforward`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// `host:port`, or `unix://` and the path of a socket. Heartbeats are answered at the same port.
+    /// `host:port`, or `unix://` followed by a socket path. UDP heartbeats are answered on the same
+    /// port.
     #[attr]
     endpoint: String,
-    /// Where the records go.
+    /// Configures where to send the records.
     #[block]
     output: Logs,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Where the records go.
+/// The consumers of the records.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Logs {
-    /// Who takes them.
+    /// The consumers to send logs to.
     #[attr(default)]
     logs: Vec<ConsumerHandle>,
 }
@@ -77,7 +83,7 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match self.address() {
             Address::Tcp(address) if !has_port(&address) => {
-                let why = format!("is {address:?}, and neither host:port nor unix://PATH");
+                let why = format!("is {address:?}, but must be host:port or unix://PATH");
                 Err(("endpoint", why))
             }
             _ => Ok(()),
@@ -93,11 +99,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A listener.
+/// The `otelcol.receiver.fluentforward` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -151,12 +157,12 @@ impl graph::Component for Component {
     }
 }
 
-/// Tells senders that somebody is there.
+/// Responds to UDP heartbeats.
 async fn beat(socket: &UdpSocket) {
     let mut buffer = [0; 16];
     loop {
         match socket.recv_from(&mut buffer).await {
-            // Who does not hear it asks again.
+            // A sender that gets no response tries again.
             Ok((_, sender)) => drop(socket.send_to(&[0], sender).await),
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
@@ -180,7 +186,9 @@ impl Service for Listener {
         Connection {
             listener: self.clone(),
             buffer: Vec::new(),
-            held: None,
+            buffered: Share::new(self.way.memory.clone()),
+            translated: Share::new(self.way.memory.clone()),
+            dropped: 0,
             scan: Scan::default(),
             body: Vec::new(),
             records: 0,
@@ -194,14 +202,18 @@ impl Service for Listener {
     }
 }
 
-/// Events of one connection.
+/// The state of one connection.
 struct Connection {
     listener: Arc<Listener>,
     buffer: Vec<u8>,
-    /// The memory of a large event that is not there as a whole.
-    held: Option<Reservation>,
+    /// The memory of a large, incomplete event.
+    buffered: Share,
+    /// The memory of `body`, as far as it exceeds `FREE_GROWTH`. It is released once the records are durable.
+    translated: Share,
+    /// The number of invalid records that were skipped and have not been counted yet.
+    dropped: u64,
     scan: Scan,
-    /// A request with the records that were not handed on yet.
+    /// An OTLP request with the records that are not forwarded yet.
     body: Vec<u8>,
     records: u64,
     answer: Vec<u8>,
@@ -209,7 +221,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Reads the events that are there as a whole.
+    /// Translates all complete events in the buffer.
     fn events(&mut self) -> Result<(), String> {
         let mut start = 0;
         loop {
@@ -218,9 +230,9 @@ impl Connection {
             let Some(end) = end else {
                 break;
             };
-            let now = clock::nanoseconds();
-            let event = fluent::event(&rest[..end], now, &Budget::default(), inflate);
-            let event = event.map_err(|error| error.to_string())?;
+            let memory = &self.listener.way.memory;
+            let event = translate(&rest[..end], memory, &mut self.translated)?;
+            self.dropped += event.dropped;
             self.body.extend(event.body);
             self.records += event.records;
             self.answer.extend(event.answer.into_iter().flatten());
@@ -228,26 +240,55 @@ impl Connection {
             start += end;
         }
         self.buffer.drain(..start);
-        self.held = None;
+        self.buffered.shrink_to(0);
         let bytes = self.buffer.len();
+        self.buffer.shrink_to(FREE_BYTES.max(2 * bytes));
         if bytes as u64 > EVENT_BYTES_MAX {
-            let why =
-                format!("an event has more than {EVENT_BYTES_MAX} bytes: make chunks smaller");
+            let why = format!(
+                "an event is larger than {EVENT_BYTES_MAX} bytes: reduce the sender's \
+                     chunk size"
+            );
             return Err(why);
         }
         if bytes > FREE_BYTES {
-            let held = self.listener.way.memory.reserve(bytes as u64);
-            self.held = Some(held.map_err(|exhausted| exhausted.to_string())?);
+            let reserved = self.buffered.reserve(bytes as u64);
+            reserved.map_err(|refusal| refusal.to_string())?;
         }
         Ok(())
     }
 }
 
-fn inflate(name: &str, bytes: &[u8]) -> Result<Vec<u8>, String> {
+/// Translates one event. Unless the event is small and expands little, its output is charged to `share`.
+fn translate(event: &[u8], memory: &MemoryBudget, share: &mut Share) -> Result<Event, String> {
+    let run = |budget: &Budget| {
+        let mut inflated = Share::new(memory.clone());
+        let inflate = |name: &str, bytes: &[u8]| inflate(name, bytes, &mut inflated);
+        fluent::event(event, clock::nanoseconds(), budget, inflate)
+    };
+    if event.len() <= FREE_BYTES {
+        let budget = Budget {
+            heap: (event.len() * FREE_GROWTH) as u64,
+            ..Budget::default()
+        };
+        match run(&budget) {
+            Err(error) if error.is_memory_limit() => {}
+            result => return result.map_err(|error| error.to_string()),
+        }
+    }
+    let held = share.bytes();
+    let translated = share.translate(event.len(), run);
+    let bytes = translated.as_ref().map_or(0, |event| event.body.len());
+    share.shrink_to(held + bytes as u64);
+    translated.map_err(|refusal| refusal.to_string())
+}
+
+fn inflate(name: &str, bytes: &[u8], share: &mut Share) -> Result<Vec<u8>, String> {
     let codec = Codec::from_content_encoding(name);
     let codec = codec.ok_or_else(|| format!("the compression {name:?} is not supported"))?;
-    let plain = codec.decompress(&Bytes::copy_from_slice(bytes), EVENT_BYTES_MAX);
-    plain.map(Vec::from).map_err(|error| error.to_string())
+    let bytes = Bytes::copy_from_slice(bytes);
+    let inflated = codec.inflate(&bytes, EVENT_BYTES_MAX, &mut |bytes| share.take(bytes));
+    let inflated = inflated.map_err(|error| error.to_string())?;
+    Ok(inflated.bytes.into())
 }
 
 impl Reader for Connection {
@@ -264,7 +305,7 @@ impl Reader for Connection {
             } = &*self.listener;
             if let Some(times) = failures.count("events", tokio::time::Instant::now()) {
                 let component = &**component;
-                tracing::warn!(component, times, "a connection is closed: {why}");
+                tracing::warn!(component, times, "closing a connection: {why}");
             }
             self.is_lost = true;
         }
@@ -276,10 +317,15 @@ impl Reader for Connection {
             std::mem::take(&mut self.records),
         );
         let otlp = Otlp::plain(Signal::Logs, records, body.into());
-        (Payload::Otlp(otlp), Drops::new())
+        let mut drops = Drops::new();
+        if self.dropped > 0 {
+            drops.insert("invalid", std::mem::take(&mut self.dropped));
+        }
+        (Payload::Otlp(otlp), drops)
     }
 
     fn answer(&mut self) -> Vec<u8> {
+        self.translated.shrink_to(0);
         std::mem::take(&mut self.answer)
     }
 
@@ -295,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_sockets_of_both_kinds() {
+    fn endpoint_is_tcp_or_a_unix_socket() {
         let read = |endpoint: &str| {
             decode::<Arguments>(&format!("endpoint = \"{endpoint}\"\noutput {{ }}"))
         };

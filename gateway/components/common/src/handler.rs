@@ -1,5 +1,5 @@
-//! `otelcol.Handler`, which `otelcol.auth.*` and `otelcol.storage.*` components export for use as
-//! an argument of other components.
+//! `otelcol.Handler`, the value that `otelcol.auth` and `otelcol.storage` components export for use
+//! as an argument.
 
 use std::{
     any::Any,
@@ -8,28 +8,28 @@ use std::{
     sync::Arc,
 };
 
-use engine::batch::{Metadata, Refusal};
+use engine::batch::{Metadata, Refusal, Tenant};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Uri};
 use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
 
-/// Authenticates outgoing requests.
+/// Authenticates an exporter to its backend.
 pub trait ClientAuth: Send + Sync + 'static {
     /// Adds credentials to the headers of a request for a batch with this metadata.
     ///
     /// # Errors
-    /// Fails if credentials are currently unavailable. The request can be retried.
+    /// If no credentials are available yet. A retry may succeed.
     fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String>;
 
-    /// The metadata keys that `apply` reads, which must be stored with the batch in the WAL.
+    /// The metadata keys that `apply` reads. They are stored in the WAL with the batch.
     fn context_keys(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// Whether the credentials require an encrypted connection.
+    /// Whether the credentials must only be sent over TLS.
     fn is_secret(&self) -> bool;
 
-    /// The signer, for schemes that sign each request. Only HTTP supports this.
+    /// The request signer, if this method uses signatures. Only HTTP exporters support that.
     fn signer(&self) -> Option<&dyn RequestSigner> {
         None
     }
@@ -37,33 +37,47 @@ pub trait ClientAuth: Send + Sync + 'static {
 
 /// Signs requests.
 pub trait RequestSigner: Send + Sync {
-    /// Returns the headers that sign a `POST` of `body` to `url`.
+    /// Returns the signature headers for a `POST` of `body` to `url`, or why they are not available
+    /// yet.
     fn sign<'a>(&'a self, url: &'a Uri, body: &'a [u8])
     -> BoxFuture<'a, Result<HeaderMap, String>>;
 }
 
-/// Authenticates incoming requests.
+/// Authenticates the clients of a receiver.
 pub trait ServerAuth: Send + Sync + 'static {
-    /// Authenticates a request by its headers.
+    /// Checks the credentials in the headers of a request.
     ///
     /// # Errors
-    /// Returns `Unauthenticated` if credentials are missing or invalid.
-    fn authenticate(&self, headers: &HeaderMap) -> Result<Identity, Refusal>;
+    /// `Unauthenticated` if they are missing or invalid.
+    fn authenticate<'a>(
+        &'a self,
+        headers: &'a HeaderMap,
+    ) -> BoxFuture<'a, Result<Identity, Refusal>>;
 
-    /// The `WWW-Authenticate` value for rejected requests.
+    /// The `WWW-Authenticate` value for refused clients.
     fn challenge(&self) -> &str;
+
+    /// Whether the `username` attribute of an identity determines its tenant.
+    fn users_are_tenants(&self) -> bool {
+        false
+    }
+
+    /// Whether `user` may write as `tenant`, which is not its own.
+    fn may_delegate(&self, _user: &str, _tenant: &Tenant) -> bool {
+        false
+    }
 }
 
-/// An authenticated client's attributes, as batch metadata. Their names start with a colon, which
-/// is invalid in header names, so clients cannot forge them.
+/// The attributes of an authenticated client, as batch metadata. The names start with a colon,
+/// which is invalid in header names, so clients cannot forge them.
 pub type Identity = Vec<(String, String)>;
 
-/// The metadata key of an authentication attribute.
+/// Returns the metadata key for an attribute of an authenticated client.
 pub fn attribute_key(attribute: &str) -> String {
     format!(":auth.{attribute}")
 }
 
-/// A handler, as a configuration value.
+/// A handler, as a value in the configuration language.
 #[derive(Clone)]
 pub struct Handler(Arc<Sides>);
 
@@ -71,13 +85,14 @@ struct Sides {
     component: Arc<str>,
     client: Option<Arc<dyn ClientAuth>>,
     server: Option<Arc<dyn ServerAuth>>,
-    /// `Some` for a storage handler. The inner directory is `None` when the configuration is only
-    /// validated.
+    /// The directory of a storage handler. The inner `None` means that the configuration is only
+    /// being validated.
     storage: Option<Option<PathBuf>>,
 }
 
 impl Handler {
-    /// Creates an authentication handler for clients, servers or both.
+    /// Creates the handler of an authentication component, which supports exporters, receivers or
+    /// both.
     pub fn auth(
         component: &Arc<str>,
         client: Option<Arc<dyn ClientAuth>>,
@@ -91,7 +106,7 @@ impl Handler {
         }))
     }
 
-    /// Creates a storage handler for a directory.
+    /// Creates the handler of a storage component.
     pub fn of_storage(component: &Arc<str>, folder: Option<PathBuf>) -> Self {
         let component = component.clone();
         Self(Arc::new(Sides {
@@ -102,10 +117,10 @@ impl Handler {
         }))
     }
 
-    /// Returns the client authenticator, for exporters.
+    /// Returns the authenticator for exporters.
     ///
     /// # Errors
-    /// Fails if the component does not provide one.
+    /// If the component does not support client authentication.
     pub fn client(&self) -> Result<Arc<dyn ClientAuth>, String> {
         self.0
             .client
@@ -113,10 +128,10 @@ impl Handler {
             .ok_or_else(|| self.lacks("client authentication"))
     }
 
-    /// Returns the server authenticator, for receivers.
+    /// Returns the authenticator for receivers.
     ///
     /// # Errors
-    /// Fails if the component does not provide one.
+    /// If the component does not support server authentication.
     pub fn server(&self) -> Result<Arc<dyn ServerAuth>, String> {
         self.0
             .server
@@ -127,7 +142,7 @@ impl Handler {
     /// Returns the storage directory, if it is known.
     ///
     /// # Errors
-    /// Fails if this is not a storage handler.
+    /// If this is not a storage handler.
     pub fn storage(&self) -> Result<Option<&Path>, String> {
         let storage = self.0.storage.as_ref();
         let folder = storage.ok_or_else(|| self.lacks("storage"))?;
@@ -181,7 +196,7 @@ impl FromValue for Handler {
     }
 }
 
-/// Exported fields.
+/// The exports of every handler component.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct HandlerExports {
     /// The handler to pass to other components.
