@@ -266,7 +266,7 @@ mod tests {
             ("%{IPV4:ip}", "node_10.0.0.1", "ip=10.0.0.1"),
             ("%{IP:ip}/", "at fe80::1/64", "ip=fe80::1"),
             ("%{TZ:z}", "GET at UTC", "z=UTC"),
-            ("%{HOSTNAME:h}", "a_b c.d", "h=c.d"),
+            ("%{HOSTNAME:h}", "_ c.d_e", "h=c.d"),
             ("%{URIPATH:p}", "/a/b/", "p=/a/b"),
         ] {
             assert_eq!(fields(pattern, line), expected, "{pattern}");
