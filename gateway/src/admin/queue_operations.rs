@@ -27,10 +27,10 @@ pub(super) struct QueueQuery {
     /// For `skip`: the number of records. The default is 1.
     records: Option<u64>,
     /// For `move`: the target destination. For `retag`: the new tenant.
-    to: Option<String>,
+    pub(super) to: Option<String>,
     /// Without it, the response only shows the data that would be affected.
     #[serde(default)]
-    confirm: bool,
+    pub(super) confirm: bool,
 }
 
 /// An error response with a plain-text message.
