@@ -1,8 +1,8 @@
-//! Words into a tree.
+//! The parser.
 //!
-//! After a mistake the parser goes on behind the statement or the list element it is in, and says
-//! nothing more until then: each message stands for a mistake of its own. What could not be parsed
-//! becomes [`Expr::Invalid`], so that the rest of the file can still be checked.
+//! After an error, the parser suppresses further errors until the end of the current statement or
+//! list element, so that each message describes a distinct problem. Unparsable expressions become
+//! [`Expr::Invalid`], so the rest of the file can still be checked.
 
 mod expression;
 
@@ -14,13 +14,12 @@ use crate::lexer::{self, is_identifier};
 use crate::source::{FILE_BYTES_MAX, SourceFile, Span};
 use crate::token::{Token, TokenKind};
 
-/// How deep blocks, brackets and operators that recurse may nest. Real files stay below ten; each
-/// level costs stack.
+/// Maximum nesting depth of blocks, brackets and recursive operators. Each level uses stack space;
+/// real files stay below ten.
 pub const NESTING_MAX: usize = 64;
 
-/// How high the tree of one expression may grow: each term of a sum and each step of `a.b[0].c`
-/// adds a level, and everything that walks a tree recurses. A sum of five hundred terms is still
-/// possible.
+/// Maximum depth of an expression's tree, which bounds the recursion of everything that walks it.
+/// Each term of a sum and each step of `a.b[0].c` adds a level.
 pub const EXPRESSION_HEIGHT_MAX: u32 = 512;
 
 /// Parses a file. The tree is complete only if there are no errors.
@@ -28,8 +27,7 @@ pub fn parse(source: &SourceFile) -> (File, Diagnostics) {
     let everything = Span::new(0, source.text().len().min(u32::MAX as usize) as u32);
     if source.text().len() > FILE_BYTES_MAX {
         let message = format!(
-            "the file has {} bytes, more than a configuration may have (limit: file size, \
-             {FILE_BYTES_MAX} bytes)",
+            "the file is too large: {} bytes (limit: file size, {FILE_BYTES_MAX} bytes)",
             source.text().len(),
         );
         let diagnostic = Diagnostic::error(source, Span::default(), message);
@@ -52,7 +50,7 @@ pub fn parse(source: &SourceFile) -> (File, Diagnostics) {
     (file, parser.finish())
 }
 
-/// Parses a single expression, as a test or a prompt has it.
+/// Parses a single expression.
 pub fn parse_expression(source: &SourceFile) -> (Expr, Diagnostics) {
     let (lexed, diagnostics) = lexer::lex(source);
     let mut parser = Parser::new(source, lexed.tokens, diagnostics);
@@ -68,27 +66,27 @@ struct Parser<'a> {
     source: &'a SourceFile,
     tokens: VecDeque<Token>,
     diagnostics: Diagnostics,
-    /// Set by an error, cleared where parsing can go on.
-    lost: bool,
-    /// The line of the last error: a second one on the same line is most likely its echo.
+    /// Set after an error, and cleared once the parser has resynchronised.
+    recovering: bool,
+    /// The line of the last error. Further errors on that line are probably follow-on errors.
     error_line: u32,
     nesting: usize,
-    /// The end of the last word that was taken.
-    behind: u32,
+    /// The end offset of the last consumed token.
+    previous_end: u32,
 }
 
 impl<'a> Parser<'a> {
     fn new(source: &'a SourceFile, tokens: Vec<Token>, diagnostics: Diagnostics) -> Self {
         let tokens = VecDeque::from(tokens);
-        let (lost, error_line, nesting, behind) = (false, 0, 0, 0);
+        let (recovering, error_line, nesting, previous_end) = (false, 0, 0, 0);
         Self {
             source,
             tokens,
             diagnostics,
-            lost,
+            recovering,
             error_line,
             nesting,
-            behind,
+            previous_end,
         }
     }
 
@@ -97,29 +95,29 @@ impl<'a> Parser<'a> {
         self.diagnostics
     }
 
-    /// Statements up to, and without, the closing word.
+    /// Parses statements up to, but not including, the closing token.
     fn body(&mut self, until: TokenKind) -> Body {
         let start = self.token().span.start;
         let (mut statements, mut is_complete) = (Vec::new(), true);
         while self.kind() != until && self.kind() != TokenKind::End {
             statements.extend(self.statement());
             let is_last = self.kind() == until;
-            if !is_last && !self.lost && self.kind() != TokenKind::Terminator {
+            if !is_last && !self.recovering && self.kind() != TokenKind::Terminator {
                 self.expected("the end of the line");
             }
-            is_complete &= !self.lost;
+            is_complete &= !self.recovering;
             if is_last {
                 break;
             }
             self.recover();
             let ended = self.eat(TokenKind::Terminator) || self.starts_statement();
             if !ended && self.kind() != until {
-                // A closing bracket of nothing.
-                self.take();
+                // Skip an unmatched closing bracket.
+                self.advance();
                 self.eat(TokenKind::Terminator);
             }
         }
-        self.lost = false;
+        self.recovering = false;
         Body {
             statements,
             is_complete,
@@ -140,7 +138,7 @@ impl<'a> Parser<'a> {
         };
         match self.kind() {
             TokenKind::Assign => {
-                self.take();
+                self.advance();
                 self.attribute(name, label.as_ref())
                     .map(Statement::Attribute)
             }
@@ -160,19 +158,19 @@ impl<'a> Parser<'a> {
     }
 
     fn label(&mut self) -> Label {
-        let token = self.take();
+        let token = self.advance();
         let literal = self.source.slice(token.span);
         let text = literal.get(1..literal.len() - 1).unwrap_or("").to_owned();
         if !literal.starts_with('"') {
             self.error(token.span, "a block's label needs double quotes");
-            self.lost = false;
+            self.recovering = false;
         } else if !text.is_empty() && !is_identifier(&text) {
             let message = format!(
-                "a block's label must be an identifier (letters, digits and underscores), but \
-                 this is {literal}"
+                "a block's label must be an identifier (letters, digits and underscores), got \
+                 {literal}"
             );
             self.error(token.span, message);
-            self.lost = false;
+            self.recovering = false;
         }
         Label {
             text,
@@ -184,10 +182,10 @@ impl<'a> Parser<'a> {
         if name.parts.len() > 1 {
             let message = format!("the attribute name `{}` may not have dots", name.dotted());
             self.error(name.span(), message);
-            self.lost = false;
+            self.recovering = false;
         } else if let Some(label) = label {
             self.error(label.span, "an attribute takes no label");
-            self.lost = false;
+            self.recovering = false;
         }
         let value = self.expression();
         let name = name.parts.into_iter().next()?;
@@ -198,19 +196,19 @@ impl<'a> Parser<'a> {
         if !self.enter() {
             return None;
         }
-        let open = self.take().span;
+        let open = self.advance().span;
         let mut body = self.body(TokenKind::RightCurly);
         body.span.start = open.start;
         if self.kind() == TokenKind::RightCurly {
-            self.take();
+            self.advance();
         } else {
             let at = self.source.position(open.start);
-            let note = format!("the block `{}` opens in line {}", name.dotted(), at.line);
+            let note = format!("the block `{}` starts on line {}", name.dotted(), at.line);
             self.expected_with("`}`", Some(note));
         }
         self.leave();
-        body.span.end = self.behind;
-        let span = Span::new(name.span().start, self.behind);
+        body.span.end = self.previous_end;
+        let span = Span::new(name.span().start, self.previous_end);
         Some(Block {
             name,
             label,
@@ -224,24 +222,24 @@ impl<'a> Parser<'a> {
             self.expected(wanted);
             return None;
         }
-        let span = self.take().span;
+        let span = self.advance().span;
         Some(Ident {
             text: self.source.slice(span).to_owned(),
             span,
         })
     }
 
-    /// Skips to the end of the statement: a line end, a line that looks like the next statement, or
-    /// a closing bracket that was opened before the statement.
+    /// Skips to the end of the statement: a terminator, a line that looks like a new statement, or
+    /// the enclosing closing bracket.
     fn recover(&mut self) {
-        let lost = std::mem::take(&mut self.lost);
+        let recovering = std::mem::take(&mut self.recovering);
         self.skip(|parser| {
-            parser.kind() == TokenKind::Terminator || (lost && parser.starts_statement())
+            parser.kind() == TokenKind::Terminator || (recovering && parser.starts_statement())
         });
     }
 
-    /// Whether a line begins here that can hardly be anything but a statement. A line that ends
-    /// with an operator has no terminator.
+    /// Whether the next token starts a line that is almost certainly a new statement. This is
+    /// needed because a line that ends with an operator has no terminator.
     fn starts_statement(&self) -> bool {
         let kind = |ahead: usize| self.tokens.get(ahead).map(|token| token.kind);
         let named = match kind(1) {
@@ -252,11 +250,10 @@ impl<'a> Parser<'a> {
         let start = self.token().span.start;
         named
             && kind(0) == Some(TokenKind::Ident)
-            && self.source.line_of(start) > self.source.line_of(self.behind)
+            && self.source.line_of(start) > self.source.line_of(self.previous_end)
     }
 
-    /// Skips to a word outside of all brackets that open on the way, or to a bracket that closes
-    /// one from before.
+    /// Skips balanced brackets until `found` matches or an enclosing bracket closes.
     fn skip(&mut self, found: impl Fn(&Self) -> bool) {
         let mut depth = 0usize;
         loop {
@@ -272,11 +269,11 @@ impl<'a> Parser<'a> {
                 }
                 _ => {}
             }
-            self.take();
+            self.advance();
         }
     }
 
-    /// Goes one level deeper; false at the limit, and then the rest of the file is given up.
+    /// Enters a nesting level. At the limit, it skips the rest of the file and returns `false`.
     fn enter(&mut self) -> bool {
         self.nesting += 1;
         if self.nesting <= NESTING_MAX {
@@ -287,7 +284,7 @@ impl<'a> Parser<'a> {
             span,
             format!("nested too deeply (limit: nesting, {NESTING_MAX} levels)"),
         );
-        self.give_up();
+        self.skip_to_end();
         false
     }
 
@@ -295,7 +292,7 @@ impl<'a> Parser<'a> {
         self.nesting -= 1;
     }
 
-    fn give_up(&mut self) {
+    fn skip_to_end(&mut self) {
         let end = self.source.text().len() as u32;
         self.tokens = [Token {
             kind: TokenKind::End,
@@ -303,26 +300,26 @@ impl<'a> Parser<'a> {
         }]
         .into();
         self.error_line = self.source.line_of(end);
-        self.lost = true;
+        self.recovering = true;
     }
 
     fn token(&self) -> Token {
         *self
             .tokens
             .front()
-            .expect("the last word, the end, is never taken")
+            .expect("the End token is never consumed")
     }
 
     fn kind(&self) -> TokenKind {
         self.token().kind
     }
 
-    fn take(&mut self) -> Token {
+    fn advance(&mut self) -> Token {
         let token = self.token();
         if token.kind != TokenKind::End {
             self.tokens.pop_front();
-            // A line end belongs to the line that it ends.
-            self.behind = match token.kind {
+            // A terminator belongs to the line that it ends.
+            self.previous_end = match token.kind {
                 TokenKind::Terminator => token.span.start,
                 _ => token.span.end,
             };
@@ -333,7 +330,7 @@ impl<'a> Parser<'a> {
     fn eat(&mut self, kind: TokenKind) -> bool {
         let found = self.kind() == kind;
         if found {
-            self.take();
+            self.advance();
         }
         found
     }
@@ -345,8 +342,8 @@ impl<'a> Parser<'a> {
     fn expected_with(&mut self, wanted: &str, note: Option<String>) {
         let token = self.token();
         if token.kind == TokenKind::Illegal {
-            // The lexer has said so.
-            self.lost = true;
+            // The lexer already reported it.
+            self.recovering = true;
             return;
         }
         let found = match token.kind {
@@ -369,8 +366,8 @@ impl<'a> Parser<'a> {
 
     fn error(&mut self, span: Span, message: impl Into<String>) {
         let line = self.source.line_of(span.start);
-        let echo = self.lost || self.error_line == line;
-        self.lost = true;
+        let echo = self.recovering || self.error_line == line;
+        self.recovering = true;
         if echo {
             return;
         }
@@ -378,10 +375,13 @@ impl<'a> Parser<'a> {
         self.diagnostics
             .push(Diagnostic::error(self.source, span, message));
         if self.diagnostics.len() >= ERRORS_MAX {
-            let message = format!("the rest is not checked (limit: errors, {ERRORS_MAX})");
+            let message = format!(
+                "too many errors; the rest of the file was not checked (limit: errors, \
+                 {ERRORS_MAX})"
+            );
             self.diagnostics
                 .push(Diagnostic::error(self.source, span, message));
-            self.give_up();
+            self.skip_to_end();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What commands ask of a gateway that runs, by its admin server.
+//! A client for the admin server of a running gateway.
 
 use std::{future::Future, time::Duration};
 
@@ -12,20 +12,20 @@ use crate::net::{
     dial,
 };
 
-/// How long a node may take to answer.
+/// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of a refusal that are shown.
-const REFUSAL_BYTES_MAX: usize = 4096;
+/// Maximum number of bytes of an error response to print.
+const ERROR_BYTES_MAX: usize = 4096;
 
-/// The admin server of a node.
+/// A client for one node's admin server.
 pub(super) struct Admin<'s> {
     client: Client,
     server: &'s str,
 }
 
 impl<'s> Admin<'s> {
-    /// The one at this URL. Nothing is opened yet.
+    /// Creates a client for this URL without connecting.
     pub(super) fn at(server: &'s str) -> Self {
         let client = Client::new(Settings {
             dial: dial::Settings::default(),
@@ -38,49 +38,50 @@ impl<'s> Admin<'s> {
         Self { client, server }
     }
 
-    /// What is at a path, as JSON.
+    /// Sends a GET request and parses the JSON response.
     ///
     /// # Errors
-    /// If nobody answers, or with something else.
+    /// Fails if the server is unreachable, or the response is not 200 with a JSON body.
     pub(super) async fn get(&self, path: &str) -> Result<Value, String> {
-        self.ask(Method::GET, path).await
+        self.send_json(Method::GET, path).await
     }
 
-    /// The same for what changes something.
+    /// Sends a POST request and parses the JSON response.
     ///
     /// # Errors
-    /// As [`Admin::get`].
+    /// See [`Admin::get`].
     pub(super) async fn post(&self, path: &str) -> Result<Value, String> {
-        self.ask(Method::POST, path).await
+        self.send_json(Method::POST, path).await
     }
 
-    async fn ask(&self, method: Method, path: &str) -> Result<Value, String> {
-        let answer = self.client.send(self.request(method, path)?, TIMEOUT).await;
-        let answer = answer.map_err(|error| self.failed(&error.to_string()))?;
-        match answer.status {
-            StatusCode::OK => serde_json::from_slice(&answer.body)
-                .map_err(|error| self.failed(&format!("its answer is no JSON: {error}"))),
-            status => Err(self.refused(status, &answer.body)),
+    async fn send_json(&self, method: Method, path: &str) -> Result<Value, String> {
+        let response = self.client.send(self.request(method, path)?, TIMEOUT).await;
+        let response = response.map_err(|error| self.request_error(&error.to_string()))?;
+        match response.status {
+            StatusCode::OK => serde_json::from_slice(&response.body).map_err(|error| {
+                self.request_error(&format!("the response is not valid JSON: {error}"))
+            }),
+            status => Err(self.status_error(status, &response.body)),
         }
     }
 
-    /// What comes from a path for as long as anything does.
+    /// Sends a GET request and returns the streaming response body.
     ///
     /// # Errors
-    /// If nobody answers, or with a refusal.
+    /// Fails if the server is unreachable or responds with an error.
     pub(super) async fn open(&self, path: &str) -> Result<Body, String> {
         let request = self.request(Method::GET, path)?;
         let response = tokio::time::timeout(TIMEOUT, self.client.open(request)).await;
         let response = response
-            .map_err(|_| self.failed(&format!("no answer within {TIMEOUT:?}")))?
-            .map_err(|error| self.failed(&error.to_string()))?;
+            .map_err(|_| self.request_error(&format!("no response within {TIMEOUT:?}")))?
+            .map_err(|error| self.request_error(&error.to_string()))?;
         let (head, body) = response.into_parts();
         if head.status == StatusCode::OK {
             return Ok(body);
         }
-        let words = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
-        let words = words.map_or_else(|_| Bytes::new(), |words| words.to_bytes());
-        Err(self.refused(head.status, &words))
+        let body_text = Limited::new(body, ERROR_BYTES_MAX).collect().await;
+        let body_text = body_text.map_or_else(|_| Bytes::new(), |body_text| body_text.to_bytes());
+        Err(self.status_error(head.status, &body_text))
     }
 
     fn request(&self, method: Method, path: &str) -> Result<Request<Full<Bytes>>, String> {
@@ -91,44 +92,44 @@ impl<'s> Admin<'s> {
         let uri = format!("{scheme}{}{path}", self.server.trim_end_matches('/'));
         let uri: Uri = uri
             .parse()
-            .map_err(|error| self.failed(&format!("{error}")))?;
+            .map_err(|error| self.request_error(&format!("{error}")))?;
         let request = Request::builder().method(method).uri(uri);
         let request = request.body(Full::new(Bytes::new()));
-        request.map_err(|error| self.failed(&error.to_string()))
+        request.map_err(|error| self.request_error(&error.to_string()))
     }
 
-    fn refused(&self, status: StatusCode, words: &[u8]) -> String {
-        let words = plain(String::from_utf8_lossy(words).trim());
+    fn status_error(&self, status: StatusCode, body_text: &[u8]) -> String {
+        let body_text = plain(String::from_utf8_lossy(body_text).trim());
         let hint = match status {
             StatusCode::UNAUTHORIZED => {
-                "it wants a name and a password: --server=http://NAME:PASSWORD@HOST"
+                "a username and password are required: --server=http://NAME:PASSWORD@HOST"
             }
-            StatusCode::NOT_FOUND if words.is_empty() => {
-                "behind the address has to stand what --server.http.ui-path-prefix says, if it is set"
+            StatusCode::NOT_FOUND if body_text.is_empty() => {
+                "if --server.http.ui-path-prefix is set, append it to --server"
             }
-            _ => &words,
+            _ => &body_text,
         };
-        self.failed(&format!("it answered {status}: {hint}"))
+        self.request_error(&format!("{status}: {hint}"))
     }
 
-    fn failed(&self, why: &str) -> String {
-        format!("cannot ask {}: {why}", without_password(self.server))
+    fn request_error(&self, why: &str) -> String {
+        format!("request to {} failed: {why}", without_password(self.server))
     }
 }
 
-/// Runs what a command has to wait for.
+/// Runs a command's future on a single-threaded runtime.
 ///
 /// # Errors
-/// As the work, and if the system gives no means to wait.
+/// Returns the future's error, or an error if the runtime cannot be created.
 pub(super) fn wait<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| format!("cannot start: {error}"))?;
+        .map_err(|error| format!("cannot start the async runtime: {error}"))?;
     runtime.block_on(work)
 }
 
-/// An address as it may stand in a log.
+/// Removes the credentials from a URL so that it can be printed.
 fn without_password(server: &str) -> String {
     let start = server.find("://").map_or(0, |colon| colon + 3);
     match server.rfind('@') {
@@ -137,14 +138,14 @@ fn without_password(server: &str) -> String {
     }
 }
 
-/// Text of others for a terminal, which would obey what is not plain.
+/// Escapes control characters in untrusted text, which a terminal would otherwise interpret.
 pub(super) fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '\n' | '\t' => plain.push(letter),
-            letter if letter.is_control() => plain.extend(letter.escape_default()),
-            letter => plain.push(letter),
+    for character in text.chars() {
+        match character {
+            '\n' | '\t' => plain.push(character),
+            character if character.is_control() => plain.extend(character.escape_default()),
+            character => plain.push(character),
         }
     }
     plain
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_message_tells_a_password() {
+    fn credentials_are_removed_from_urls() {
         for (server, shown) in [
             ("http://me:pw@host:1/ui", "http://host:1/ui"),
             ("me:p@w@host:1", "host:1"),
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_obeys_nobodys_log_lines() {
+    fn control_characters_are_escaped() {
         assert_eq!(
             plain("a\tb\n\u{1b}[2Jc\u{9b}d"),
             "a\tb\n\\u{1b}[2Jc\\u{9b}d"

@@ -1,8 +1,8 @@
-//! `corten cluster`, and what `corten run` makes of `--cluster.*`.
+//! The `corten cluster` command, and the `--cluster.*` flags of `corten run`.
 
 use std::{
     fmt::Write as _,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     process::ExitCode,
 };
 
@@ -19,7 +19,7 @@ use crate::{
     net::Address,
 };
 
-/// Makes a key, or shows a cluster.
+/// Generates a key or prints the cluster's status.
 pub fn cluster(options: &ClusterCommandOptions) -> ExitCode {
     match &options.command {
         ClusterCommand::Key => print(&format!("{}\n", Key::generate().to_text())),
@@ -36,12 +36,12 @@ fn status(options: &StatusOptions) -> ExitCode {
         Ok(answer) => answer,
         Err(reason) => return fail(reason),
     };
-    let (table, is_well) = describe(&answer);
+    let (table, is_healthy) = describe(&answer);
     let text = match options.json {
         true => format!("{answer:#}\n"),
         false => table,
     };
-    match is_well {
+    match is_healthy {
         true => print(&text),
         false => {
             print(&text);
@@ -50,14 +50,14 @@ fn status(options: &StatusOptions) -> ExitCode {
     }
 }
 
-/// The table, and whether all is well.
-fn describe(standing: &Value) -> (String, bool) {
+/// Returns the status text, and whether the cluster is healthy.
+fn describe(cluster_status: &Value) -> (String, bool) {
     let mut text = String::new();
     let mut line = |cells: [&str; 7]| {
-        let [name, state, addr, version, work, owed, configuration] = cells;
-        let short = configuration.get(..12).unwrap_or(configuration);
-        let row =
-            format!("{name:24} {state:12} {addr:24} {version:10} {work:>12} {owed:>16} {short}");
+        let [name, state, addr, version, work, queued, configuration] = cells;
+        let row = format!(
+            "{name:24} {state:12} {addr:24} {version:10} {work:>12} {queued:>16} {configuration}"
+        );
         let _ = writeln!(text, "{}", row.trim_end());
     };
     line([
@@ -70,84 +70,90 @@ fn describe(standing: &Value) -> (String, bool) {
         "CONFIGURATION",
     ]);
     let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    for peer in standing["peers"].as_array().into_iter().flatten() {
+    for peer in cluster_status["peers"].as_array().into_iter().flatten() {
         let mark = if peer["isSelf"] == true { " *" } else { "" };
+        let hash = word(&peer["configuration"]);
+        // The API uses Alloy's terms; the log and the manual use these.
+        let state = match peer["state"].as_str().unwrap_or_default() {
+            "viewer" => "joining",
+            "participant" => "active",
+            "terminating" => "leaving",
+            other => other,
+        };
         line([
             &format!("{}{mark}", word(&peer["name"])),
-            &word(&peer["state"]),
+            state,
             &word(&peer["addr"]),
             &word(&peer["version"]),
             &peer["workRate"].to_string(),
             &peer["owedBytes"].to_string(),
-            &word(&peer["configuration"]),
+            hash.get(..12).unwrap_or(&hash),
         ]);
     }
-    let problems = problems(standing);
+    let problems = problems(cluster_status);
     for problem in &problems {
         let _ = writeln!(text, "{problem}");
     }
     (text, problems.is_empty())
 }
 
-fn problems(standing: &Value) -> Vec<String> {
+fn problems(cluster_status: &Value) -> Vec<String> {
     let list = |key: &str| {
-        let names = standing[key].as_array().into_iter().flatten();
+        let names = cluster_status[key].as_array().into_iter().flatten();
         let names: Vec<&str> = names.filter_map(Value::as_str).collect();
         names.join(", ")
     };
     let mut problems = Vec::new();
-    let mut say = |is: bool, sentence: String| {
+    let mut report = |is: bool, sentence: String| {
         if is {
             problems.push(sentence);
         }
     };
-    let fault = standing["gossipFault"].as_str();
-    say(
+    let fault = cluster_status["gossipFault"].as_str();
+    report(
         fault.is_some(),
-        format!(
-            "this node hears nothing of the others: {}",
-            fault.unwrap_or_default()
-        ),
+        format!("gossip is down on this node: {}", fault.unwrap_or_default()),
     );
     let missing = list("missing");
-    say(
+    report(
         !missing.is_empty(),
-        format!("not heard any more: {missing}"),
+        format!("unreachable members: {missing}"),
     );
     let conflicts = list("conflicts");
-    say(
+    report(
         !conflicts.is_empty(),
-        format!("names of several living members: {conflicts}"),
+        format!("names used by more than one live member: {conflicts}"),
     );
     let configurations = list("configurations");
-    say(
+    report(
         !configurations.is_empty(),
         format!("members run different configurations: {configurations}"),
     );
-    let left_out = standing["leftOut"].as_u64().unwrap_or_default();
-    say(
+    let left_out = cluster_status["leftOut"].as_u64().unwrap_or_default();
+    report(
         left_out > 0,
-        format!("{left_out} members are too many for one cluster and own nothing"),
+        format!("{left_out} members exceed the cluster size limit and own nothing"),
     );
-    say(
-        standing["minority"] == true,
-        "this node sees half of the members that it knows of, or fewer".to_owned(),
+    report(
+        cluster_status["minority"] == true,
+        "no quorum: this node sees half of the known members or fewer".to_owned(),
     );
-    say(
-        standing["superseded"] == true,
-        "another process was started under this node's name and owns what it owned".to_owned(),
+    report(
+        cluster_status["superseded"] == true,
+        "a newer process with this node's name has taken over its shard".to_owned(),
     );
-    say(
-        standing["admitted"] == false,
-        "there are too few members: targets are not asked yet (--cluster.wait-for-size)".to_owned(),
+    report(
+        cluster_status["admitted"] == false,
+        "the cluster is too small; scraping is paused (--cluster.wait-for-size)".to_owned(),
     );
     problems
 }
 
-/// What the flags say about the cluster; none if they do not enable one.
+/// Builds the cluster options from the flags. Returns `None` if clustering is disabled.
 ///
 /// # Errors
-/// What is missing or wrong, with its flag.
+///
+/// If a flag is missing or invalid.
 pub(super) fn membership(
     flags: &ClusterOptions,
     admin: &Address,
@@ -163,9 +169,9 @@ pub(super) fn membership(
         (None, true) => Keys::Public,
         (None, false) => {
             return Err(
-                "--cluster.enabled needs a key that all members share: make one with `corten \
-                 cluster key > FILE` and give it to each node with --cluster.key-file=FILE (or, on \
-                 a network where you trust everybody, --cluster.insecure-gossip)"
+                "--cluster.enabled requires a shared key: create one with `corten cluster key \
+                 > FILE` and pass it to each node with --cluster.key-file=FILE, or use \
+                 --cluster.insecure-gossip on a trusted network"
                     .to_owned(),
             );
         }
@@ -176,11 +182,13 @@ pub(super) fn membership(
     };
     let listen = listen(flags, admin)?;
     let advertise = advertise(flags, listen)?;
-    let peer = peer(flags, listen)?;
-    if listen.is_ipv4() != advertise.is_ipv4() {
+    let peer = reachable_by(peer(flags, listen)?, advertise);
+    let listen = reachable_by(listen, advertise);
+    if listen.is_ipv4() != advertise.is_ipv4() && !listen.ip().is_unspecified() {
         return Err(format!(
-            "gossip is received on {listen} and the others are told {advertise}: name an address of the \
-             same family with --cluster.listen-addr (such as [::]:{}) or --cluster.advertise-address",
+            "the gossip listen address {listen} and the advertised address {advertise} use \
+             different IP versions; change --cluster.listen-addr (such as to [::]:{}) or \
+             --cluster.advertise-address",
             listen.port()
         ));
     }
@@ -204,13 +212,21 @@ pub(super) fn membership(
     }))
 }
 
+/// Widens "all interfaces" to IPv6 if peers connect over IPv6. `[::]` accepts IPv4 as well.
+fn reachable_by(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
+    if listen.ip().is_unspecified() && advertise.is_ipv6() {
+        (Ipv6Addr::UNSPECIFIED, listen.port()).into()
+    } else {
+        listen
+    }
+}
+
 fn hostname() -> Result<String, String> {
     let name = hostname::get()
         .ok()
         .and_then(|name| name.into_string().ok());
-    name.filter(|name| !name.is_empty()).ok_or_else(|| {
-        "cannot find out the host's name: give the node one with --cluster.node-name".to_owned()
-    })
+    name.filter(|name| !name.is_empty())
+        .ok_or_else(|| "cannot determine the host name; set --cluster.node-name".to_owned())
 }
 
 fn listen(flags: &ClusterOptions, admin: &Address) -> Result<SocketAddr, String> {
@@ -231,24 +247,27 @@ fn peer(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, String
         return socket(FLAG, text);
     }
     let port = listen.port().checked_add(1);
-    let port = port.ok_or_else(|| format!("{FLAG} is needed: there is no port above 65535"))?;
+    let port =
+        port.ok_or_else(|| format!("{FLAG} is required because the gossip port is 65535"))?;
     Ok(SocketAddr::new(listen.ip(), port))
 }
 
-/// An address to listen on that others can be told.
+/// Parses a listen address, which needs a fixed port so that it can be advertised.
 fn socket(flag: &str, text: &str) -> Result<SocketAddr, String> {
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "0"));
-    let wrong = |why: &str| format!("{flag}: {why}");
-    let port: u16 = port.parse().map_err(|_| wrong("its port is no number"))?;
+    let invalid = |why: &str| format!("{flag}: {why}");
+    let port: u16 = port
+        .parse()
+        .map_err(|_| invalid("the port is not a valid number"))?;
     if port == 0 {
-        return Err(wrong("name a port, for the others have to know it"));
+        return Err(invalid("a fixed, non-zero port is required"));
     }
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let ip = match host {
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         host => host
             .parse()
-            .map_err(|_| wrong("its host must be an address and no name"))?,
+            .map_err(|_| invalid("the host must be an IP address, not a name"))?,
     };
     Ok(SocketAddr::new(ip, port))
 }
@@ -260,7 +279,8 @@ fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, S
         let ip = host.parse().map(|ip| SocketAddr::new(ip, listen.port()));
         return address.or(ip).map_err(|_| {
             format!(
-                "--cluster.advertise-address: {text:?} is no address of IP, with or without a port"
+                "--cluster.advertise-address: {text:?} is not an IP address with an optional \
+                 port"
             )
         });
     }
@@ -276,12 +296,12 @@ fn advertise(flags: &ClusterOptions, listen: SocketAddr) -> Result<SocketAddr, S
         .filter(|interface| is_meant(&interface.name) && !interface.is_loopback())
         .map(if_addrs::Interface::ip)
         .collect();
-    // As Alloy: an address of IPv4 if there is one.
+    // Prefer IPv4, as Alloy does.
     addresses.sort_by_key(IpAddr::is_ipv6);
     let ip = addresses.first().ok_or_else(|| {
         format!(
-            "none of the network interfaces {} has an address that others could reach: name others \
-             with --cluster.advertise-interfaces, or the address with --cluster.advertise-address",
+            "none of the network interfaces {} has a non-loopback address; set \
+             --cluster.advertise-interfaces or --cluster.advertise-address",
             names.join(", ")
         )
     })?;
@@ -309,7 +329,7 @@ mod tests {
     const KEY: &str = "--cluster.key-file=k";
 
     #[test]
-    fn a_cluster_is_asked_for_and_has_a_key() {
+    fn clustering_is_opt_in_and_requires_a_key() {
         assert!(read(&[]).unwrap().is_none());
         assert!(read(&["--cluster.enabled=false"]).unwrap().is_none());
         let error = read(&["--cluster.enabled"]).unwrap_err();
@@ -323,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn gossip_has_the_port_of_the_admin_server_unless_told_otherwise() {
+    fn gossip_port_defaults_to_the_admin_port() {
         let base = [
             "--cluster.enabled",
             KEY,
@@ -339,22 +359,21 @@ mod tests {
         ];
         let options = read(&own).unwrap().unwrap();
         assert_eq!(options.listen, options.advertise);
-        for wrong in [
+        for invalid in [
             "--cluster.listen-addr=localhost:1",
             "--cluster.listen-addr=127.0.0.1:0",
             "--cluster.advertise-address=a:b:c",
             "--cluster.join-addresses=k8s+x",
             "--cluster.rejoin-interval=0s",
-            "--cluster.advertise-address=fd00::1",
         ] {
             let flags = [
                 "--cluster.enabled",
                 KEY,
                 "--cluster.advertise-interfaces=all",
-                wrong,
+                invalid,
             ];
             let error = read(&flags).unwrap_err();
-            let flag = wrong.split('=').next().unwrap();
+            let flag = invalid.split('=').next().unwrap();
             assert!(error.contains(flag), "{error}");
         }
         let nowhere = [
@@ -366,26 +385,51 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_cluster_is_said_below_its_members() {
+    fn wildcard_addresses_follow_the_advertised_ip_version() {
+        let options = |listen: &str, advertise: &str| {
+            let listen = format!("--cluster.listen-addr={listen}");
+            let advertise = format!("--cluster.advertise-address={advertise}");
+            read(&["--cluster.enabled", KEY, &listen, &advertise])
+        };
+        for (listen, advertise, host) in [
+            (":7946", "fd00::1", "[::]"),
+            ("0.0.0.0:7946", "[fd00::1]:7946", "[::]"),
+            ("[::]:7946", "10.0.0.1", "[::]"),
+            (":7946", "10.0.0.1", "0.0.0.0"),
+        ] {
+            let options = options(listen, advertise).unwrap().unwrap();
+            assert_eq!(options.listen.to_string(), format!("{host}:7946"));
+            assert_eq!(options.peer_listen, Address::Tcp(format!("{host}:7947")));
+            assert_eq!(options.peer_advertise.ip(), options.advertise.ip());
+        }
+        let error = options("127.0.0.1:7946", "fd00::1").unwrap_err();
+        assert!(error.contains("different IP versions"), "{error}");
+    }
+
+    #[test]
+    fn status_lists_members_and_problems() {
         let peer = json!({
             "name": "a", "addr": "10.0.0.1:12345", "isSelf": true, "state": "participant",
             "version": "0.1.0", "configuration": "0123456789abcdef", "owedBytes": 7,
             "workRate": 4096,
         });
-        let mut standing = json!({ "peers": [peer], "admitted": true, "missing": [] });
-        let (text, is_well) = describe(&standing);
-        assert!(is_well, "{text}");
+        let mut cluster_status = json!({ "peers": [peer], "admitted": true, "missing": [] });
+        let (text, is_healthy) = describe(&cluster_status);
+        assert!(is_healthy, "{text}");
         assert!(
-            text.contains("a *") && text.contains(" 0123456789ab\n"),
+            text.contains("a *")
+                && text.contains(" CONFIGURATION\n")
+                && text.contains(" active ")
+                && text.contains(" 0123456789ab\n"),
             "{text}"
         );
-        standing["missing"] = json!(["b"]);
-        standing["gossipFault"] = json!("the port is taken");
-        standing["admitted"] = json!(false);
-        let (text, is_well) = describe(&standing);
-        assert!(!is_well);
+        cluster_status["missing"] = json!(["b"]);
+        cluster_status["gossipFault"] = json!("the port is taken");
+        cluster_status["admitted"] = json!(false);
+        let (text, is_healthy) = describe(&cluster_status);
+        assert!(!is_healthy);
         assert!(
-            text.contains("not heard any more: b")
+            text.contains("unreachable members: b")
                 && text.contains("the port is taken")
                 && text.contains("wait-for-size"),
             "{text}"

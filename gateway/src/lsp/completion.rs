@@ -1,5 +1,4 @@
-//! What can be written at a place: components, what a block may contain, words, and references to
-//! the components that there are.
+//! Completion of component names, block fields, keywords and references.
 
 use lsp_types::{
     CompletionItem, CompletionItemKind, CompletionTextEdit, Documentation, InsertTextFormat,
@@ -9,9 +8,9 @@ use syntax::{Field, FieldKind, Schema, Value, ast::Block, stdlib::Library};
 
 use super::{
     context::{Context, TEMPLATE},
-    documents::Unit,
+    documents::Configuration,
     hover, position,
-    scope::{self, Names},
+    scope::{self, ScopeNames},
 };
 use crate::{
     components::{TABLE, VOCABULARY},
@@ -19,23 +18,24 @@ use crate::{
     reference,
 };
 
-/// What can stand at an offset.
-pub(super) fn at(unit: &Unit, offset: u32, snippets: bool) -> Vec<CompletionItem> {
-    let (Some(document), Some((context, choices))) = (unit.document(), choices(unit, offset))
+/// Returns the LSP completion items at an offset.
+pub(super) fn at(unit: &Configuration, offset: u32, snippets: bool) -> Vec<CompletionItem> {
+    let (Some(document), Some((context, suggestions))) =
+        (unit.document(), suggestions(unit, offset))
     else {
         return Vec::new();
     };
     let range = position::range(document, context.word);
-    choices
+    suggestions
         .into_iter()
         .map(|choice| choice.item(range, snippets))
         .collect()
 }
 
-/// The same, with what is around the offset.
-pub(super) fn choices(unit: &Unit, offset: u32) -> Option<(Context, Vec<Choice>)> {
+/// Returns the completions at an offset, with its context.
+pub(super) fn suggestions(unit: &Configuration, offset: u32) -> Option<(Context, Vec<Suggestion>)> {
     let context = Context::at(unit.document()?, offset);
-    let choices = match &context.attribute {
+    let suggestions = match &context.attribute {
         _ if context.in_comment => Vec::new(),
         None if context.in_string => Vec::new(),
         None if context.owner().is_none() => blocks(unit, &context),
@@ -47,24 +47,24 @@ pub(super) fn choices(unit: &Unit, offset: u32) -> Option<(Context, Vec<Choice>)
                 .unwrap_or_default()
         }
     };
-    Some((context, choices))
+    Some((context, suggestions))
 }
 
-/// Something that can be written.
-pub(super) struct Choice {
+/// One completion.
+pub(super) struct Suggestion {
     pub(super) label: String,
     kind: CompletionItemKind,
     pub(super) detail: String,
     pub(super) documentation: String,
-    /// The text, with `$0` where one goes on to write.
+    /// The snippet, with `$0` at the final cursor position.
     pub(super) text: String,
 }
 
-impl Choice {
+impl Suggestion {
     fn item(self, range: lsp_types::Range, snippets: bool) -> CompletionItem {
         let (new_text, format) = match snippets {
             true => (self.text, InsertTextFormat::SNIPPET),
-            // Without placeholders the text ends where the first would stand.
+            // Without snippet support, truncate the text at the first placeholder.
             false => {
                 let plain = self.text.split(['$', '{']).next().unwrap_or_default();
                 (plain.to_owned(), InsertTextFormat::PLAIN_TEXT)
@@ -86,8 +86,8 @@ impl Choice {
     }
 }
 
-/// The blocks that a configuration, a `declare` or a template may consist of.
-fn blocks(unit: &Unit, context: &Context) -> Vec<Choice> {
+/// Returns the blocks allowed at the top level, in a `declare` or in a template.
+fn blocks(unit: &Configuration, context: &Context) -> Vec<Suggestion> {
     let (spaces, _) = context.split();
     let innermost = spaces.last().map(|space| space.name.as_str());
     let fits = |definition: &&Definition| {
@@ -97,9 +97,9 @@ fn blocks(unit: &Unit, context: &Context) -> Vec<Choice> {
         |name: &&&str| innermost == Some("declare") || !matches!(**name, "argument" | "export");
     let structural = STRUCTURAL.iter().filter(is_allowed);
     let structural = structural.map(|name| labelled(name, "part of the language"));
-    let names = Names::at(unit, context);
+    let names = ScopeNames::at(unit, context);
     let around: Vec<&str> = spaces.iter().map(|space| space.id.as_str()).collect();
-    // A custom component does not contain itself.
+    // A custom component cannot instantiate itself.
     let usable = |block: &&Block| !around.contains(&block.id().as_str());
     let custom = names.declares.iter().filter(usable);
     let custom = custom.map(|block| labelled(scope::label(block), "custom component"));
@@ -107,8 +107,8 @@ fn blocks(unit: &Unit, context: &Context) -> Vec<Choice> {
     components.chain(structural).chain(custom).collect()
 }
 
-fn labelled(name: &str, detail: &str) -> Choice {
-    Choice {
+fn labelled(name: &str, detail: &str) -> Suggestion {
+    Suggestion {
         label: name.to_owned(),
         kind: CompletionItemKind::MODULE,
         detail: detail.to_owned(),
@@ -117,30 +117,30 @@ fn labelled(name: &str, detail: &str) -> Choice {
     }
 }
 
-/// What the innermost block may contain.
-fn statements(context: &Context) -> Vec<Choice> {
-    let mut choices = context.schema().map(fields).unwrap_or_default();
+/// Returns the attributes and blocks allowed in the innermost block.
+fn statements(context: &Context) -> Vec<Suggestion> {
+    let mut suggestions = context.schema().map(fields).unwrap_or_default();
     if let [.., last] = context.blocks.as_slice()
         && last.name == "foreach"
     {
-        choices.push(Choice {
+        suggestions.push(Suggestion {
             label: TEMPLATE.to_owned(),
             kind: CompletionItemKind::STRUCT,
             detail: "block, required".to_owned(),
-            documentation: "What is there once for each item.".to_owned(),
+            documentation: "The components to create for each item of the collection.".to_owned(),
             text: format!("{TEMPLATE} {{\n\t$0\n}}"),
         });
     }
-    choices
+    suggestions
 }
 
-fn component(definition: &Definition) -> Choice {
+fn component(definition: &Definition) -> Suggestion {
     let name = definition.name;
     let text = match definition.label {
         Label::Required => format!("{name} \"${{1:default}}\" {{\n\t$0\n}}"),
         Label::None => format!("{name} {{\n\t$0\n}}"),
     };
-    Choice {
+    Suggestion {
         label: name.to_owned(),
         kind: CompletionItemKind::CLASS,
         detail: definition.stability.as_str().to_owned(),
@@ -149,12 +149,12 @@ fn component(definition: &Definition) -> Choice {
     }
 }
 
-fn fields(schema: &'static Schema) -> Vec<Choice> {
+fn fields(schema: &'static Schema) -> Vec<Suggestion> {
     let named = |field: &&Field| !matches!(field.kind, FieldKind::Label);
     schema.fields.iter().filter(named).map(field).collect()
 }
 
-fn field(field: &Field) -> Choice {
+fn field(field: &Field) -> Suggestion {
     let name = &field.name;
     let (kind, text) = match &field.kind {
         FieldKind::Block { schema, .. } if schema().has_label() => (
@@ -164,7 +164,7 @@ fn field(field: &Field) -> Choice {
         FieldKind::Block { .. } => (CompletionItemKind::STRUCT, format!("{name} {{\n\t$0\n}}")),
         _ => (CompletionItemKind::PROPERTY, format!("{name} = $0")),
     };
-    Choice {
+    Suggestion {
         label: name.clone(),
         kind,
         detail: reference::field_summary(field),
@@ -173,31 +173,31 @@ fn field(field: &Field) -> Choice {
     }
 }
 
-/// What the value of an attribute can be.
-fn values(unit: &Unit, context: &Context, field: &Field) -> Vec<Choice> {
+/// Returns the possible values of an attribute.
+fn values(unit: &Configuration, context: &Context, field: &Field) -> Vec<Suggestion> {
     let quote = if context.in_string { "" } else { "\"" };
-    let mut choices: Vec<Choice> = field
+    let mut suggestions: Vec<Suggestion> = field
         .keywords
         .iter()
         .map(|word| word_choice(word, &format!("{quote}{word}{quote}"), field))
         .collect();
     if context.in_string {
-        return choices;
+        return suggestions;
     }
     let wanted = element(&field.type_name);
     if wanted == "bool" {
-        choices.extend(["true", "false"].map(|word| word_choice(word, word, field)));
+        suggestions.extend(["true", "false"].map(|word| word_choice(word, word, field)));
     }
-    choices.extend(references(unit, context, wanted));
+    suggestions.extend(references(unit, context, wanted));
     if !wanted.starts_with("capsule(") {
         let typed = unit.document().map(|document| document.slice(context.word));
-        choices.extend(library_names(typed.unwrap_or_default()));
+        suggestions.extend(library_names(typed.unwrap_or_default()));
     }
-    choices
+    suggestions
 }
 
-fn word_choice(word: &str, text: &str, field: &Field) -> Choice {
-    Choice {
+fn word_choice(word: &str, text: &str, field: &Field) -> Suggestion {
+    Suggestion {
         label: word.to_owned(),
         kind: CompletionItemKind::ENUM_MEMBER,
         detail: field.name.clone(),
@@ -206,7 +206,7 @@ fn word_choice(word: &str, text: &str, field: &Field) -> Choice {
     }
 }
 
-/// The type of what stands in a list.
+/// Returns the element type of a list type.
 fn element(type_name: &str) -> &str {
     let inner = type_name.strip_prefix("list(");
     inner
@@ -214,43 +214,44 @@ fn element(type_name: &str) -> &str {
         .unwrap_or(type_name)
 }
 
-/// The exports, of the components that there are, that fit. A block cannot refer to itself.
-fn references(unit: &Unit, context: &Context, wanted: &str) -> Vec<Choice> {
+/// Returns the exports of other components that have a compatible type.
+fn references(unit: &Configuration, context: &Context, wanted: &str) -> Vec<Suggestion> {
     let own = context.owner().map(|block| block.id.as_str());
-    let names = Names::at(unit, context);
-    let mut choices = Vec::new();
+    let names = ScopeNames::at(unit, context);
+    let mut suggestions = Vec::new();
     for (_, block) in &names.blocks {
         let (id, name) = (block.id(), block.name.dotted());
         if own == Some(&id) {
             continue;
         }
         if name == "argument" {
-            choices.push(reference(format!("{id}.value"), "argument", String::new()));
+            suggestions.push(reference(format!("{id}.value"), "argument", String::new()));
         } else if let Some(declare) = names.declare(&name) {
-            // What kind of value an export is shows only when it is evaluated.
+            // The type of a custom component's export is not known until evaluation.
             let exports = declare.body.blocks();
             let exports = exports.filter(|block| block.name.dotted() == "export");
             let export = |block: &Block| format!("{id}.{}", scope::label(block));
-            choices.extend(exports.map(|block| reference(export(block), "export", String::new())));
+            suggestions
+                .extend(exports.map(|block| reference(export(block), "export", String::new())));
         } else if let Some(definition) = VOCABULARY.definition(&name) {
             let fits = |field: &&Field| match wanted.starts_with("capsule(") {
                 true => field.type_name == wanted,
                 false => !field.type_name.starts_with("capsule("),
             };
             let exports = (definition.exports)().fields.iter().filter(fits);
-            choices.extend(exports.map(|export| {
+            suggestions.extend(exports.map(|export| {
                 let label = format!("{id}.{}", export.name);
                 reference(label, &export.type_name, hover::field(export))
             }));
         }
     }
     let variables = names.variables.into_iter();
-    choices.extend(variables.map(|name| reference(name, "item", String::new())));
-    choices
+    suggestions.extend(variables.map(|name| reference(name, "item", String::new())));
+    suggestions
 }
 
-fn reference(label: String, detail: &str, documentation: String) -> Choice {
-    Choice {
+fn reference(label: String, detail: &str, documentation: String) -> Suggestion {
+    Suggestion {
         kind: CompletionItemKind::REFERENCE,
         detail: detail.to_owned(),
         documentation,
@@ -259,8 +260,9 @@ fn reference(label: String, detail: &str, documentation: String) -> Choice {
     }
 }
 
-/// The names of the standard library that are not old; behind a name and its dot what is in it.
-fn library_names(typed: &str) -> Vec<Choice> {
+/// Returns the standard library's non-deprecated names, or the members of a namespace once its dot
+/// is typed.
+fn library_names(typed: &str) -> Vec<Suggestion> {
     let library = standard_library();
     let current = library
         .names()
@@ -276,7 +278,7 @@ fn library_names(typed: &str) -> Vec<Choice> {
         }
     });
     names
-        .map(|name| Choice {
+        .map(|name| Suggestion {
             kind: CompletionItemKind::MODULE,
             detail: "standard library".to_owned(),
             documentation: String::new(),

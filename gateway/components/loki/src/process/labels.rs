@@ -2,92 +2,94 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::labels::TENANT, line::Line, stage::Each};
+use super::{super::labels::TENANT, line::Line, stage::LineStage};
+use common::ArgumentError;
 
-/// Makes labels of values.
+/// Sets labels from extracted values.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LabelsStage {
-    /// Where values are looked for: `extracted` or `structured_metadata`.
+    /// Where to read values from: `extracted` or `structured_metadata`.
     #[attr(default = SourceType::Extracted)]
     source_type: SourceType,
-    /// Names of values by the name of the label; the same where a name is empty or null. Loki gets a label whose name
-    /// it cannot have, as `service.name`, with `_` in place of such signs.
+    /// Maps label names to the names of source values. An empty or null source defaults to the
+    /// label name. Characters that Loki does not allow in label names, such as the dot in
+    /// `service.name`, are sent as `_`.
     #[attr]
     values: BTreeMap<String, Option<String>>,
 }
 
-/// Where values are looked for.
+/// Where label values are read from.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SourceType {
-    /// Among the values that stages have found.
+    /// The extracted values.
     #[keyword("extracted")]
     Extracted,
-    /// In structured metadata.
+    /// The entry's structured metadata.
     #[keyword("structured_metadata")]
     StructuredMetadata,
 }
 
-/// Adds labels.
+/// Adds labels with fixed values.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct StaticLabelsStage {
-    /// The labels; one without a value is left out.
+    /// Labels to add. Labels without a value are skipped.
     #[attr]
     values: BTreeMap<String, Option<String>>,
 }
 
-/// Takes labels away.
+/// Removes the listed labels.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LabelDropStage {
-    /// Their names.
+    /// Names of the labels to remove.
     #[attr]
     values: Vec<String>,
 }
 
-/// Takes all other labels away.
+/// Removes all labels except the listed ones.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct LabelKeepStage {
-    /// The names of those that stay.
+    /// Names of the labels to keep.
     #[attr]
     values: Vec<String>,
 }
 
-/// Says whose a line is.
+/// Sets the tenant ID of an entry.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct TenantStage {
-    /// The label whose value is the tenant.
+    /// Label that contains the tenant ID.
     #[attr(default)]
     label: String,
-    /// The value that is the tenant.
+    /// Name of the extracted value that contains the tenant ID.
     #[attr(default)]
     source: String,
-    /// The tenant.
+    /// Fixed tenant ID.
     #[attr(default)]
     value: String,
 }
 
-/// Any text is a name, as in OpenTelemetry, but not none.
+/// As in OpenTelemetry, any non-empty string is a valid name.
 pub(super) fn check_names<'n>(
     mut names: impl Iterator<Item = &'n String>,
-) -> Result<(), (&'static str, String)> {
+) -> Result<(), ArgumentError> {
     match names.any(String::is_empty) {
-        true => Err(("values", "has a label without a name".to_owned())),
+        true => Err(("values", "contains an empty label name".to_owned())),
         false => Ok(()),
     }
 }
 
-fn check_some(is_empty: bool) -> Result<(), (&'static str, String)> {
+fn check_some(is_empty: bool) -> Result<(), ArgumentError> {
     match is_empty {
         true => Err(("values", "must not be empty".to_owned())),
         false => Ok(()),
     }
 }
 
-/// Names by the names that they are to be, where one that is not given is the same.
+/// Returns (target, source) name pairs. A missing source defaults to the target.
 pub(super) fn renamed(values: &BTreeMap<String, Option<String>>) -> Vec<(String, String)> {
     let pairs = values.iter().map(|(name, source)| {
         let source = source.clone().filter(|source| !source.is_empty());
@@ -97,12 +99,12 @@ pub(super) fn renamed(values: &BTreeMap<String, Option<String>>) -> Vec<(String,
 }
 
 impl LabelsStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_names(self.values.keys())
     }
 }
 
-impl Each for LabelsStage {
+impl LineStage for LabelsStage {
     fn apply(&self, line: &mut Line) -> bool {
         for (name, source) in &self.values {
             let source = source.as_deref().filter(|source| !source.is_empty());
@@ -124,12 +126,12 @@ impl Each for LabelsStage {
 }
 
 impl StaticLabelsStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_names(self.values.keys())
     }
 }
 
-impl Each for StaticLabelsStage {
+impl LineStage for StaticLabelsStage {
     fn apply(&self, line: &mut Line) -> bool {
         for (name, value) in &self.values {
             if let Some(value) = value.as_deref().filter(|value| !value.is_empty()) {
@@ -141,12 +143,12 @@ impl Each for StaticLabelsStage {
 }
 
 impl LabelDropStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_some(self.values.is_empty())
     }
 }
 
-impl Each for LabelDropStage {
+impl LineStage for LabelDropStage {
     fn apply(&self, line: &mut Line) -> bool {
         line.retain_labels(|name| !self.values.iter().any(|dropped| dropped == name));
         true
@@ -154,12 +156,12 @@ impl Each for LabelDropStage {
 }
 
 impl LabelKeepStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_some(self.values.is_empty())
     }
 }
 
-impl Each for LabelKeepStage {
+impl LineStage for LabelKeepStage {
     fn apply(&self, line: &mut Line) -> bool {
         line.retain_labels(|name| self.values.iter().any(|kept| kept == name));
         true
@@ -167,17 +169,20 @@ impl Each for LabelKeepStage {
 }
 
 impl TenantStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let given = [&self.label, &self.source, &self.value];
         match given.iter().filter(|text| !text.is_empty()).count() {
             1 => Ok(()),
             0 => Err(("value", "or label or source must be set".to_owned())),
-            _ => Err(("value", "label and source: only one may be set".to_owned())),
+            _ => Err((
+                "value",
+                "and label and source are mutually exclusive; set only one".to_owned(),
+            )),
         }
     }
 }
 
-impl Each for TenantStage {
+impl LineStage for TenantStage {
     fn apply(&self, line: &mut Line) -> bool {
         let tenant = if !self.source.is_empty() {
             line.extracted

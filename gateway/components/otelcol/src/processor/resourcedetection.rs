@@ -1,9 +1,8 @@
-//! Adds to the resource of everything that passes what is known of the machine: its name, its system, its
-//! place in a cloud.
+//! Adds attributes about the host, its operating system and its cloud environment to all resources.
 //!
-//! The machine is looked at once, when the component starts. What arrives meanwhile waits, as long as
-//! `timeout` at most. A detector that fails makes the component unhealthy; what the others found is added
-//! all the same.
+//! Detection runs once, when the component starts. Data that arrives in the meantime waits for up
+//! to `timeout`. If a detector fails, the component becomes unhealthy, but the other detectors'
+//! attributes are still added.
 //!
 //! ```alloy
 //! otelcol.processor.resourcedetection "default" {
@@ -23,20 +22,21 @@
 //! }
 //! ```
 
-mod around;
 mod aws;
 mod blocks;
 mod clouds;
+mod detect;
 mod found;
 mod gcp;
+mod host_env;
 mod kubernetes;
 mod local;
-mod look;
 mod system;
 mod toggles;
 
 use std::{sync::Arc, time::Duration};
 
+use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
     graph::{ComponentContext, Health, Port, Processing, Processor},
@@ -45,51 +45,50 @@ use protos::{Resource, Signal, edit::edit};
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-use self::{around::Around, blocks::Blocks, found::Found};
+use self::{blocks::Blocks, found::DetectedAttributes, host_env::HostEnvironment};
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output},
     edited::{Edited, rewrite},
 };
 
-/// The conventions by which attributes are named.
+/// The schema URL of the semantic conventions in use.
 const SCHEMA: &str = "https://opentelemetry.io/schemas/1.40.0";
 
-/// The field of a resource's entries that names them.
+/// The field number of a resource's schema URL.
 const SCHEMA_URL: u32 = 3;
 
-/// Who is asked, and what is done with the answers.
+/// Arguments of `otelcol.processor.resourcedetection`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Who is asked. Where two know the same attribute, the first is believed.
+    /// Detectors to run. If several detect the same attribute, the first one wins.
     #[attr(default = ["env"])]
     detectors: Vec<Detector>,
-    /// Whether it is a failure if a detector has nobody to ask, because the machine is not in its cloud.
-    /// Otherwise it has found nothing.
+    /// Whether an unreachable metadata service is an error. If `false`, the detector adds nothing.
     #[attr(default = false)]
     fail_on_missing_metadata: bool,
-    /// Whether attributes that a resource already has are replaced.
+    /// Whether to overwrite existing resource attributes.
     #[attr(default = true)]
     r#override: bool,
-    /// How long the detectors may take, all at the same time.
+    /// Timeout for the detectors, which run concurrently.
     #[attr(default = "5s")]
     timeout: Duration,
     #[squash]
     blocks: Blocks,
-    /// Where everything goes.
+    /// Where to send the processed data.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's own metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// Who knows something of the machine.
+/// A resource detector.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detector {
     /// Akamai's metadata service.
     Akamai,
-    /// Azure's metadata service, in a cluster.
+    /// Azure's metadata service, on AKS.
     Aks,
     /// Alibaba Cloud's metadata service.
     AlibabaEcs,
@@ -99,17 +98,17 @@ pub enum Detector {
     Consul,
     /// DigitalOcean's metadata service.
     Digitalocean,
-    /// A Docker engine.
+    /// The Docker daemon.
     Docker,
-    /// A file of Dynatrace's agent.
+    /// The Dynatrace agent's metadata file.
     Dynatrace,
     /// The instance metadata service of EC2.
     Ec2,
     /// The task metadata endpoint of ECS.
     Ecs,
-    /// The cluster, if it is one of EKS.
+    /// The Kubernetes API, on EKS.
     Eks,
-    /// A file on machines of Elastic Beanstalk.
+    /// The X-Ray configuration file on Elastic Beanstalk.
     Elasticbeanstalk,
     /// `OTEL_RESOURCE_ATTRIBUTES`.
     Env,
@@ -119,15 +118,15 @@ pub enum Detector {
     Heroku,
     /// Hetzner's metadata service.
     Hetzner,
-    /// What kubeadm left in a cluster.
+    /// The kubeadm configuration in the cluster.
     Kubeadm,
-    /// The node, as its cluster knows it.
+    /// The Kubernetes node object.
     KubernetesNode,
     /// Lambda's environment variables.
     Lambda,
     /// OpenStack's metadata service.
     Nova,
-    /// Finds nothing: Corten does not speak with the API of OpenShift.
+    /// Detects nothing: the OpenShift API is not supported.
     Openshift,
     /// Oracle Cloud's metadata service.
     Oraclecloud,
@@ -144,38 +143,39 @@ pub enum Detector {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.detectors.is_empty() {
-            return Err(("detectors", "must have one at least".to_owned()));
+            return Err(("detectors", "must not be empty".to_owned()));
         }
         Ok(())
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
-        let why = "has openshift, which finds nothing: Corten does not speak with the API of OpenShift; set \
-                   what it would find in OTEL_RESOURCE_ATTRIBUTES and use env";
+        let why = "contains openshift, which detects nothing because the OpenShift API is not \
+             supported; set the attributes in OTEL_RESOURCE_ATTRIBUTES and use the env \
+             detector";
         let is_asked = self.detectors.contains(&Detector::Openshift);
         is_asked.then_some(("detectors", why))
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes batches.
+    /// Accepts logs, metrics and traces.
     #[attr]
     input: ConsumerHandle,
 }
 
-/// Adds what was found, and hands on.
+/// The `otelcol.processor.resourcedetection` component.
 pub type Component = Processing<Detection>;
 
-/// Where to look, and what was found.
+/// Runs the detectors and holds their result.
 pub struct Detection {
     arguments: Arguments,
-    around: Around,
-    /// What was found, once it is; nothing if the component ended before.
-    found: SetOnce<Option<Found>>,
+    host_env: HostEnvironment,
+    /// The detected attributes. `None` if the component stopped first.
+    found: SetOnce<Option<DetectedAttributes>>,
 }
 
 impl Processor for Detection {
@@ -188,7 +188,7 @@ impl Processor for Detection {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         Ok(Self {
-            around: Around::new(arguments.timeout)?,
+            host_env: HostEnvironment::new(arguments.timeout)?,
             arguments,
             found: SetOnce::new(),
         })
@@ -207,7 +207,7 @@ impl Processor for Detection {
         _: &mut Effects,
     ) -> Result<(), Refusal> {
         let Some(found) = self.found.wait().await else {
-            let message = "the gateway stops before it knows where it runs";
+            let message = "component stopped before resource detection completed";
             return Err(Refusal::unavailable("detecting", message));
         };
         let items = batch.items();
@@ -219,7 +219,7 @@ impl Processor for Detection {
 
     async fn run(&self, ctx: &ComponentContext, stop: CancellationToken) -> Result<(), String> {
         let looked = stop
-            .run_until_cancelled(self.arguments.look(&self.around))
+            .run_until_cancelled(self.arguments.detect(&self.host_env))
             .await;
         let found = looked.map(|(found, failures)| {
             if !failures.is_empty() {
@@ -229,15 +229,15 @@ impl Processor for Detection {
             }
             found
         });
-        // Fails only if it is set, which happens once.
+        // The cell is set only here, so this cannot fail.
         let _ = self.found.set(found);
         stop.cancelled().await;
         Ok(())
     }
 }
 
-impl Found {
-    /// The request with what was found in each of its resources, or none if all of them had it.
+impl DetectedAttributes {
+    /// Adds the attributes to each resource. Returns `None` if nothing changes.
     fn add_to(&self, signal: Signal, body: &[u8], replaces: bool) -> Option<Vec<u8>> {
         edit(signal, body, |resource| {
             resource.attributes(|list| {

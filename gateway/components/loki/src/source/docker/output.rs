@@ -1,68 +1,69 @@
-//! From the bytes of an engine to the lines of a container.
+//! Decodes Docker's log stream into lines.
 //!
-//! Each piece of output has its time in front. A long line comes in several pieces, of which only the last
-//! ends with a line feed. What a program writes last may have none, and then the next one begins in the same
-//! output. Without a terminal each piece stands in a frame that says which stream it is of.
+//! Each chunk starts with a timestamp. A long line spans several chunks, and only the last ends
+//! with a newline. A container's final output may lack one, in which case the output after a
+//! restart follows directly. Without a TTY, each chunk is framed with a header that identifies its
+//! stream.
 
 use std::collections::VecDeque;
 
 use common::time::parse_rfc3339;
 
-/// Bytes of a line above which it is cut in two: a program that ends no line must not fill the memory.
+/// Longer lines are split, so that output without newlines cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of a piece above which it is none: an engine cuts at 16 KiB.
-const PIECE_BYTES_MAX: usize = 1 << 20;
+/// Larger frames are invalid: Docker splits at 16 KiB.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of a long line in each piece but the last.
-const PIECE_BYTES: usize = 16 << 10;
+/// Size of every chunk of a long line except the last.
+const CHUNK_BYTES: usize = 16 << 10;
 
-/// Bytes in front of a piece: its stream and its length.
+/// Size of the frame header, which holds the stream and the length.
 const HEADER_BYTES: usize = 8;
 
-/// Which stream a line is of; a terminal has one.
+/// Stdout or stderr. A TTY has only stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stream {
     Out,
     Error,
 }
 
-/// A line, and when it was written, in nanoseconds since 1970.
+/// A line with its Unix time in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct DockerLine {
     pub(super) stream: Stream,
     pub(super) time: i64,
     pub(super) line: String,
 }
 
-/// Bytes that came and are no line yet.
+/// An incremental decoder.
 #[derive(Debug)]
-pub(super) struct Output {
+pub(super) struct LogDecoder {
     has_terminal: bool,
     buffer: Vec<u8>,
     start: usize,
-    /// The lines that have begun, of each stream.
-    open: [Option<Open>; 2],
-    /// Lines that are there as a whole.
-    found: VecDeque<Found>,
-    /// Pieces without a time.
-    pub(super) wrong: u64,
+    /// The incomplete line of each stream.
+    open: [Option<PartialLine>; 2],
+    /// Complete lines.
+    found: VecDeque<DockerLine>,
+    /// Number of chunks without a timestamp.
+    pub(super) invalid_chunks: u64,
 }
 
-/// A line that has begun.
+/// An incomplete line.
 #[derive(Debug)]
-struct Open {
+struct PartialLine {
     time: i64,
     text: Vec<u8>,
-    /// Whether its last piece was as long as one can be, so that there is more of it.
+    /// Whether the last chunk had the maximum size, which means that the line continues.
     is_cut: bool,
 }
 
-/// What comes is not the output of a container.
+/// The input is not a Docker log stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Broken;
+pub(super) struct InvalidStreamError;
 
-impl Output {
+impl LogDecoder {
     pub(super) fn new(has_terminal: bool) -> Self {
         Self {
             has_terminal,
@@ -70,22 +71,21 @@ impl Output {
             start: 0,
             open: [None, None],
             found: VecDeque::new(),
-            wrong: 0,
+            invalid_chunks: 0,
         }
     }
 
-    /// Adds bytes.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.start);
         self.start = 0;
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next line that is there as a whole.
+    /// Returns the next complete line.
     ///
     /// # Errors
-    /// If what comes is something else.
-    pub(super) fn next(&mut self) -> Result<Option<Found>, Broken> {
+    /// Fails if the framing is invalid.
+    pub(super) fn next(&mut self) -> Result<Option<DockerLine>, InvalidStreamError> {
         loop {
             if let Some(found) = self.found.pop_front() {
                 return Ok(Some(found));
@@ -102,31 +102,31 @@ impl Output {
                         return Ok(None);
                     };
                     let [stream, 0, 0, 0, length @ ..] = *header else {
-                        return Err(Broken);
+                        return Err(InvalidStreamError);
                     };
                     let length = u32::from_be_bytes(length) as usize;
                     let stream = match stream {
                         1 => Stream::Out,
                         2 => Stream::Error,
-                        _ => return Err(Broken),
+                        _ => return Err(InvalidStreamError),
                     };
-                    if length > PIECE_BYTES_MAX {
-                        return Err(Broken);
+                    if length > CHUNK_BYTES_MAX {
+                        return Err(InvalidStreamError);
                     }
                     (stream, HEADER_BYTES, length)
                 }
             };
-            let Some(piece) = rest.get(header..header + length) else {
+            let Some(chunk) = rest.get(header..header + length) else {
                 return Ok(None);
             };
-            let piece = piece.to_vec();
+            let chunk = chunk.to_vec();
             self.start += header + length;
-            self.add(stream, &piece);
+            self.add(stream, &chunk);
         }
     }
 
-    /// What has begun when the container has ended: its last words.
-    pub(super) fn rest(&mut self) -> Vec<Found> {
+    /// Flushes the incomplete lines of a stopped container.
+    pub(super) fn rest(&mut self) -> Vec<DockerLine> {
         if self.has_terminal {
             let rest = self.buffer.split_off(self.start);
             self.add(Stream::Out, &rest);
@@ -136,27 +136,28 @@ impl Output {
         self.found.drain(..).collect()
     }
 
-    /// Adds a piece to the line that has begun, or begins one with it.
-    fn add(&mut self, stream: Stream, piece: &[u8]) {
-        let space = piece.iter().position(|byte| *byte == b' ');
-        let time = space.and_then(|at| parse_rfc3339(std::str::from_utf8(&piece[..at]).ok()?));
+    /// Appends a chunk to the incomplete line, or starts a new line.
+    fn add(&mut self, stream: Stream, chunk: &[u8]) {
+        let space = chunk.iter().position(|byte| *byte == b' ');
+        let time = space.and_then(|at| parse_rfc3339(std::str::from_utf8(&chunk[..at]).ok()?));
         let text = match (time, space) {
-            (Some(_), Some(at)) => &piece[at + 1..],
-            _ => piece,
+            (Some(_), Some(at)) => &chunk[at + 1..],
+            _ => chunk,
         };
         let open = self.open[stream as usize].as_ref();
-        // All pieces of a line have one time, but for old engines.
-        let is_other = |open: &Open| !open.is_cut && time.is_some_and(|time| time != open.time);
+        // All chunks of a line have the same timestamp, except in old Docker versions.
+        let is_other =
+            |open: &PartialLine| !open.is_cut && time.is_some_and(|time| time != open.time);
         if open.is_some_and(is_other) {
             self.end(stream);
         }
         let open = &mut self.open[stream as usize];
         if open.is_none() {
             let Some(time) = time else {
-                self.wrong += u64::from(!piece.is_empty());
+                self.invalid_chunks += u64::from(!chunk.is_empty());
                 return;
             };
-            *open = Some(Open {
+            *open = Some(PartialLine {
                 time,
                 text: Vec::new(),
                 is_cut: false,
@@ -166,14 +167,14 @@ impl Output {
             return;
         };
         line.text.extend_from_slice(text);
-        line.is_cut = text.len() >= PIECE_BYTES;
+        line.is_cut = text.len() >= CHUNK_BYTES;
         let (time, is_long) = (line.time, line.text.len() > LINE_BYTES_MAX);
         let ends = text.ends_with(b"\n");
         if ends || is_long {
             self.end(stream);
         }
         if !ends && is_long {
-            self.open[stream as usize] = Some(Open {
+            self.open[stream as usize] = Some(PartialLine {
                 time,
                 text: Vec::new(),
                 is_cut: true,
@@ -181,9 +182,9 @@ impl Output {
         }
     }
 
-    /// A line is there as a whole.
+    /// Completes the current line of a stream.
     fn end(&mut self, stream: Stream) {
-        let Some(Open { time, mut text, .. }) = self.open[stream as usize].take() else {
+        let Some(PartialLine { time, mut text, .. }) = self.open[stream as usize].take() else {
             return;
         };
         if text.is_empty() {
@@ -205,7 +206,7 @@ impl Output {
                 lines.push(next);
             }
         }
-        let found = lines.into_iter().map(|(time, line)| Found {
+        let found = lines.into_iter().map(|(time, line)| DockerLine {
             stream,
             time,
             line: String::from_utf8_lossy(&line).into_owned(),
@@ -214,11 +215,11 @@ impl Output {
     }
 }
 
-/// Bytes of the time that an engine writes: `2026-01-02T03:04:05.000000006Z`.
+/// Length of a Docker timestamp, such as `2026-01-02T03:04:05.000000006Z`.
 const TIME_BYTES: usize = 30;
 
-/// Cuts off what a container has written after its next start, where its last words had no line feed: an
-/// engine's time right behind a letter.
+/// Splits off the output after a restart if the previous run ended without a newline. It is
+/// recognized by a Docker timestamp directly after other text.
 fn next_start(text: &mut Vec<u8>, time: i64) -> Option<(i64, Vec<u8>)> {
     let ends = memchr::memmem::find_iter(text, b"Z ");
     let starts = ends.filter_map(|end| (end + 1).checked_sub(TIME_BYTES).filter(|at| *at > 0));
@@ -234,9 +235,9 @@ fn next_start(text: &mut Vec<u8>, time: i64) -> Option<(i64, Vec<u8>)> {
     Some((time, next))
 }
 
-/// Takes out the times in front of all pieces but the first, where nothing else tells them apart.
+/// Removes the timestamps of continuation chunks in unframed TTY output.
 fn remove_times(line: &mut Vec<u8>, time: i64) {
-    let mut at = PIECE_BYTES;
+    let mut at = CHUNK_BYTES;
     while let Some(rest) = line.get(at..) {
         let length = rest.iter().take(40).position(|byte| *byte == b' ');
         let text = length.and_then(|length| std::str::from_utf8(&rest[..length]).ok());
@@ -244,7 +245,7 @@ fn remove_times(line: &mut Vec<u8>, time: i64) {
             (Some(length), Some(found)) if found == time => drop(line.drain(at..=at + length)),
             _ => return,
         }
-        at += PIECE_BYTES;
+        at += CHUNK_BYTES;
     }
 }
 
@@ -265,12 +266,12 @@ mod tests {
         has_terminal: bool,
         bytes: &[u8],
         size: usize,
-    ) -> Result<Vec<(Stream, String)>, Broken> {
-        let mut output = Output::new(has_terminal);
+    ) -> Result<Vec<(Stream, String)>, InvalidStreamError> {
+        let mut output = LogDecoder::new(has_terminal);
         let mut found = Vec::new();
-        for piece in bytes.chunks(size) {
-            output.push(piece);
-            while let Some(Found { stream, time, line }) = output.next()? {
+        for chunk in bytes.chunks(size) {
+            output.push(chunk);
+            while let Some(DockerLine { stream, time, line }) = output.next()? {
                 assert_eq!(Some(time), parse_rfc3339(TIME));
                 found.push((stream, line));
             }
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_the_same_however_their_bytes_come() {
+    fn decoding_is_independent_of_read_size() {
         let mut bytes = frame(1, &format!("{TIME} one\n"));
         bytes.extend(frame(1, &format!("{TIME} long ")));
         bytes.extend(frame(2, &format!("{TIME} other\r\n")));
@@ -306,15 +307,15 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_of_a_terminal_are_put_together() {
-        let piece = "x".repeat(PIECE_BYTES);
-        let bytes = format!("{TIME} {piece}{TIME} {piece}{TIME} end\r\n");
+    fn long_tty_lines_are_joined() {
+        let chunk = "x".repeat(CHUNK_BYTES);
+        let bytes = format!("{TIME} {chunk}{TIME} {chunk}{TIME} end\r\n");
         let found = read(true, bytes.as_bytes(), 1000).unwrap();
-        assert_eq!(found, [(Stream::Out, format!("{piece}{piece}end"))]);
+        assert_eq!(found, [(Stream::Out, format!("{chunk}{chunk}end"))]);
     }
 
     #[test]
-    fn last_words_without_a_line_feed_are_a_line() {
+    fn final_output_without_newline_is_a_line() {
         const NEXT: &str = "2026-01-02T03:04:07.000000006Z";
         let framed = [
             frame(1, &format!("{TIME} panic")),
@@ -330,7 +331,7 @@ mod tests {
                 vec!["panic", "up", &format!("at {TIME} it"), "$ "],
             ),
         ] {
-            let mut output = Output::new(has_terminal);
+            let mut output = LogDecoder::new(has_terminal);
             output.push(&bytes);
             let mut found = Vec::new();
             while let Some(line) = output.next().unwrap() {
@@ -343,12 +344,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_output_is_told_apart_and_endless_lines_are_cut() {
-        assert_eq!(read(false, b"<html>404</html>", 99), Err(Broken));
-        assert_eq!(read(false, &[1, 0, 0, 0, 255, 0, 0, 0], 99), Err(Broken));
-        let mut output = Output::new(false);
+    fn invalid_framing_is_rejected_and_long_lines_are_split() {
+        assert_eq!(
+            read(false, b"<html>404</html>", 99),
+            Err(InvalidStreamError)
+        );
+        assert_eq!(
+            read(false, &[1, 0, 0, 0, 255, 0, 0, 0], 99),
+            Err(InvalidStreamError)
+        );
+        let mut output = LogDecoder::new(false);
         output.push(&frame(1, "no time\n"));
-        assert_eq!((output.next(), output.wrong), (Ok(None), 1));
+        assert_eq!((output.next(), output.invalid_chunks), (Ok(None), 1));
         let endless = format!("{TIME} {}", "x".repeat(LINE_BYTES_MAX + 100));
         let found = read(true, endless.as_bytes(), 1 << 16).unwrap();
         assert!(found[0].1.len() > LINE_BYTES_MAX);

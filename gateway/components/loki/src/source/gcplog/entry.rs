@@ -1,4 +1,4 @@
-//! Log entries, and the lines that they become.
+//! Converts Google Cloud log entries to Loki entries.
 
 use std::{
     collections::BTreeMap,
@@ -13,12 +13,11 @@ use engine::{
 };
 use serde::{Deserialize, Deserializer};
 
-use super::super::{Times, labeller::Labeller};
+use super::super::{Times, labeler::Labeler};
 use crate::text;
 
-/// From entries to lines.
-pub(super) struct Lines {
-    labeller: Labeller,
+pub(super) struct EntryConverter {
+    labeler: Labeler,
     keeps_time: bool,
     is_whole: bool,
     times: Times,
@@ -52,14 +51,14 @@ struct Resource {
     labels: BTreeMap<String, String>,
 }
 
-/// Programs in Go write `null` for what is empty.
+/// Go programs encode empty values as `null`.
 pub(super) fn or_default<'d, T: Default + Deserialize<'d>, D: Deserializer<'d>>(
     from: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-impl Lines {
+impl EntryConverter {
     pub(super) fn new(
         ctx: &ComponentContext,
         labels: &BTreeMap<String, String>,
@@ -70,17 +69,17 @@ impl Lines {
         let mut times = Times::default();
         times.catch_up();
         Self {
-            labeller: Labeller::with_job(ctx, labels, rules.clone()),
+            labeler: Labeler::with_job(ctx, labels, rules.clone()),
             keeps_time,
             is_whole,
             times,
         }
     }
 
-    /// The line that an entry is; nothing if a rule drops it.
+    /// Converts one entry. Returns `None` if relabeling drops it.
     ///
     /// # Errors
-    /// Why it is no entry.
+    /// Fails if the data is not a valid log entry.
     pub(super) fn line(
         &mut self,
         data: &[u8],
@@ -94,7 +93,7 @@ impl Lines {
                 self.times.next()
             }
         };
-        let set = self.labeller.begin();
+        let set = self.labeler.begin();
         for (name, value) in known {
             set.push(name, value);
         }
@@ -109,7 +108,7 @@ impl Lines {
                 set.push(&format!("{prefix}{}", snake_case(name)), value);
             }
         }
-        let Some(labels) = self.labeller.finish() else {
+        let Some(labels) = self.labeler.finish() else {
             return Ok(None);
         };
         let has_text = !self.is_whole && !entry.text_payload.trim().is_empty();
@@ -131,13 +130,14 @@ fn time(entry: &LogEntry) -> Result<i64, String> {
         time => time,
     };
     let parsed = time.parse::<jiff::Timestamp>();
-    let parsed = parsed.map_err(|_| format!("its time is none: {time:?}"))?;
+    let parsed = parsed.map_err(|_| format!("invalid timestamp {time:?}"))?;
     let since = SystemTime::from(parsed).duration_since(UNIX_EPOCH);
     let nanoseconds = since.unwrap_or_default().as_nanos();
     Ok(i64::try_from(nanoseconds).unwrap_or(i64::MAX))
 }
 
-/// A name as a label has it: `logging.googleapis.com/insertId` is `logging_googleapis_com_insert_id`.
+/// Converts a key to a label name: `logging.googleapis.com/insertId` becomes
+/// `logging_googleapis_com_insert_id`.
 pub(super) fn snake_case(name: &str) -> String {
     let characters: Vec<char> = name.chars().collect();
     let mut made = String::new();
@@ -179,14 +179,14 @@ mod tests {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let ctx = ComponentContext::alone("loki.source.gcplog.x", services);
         let rules = Rules::default();
-        let mut lines = Lines::new(&ctx, &BTreeMap::new(), &rules, keeps_time, is_whole);
+        let mut lines = EntryConverter::new(&ctx, &BTreeMap::new(), &rules, keeps_time, is_whole);
         let (labels, entry) = lines.line(data.as_bytes(), &[])?.unwrap();
         assert_eq!(labels.to_string(), r#"{job="loki.source.gcplog.x"}"#);
         Ok(entry)
     }
 
     #[test]
-    fn an_entry_is_its_text_or_all_of_it() {
+    fn line_is_text_payload_or_whole_entry() {
         let entry = line(true, false, ENTRY).unwrap();
         assert_eq!(
             (&*entry.line, entry.timestamp_nanoseconds),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_labels() {
+    fn keys_are_converted_to_snake_case() {
         for (name, expected) in [
             ("bucketName", "bucket_name"),
             (

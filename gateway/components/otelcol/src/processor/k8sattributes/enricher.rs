@@ -1,4 +1,4 @@
-//! Adds to each resource of a request what is known of the pod that it is of.
+//! Adds pod metadata to each resource of a request.
 
 use std::{
     net::IpAddr,
@@ -14,30 +14,30 @@ use super::{
     arguments::PodAssociation,
     association::{Associations, Identity},
     metadata::Metadata,
-    object::{Container, Kind, Object, Pod, Wanted},
-    patience::Patience,
+    metadata_wait::MetadataWait,
+    object::{Container, Kind, Object, Pod, RequiredFields},
     rules::{Attribute, Rules},
-    table::{Entry, Table},
-    view::View,
+    table::{Entry, PodTable},
+    view::ObjectCache,
 };
 
-/// What finds pods, and what says what is added.
+/// Looks up pods and applies the extraction rules.
 pub(super) struct Enricher {
-    /// Whether nothing is added but the address.
+    /// Whether only the IP address is added.
     is_passthrough: bool,
     associations: Associations,
     rules: Arc<Rules>,
-    table: Arc<Table>,
-    patience: Patience,
-    /// None as long as the cluster was not asked.
-    view: OnceLock<Arc<View>>,
-    /// Resources of no pod that is known.
+    table: Arc<PodTable>,
+    metadata_wait: MetadataWait,
+    /// Unset until the watches have started.
+    view: OnceLock<Arc<ObjectCache>>,
+    /// Counts resources without a matching pod.
     misses: Counter,
 }
 
-/// What is added to a resource where it is missing, in this order.
+/// The attributes to add to a resource if they are missing, in this order.
 #[derive(Default)]
-struct Found {
+struct Enrichment {
     address: Option<Attribute>,
     pod: Option<Arc<Entry>>,
     more: Vec<Attribute>,
@@ -45,7 +45,7 @@ struct Found {
 
 impl Enricher {
     /// # Errors
-    /// If a pattern is none.
+    /// Fails if a regular expression is invalid.
     pub(super) fn new(arguments: &Arguments, misses: Counter) -> Result<Self, String> {
         let associations = PodAssociation::all(&arguments.pod_associations);
         let rules = Arc::new(Rules::new(&arguments.extract)?);
@@ -53,7 +53,7 @@ impl Enricher {
         let grace = arguments.pod_delete_grace_period;
         Ok(Self {
             is_passthrough: arguments.passthrough,
-            table: Arc::new(Table::new(
+            table: Arc::new(PodTable::new(
                 associations.clone(),
                 rules.clone(),
                 excluded,
@@ -61,19 +61,19 @@ impl Enricher {
             )),
             associations,
             rules,
-            patience: Patience::default(),
+            metadata_wait: MetadataWait::default(),
             view: OnceLock::new(),
             misses,
         })
     }
 
-    /// Where it looks for pods.
-    pub(super) fn table(&self) -> &Arc<Table> {
+    /// The pod lookup table.
+    pub(super) fn table(&self) -> &Arc<PodTable> {
         &self.table
     }
 
-    /// What has to be known of the cluster.
-    pub(super) fn wanted(&self) -> Wanted {
+    /// The kinds and fields that must be cached.
+    pub(super) fn wanted(&self) -> RequiredFields {
         let mut wanted = self.rules.wanted();
         let of_containers = ["container.id", "k8s.container.name"];
         wanted.containers |= of_containers
@@ -82,12 +82,12 @@ impl Enricher {
         wanted
     }
 
-    /// Looks there for what pods belong to.
-    pub(super) fn see(&self, view: &Arc<View>) {
+    /// Sets the cache in which owners, namespaces and nodes are looked up.
+    pub(super) fn set_cache(&self, view: &Arc<ObjectCache>) {
         self.view.get_or_init(|| view.clone());
     }
 
-    /// The request with more attributes, or none if nothing is added.
+    /// Returns the enriched request, or `None` if nothing is added.
     pub(super) async fn enrich(
         &self,
         signal: Signal,
@@ -96,17 +96,17 @@ impl Enricher {
     ) -> Option<Vec<u8>> {
         let identify = |resource| self.associations.of_resource(resource, client);
         let identities: Vec<_> = resources(body).map(identify).collect();
-        // Where no pods can be listed there will be no news of them either.
+        // Waiting for a pod is pointless if pods cannot be listed.
         if self.view.get().is_some_and(|view| view.has_pods()) {
             let keys: Vec<&str> = identities
                 .iter()
                 .flatten()
                 .map(|found| &*found.key)
                 .collect();
-            self.patience.wait(&self.table, keys, client).await;
+            self.metadata_wait.wait(&self.table, keys, client).await;
         }
         let found = resources(body).zip(identities);
-        let found: Vec<Found> = found
+        let found: Vec<Enrichment> = found
             .map(|(resource, identity)| self.find(resource, identity))
             .collect();
         let mut next = found.iter();
@@ -127,8 +127,8 @@ impl Enricher {
         })
     }
 
-    fn find(&self, resource: Resource<'_>, identity: Option<Identity>) -> Found {
-        let mut found = Found::default();
+    fn find(&self, resource: Resource<'_>, identity: Option<Identity>) -> Enrichment {
+        let mut found = Enrichment::default();
         if (self.is_passthrough || self.rules.has(Metadata::PodIp))
             && let Some(address) = identity.as_ref().and_then(|found| found.address.as_deref())
         {
@@ -158,9 +158,9 @@ impl Enricher {
                 more.extend(rules.of_container(pod, container, restarts(resource)));
             }
         }
-        // What is no pod's may say all the same where it is from.
-        let above = |kind: Kind| -> Option<Arc<Object>> {
-            let known = pod.as_ref().and_then(|entry| view.above(kind, &entry.pod));
+        // A resource without a pod may still name its namespace, node or owner.
+        let parent = |kind: Kind| -> Option<Arc<Object>> {
+            let known = pod.as_ref().and_then(|entry| view.parent(kind, &entry.pod));
             known.or_else(|| match kind {
                 Kind::Pod => None,
                 Kind::Namespace | Kind::Node => {
@@ -176,12 +176,12 @@ impl Enricher {
             more.push((Metadata::ServiceNamespace.as_str().into(), namespace.into()));
         }
         for kind in &rules.marked {
-            if let Some(object) = above(*kind) {
+            if let Some(object) = parent(*kind) {
                 more.extend(rules.of_marks(*kind, &object));
             }
         }
         if rules.has(Metadata::NodeUid)
-            && let Some(node) = above(Kind::Node)
+            && let Some(node) = parent(Kind::Node)
         {
             more.push((Metadata::NodeUid.as_str().into(), (&*node.uid).into()));
         }
@@ -190,14 +190,14 @@ impl Enricher {
     }
 }
 
-impl Found {
+impl Enrichment {
     fn all<'f>(&'f self, rules: &Rules) -> impl Iterator<Item = &'f Attribute> {
         let pod = self.pod.iter().flat_map(|pod| pod.attributes(rules));
         self.address.iter().chain(pod).chain(&self.more)
     }
 }
 
-/// The container of a pod that has this name or ID. If nothing says which, it is the only one.
+/// Finds a pod's container by name or ID. Without either, returns the only container.
 fn container<'p>(pod: &'p Pod, name: Option<&str>, id: Option<&str>) -> Option<&'p Container> {
     let mut containers = pod.containers.iter();
     let has_run = |container: &&Container| container.run.is_some();
@@ -215,9 +215,9 @@ fn container<'p>(pod: &'p Pod, name: Option<&str>, id: Option<&str>) -> Option<&
     }
 }
 
-/// Which run of its container a resource is of, if it says so.
+/// Returns the resource's `k8s.container.restart_count`, if it has one.
 fn restarts(resource: Resource<'_>) -> Option<i64> {
-    // No run has this number.
+    // Matches no container instance.
     const UNCLEAR: i64 = -1;
     Some(match resource.attribute("k8s.container.restart_count")? {
         AttributeValue::Int(count) => count,

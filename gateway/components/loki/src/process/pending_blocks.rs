@@ -1,0 +1,273 @@
+//! Pending blocks: lines that later input may continue, such as a stack trace or a line that the
+//! container runtime split. A block delays only its own stream, and only until its timeout.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use engine::batch::Labels;
+use tokio::time::Instant;
+
+use super::{
+    line::{Line, LineHeader},
+    sets::LabelSets,
+};
+
+/// Total size of a tenant's pending blocks above which all are flushed.
+const BYTES_MAX: usize = 64 << 20;
+
+/// The pending blocks of all stages.
+#[derive(Default)]
+pub(super) struct PendingBlocks {
+    stages: HashMap<usize, Stage>,
+    tracked: HeldLines,
+}
+
+/// The pending blocks of one stage, by stream.
+#[derive(Default)]
+struct Stage {
+    blocks: HashMap<Arc<Labels>, Block>,
+    /// A lower bound on the blocks' deadlines.
+    soonest: Option<Instant>,
+}
+
+struct Block {
+    /// Labels, timestamp and extracted values of the joined line.
+    head: LineHeader,
+    text: String,
+    lines: u64,
+    /// Sequence numbers of the joined lines.
+    origins: Vec<usize>,
+    /// When the block is flushed unless another line arrives.
+    due: Instant,
+}
+
+/// Tracks which input lines are held in blocks.
+#[derive(Default)]
+struct HeldLines {
+    bytes: usize,
+    /// Whether more input can follow. If not, all blocks are flushed after each round and nothing
+    /// is tracked.
+    is_streaming: bool,
+    /// Arrival time of the current round.
+    arrived: Option<Instant>,
+    /// All input that arrived before this time has been seen, so blocks due by then can be flushed.
+    known: Option<Instant>,
+    /// Number of held lines per record, keyed by the record's first line number.
+    records: BTreeMap<usize, usize>,
+    /// Records that may have no held lines left.
+    left: Vec<usize>,
+    /// The first line number of this round, and which of the round's lines are held.
+    first: usize,
+    round: Vec<bool>,
+}
+
+impl PendingBlocks {
+    /// Creates state that keeps blocks between rounds.
+    pub(super) fn streaming() -> Self {
+        let tracked = HeldLines {
+            is_streaming: true,
+            ..HeldLines::default()
+        };
+        Self {
+            tracked,
+            ..Self::default()
+        }
+    }
+
+    /// Starts a round. `records` holds each record's first line number, and `end` is one past the
+    /// last line. The lines arrived at `arrived`; blocks due by `known` are flushed in this round.
+    pub(super) fn begin(&mut self, records: &[usize], end: usize, [arrived, known]: [Instant; 2]) {
+        let tracked = &mut self.tracked;
+        (tracked.arrived, tracked.known) = (Some(arrived), Some(known));
+        tracked.first = records.first().copied().unwrap_or(end);
+        tracked.round.clear();
+        tracked.round.resize(end - tracked.first, false);
+        let records = records.iter().map(|first| (*first, 0));
+        tracked.records.extend(records);
+    }
+
+    /// Whether a line of this round is held in a block.
+    pub(super) fn has(&self, line: usize) -> bool {
+        self.tracked.round[line - self.tracked.first]
+    }
+
+    /// Ends a round. Returns the earlier records that no longer have held lines.
+    pub(super) fn finished(&mut self) -> Vec<usize> {
+        let HeldLines {
+            records,
+            left,
+            first,
+            ..
+        } = &mut self.tracked;
+        let mut finished = std::mem::take(left);
+        finished.retain(|record| record < first && records.get(record) == Some(&0));
+        // Removing also deduplicates the list.
+        finished.retain(|record| records.remove(record).is_some());
+        let new = records.split_off(first).into_iter();
+        records.extend(new.filter(|(_, lines)| *lines > 0));
+        finished
+    }
+
+    /// The earliest time at which a block may be due.
+    pub(super) fn soonest(&self) -> Option<Instant> {
+        self.stages.values().filter_map(|stage| stage.soonest).min()
+    }
+
+    /// Returns the blocks of one stage.
+    pub(super) fn of(&mut self, stage: usize, sets: Rc<LabelSets>) -> Blocks<'_> {
+        Blocks {
+            stage: self.stages.entry(stage).or_default(),
+            tracked: &mut self.tracked,
+            sets,
+        }
+    }
+}
+
+impl HeldLines {
+    fn hold(&mut self, line: usize) {
+        self.mark(line, true);
+        if let Some((_, lines)) = self.records.range_mut(..=line).next_back() {
+            *lines += 1;
+        }
+    }
+
+    fn release(&mut self, line: usize) {
+        self.mark(line, false);
+        if let Some((record, lines)) = self.records.range_mut(..=line).next_back() {
+            *lines -= 1;
+            if *lines == 0 {
+                self.left.push(*record);
+            }
+        }
+    }
+
+    fn mark(&mut self, line: usize, is_held: bool) {
+        let place = line.checked_sub(self.first);
+        if let Some(mark) = place.and_then(|place| self.round.get_mut(place)) {
+            *mark = is_held;
+        }
+    }
+}
+
+/// A running stage's view of its blocks.
+pub(super) struct Blocks<'u> {
+    stage: &'u mut Stage,
+    tracked: &'u mut HeldLines,
+    sets: Rc<LabelSets>,
+}
+
+impl Blocks<'_> {
+    pub(super) fn len(&self) -> usize {
+        self.stage.blocks.len()
+    }
+
+    /// Whether a stream has a block.
+    pub(super) fn has(&self, labels: &Arc<Labels>) -> bool {
+        self.stage.blocks.contains_key(labels)
+    }
+
+    /// Gives the stream's block the labels, timestamp and values of `line`, creating the block if
+    /// needed.
+    pub(super) fn lead(&mut self, line: &Line) {
+        let head = line.head();
+        match self.stage.blocks.get_mut(&line.labels) {
+            Some(block) => block.head = head,
+            None => {
+                let block = Block {
+                    head,
+                    text: String::new(),
+                    lines: 0,
+                    origins: Vec::new(),
+                    due: Instant::now(),
+                };
+                self.stage.blocks.insert(line.labels.clone(), block);
+            }
+        }
+    }
+
+    /// Appends text to the stream's block and resets its deadline. Returns the block's text and
+    /// line count, or `None` if there is no block.
+    pub(super) fn add(
+        &mut self,
+        line: &Line,
+        between: &str,
+        text: &str,
+        wait: Duration,
+    ) -> Option<(&mut String, u64)> {
+        let block = self.stage.blocks.get_mut(&line.labels)?;
+        if block.lines > 0 {
+            block.text.push_str(between);
+        }
+        block.text.push_str(text);
+        block.lines += 1;
+        self.tracked.bytes += text.len();
+        if self.tracked.is_streaming {
+            block.due = self.tracked.arrived.unwrap_or_else(Instant::now) + wait;
+            let soonest = self.stage.soonest.get_or_insert(block.due);
+            *soonest = block.due.min(*soonest);
+            block.origins.extend_from_slice(line.origins());
+            let origins = line.origins().iter();
+            origins.for_each(|line| self.tracked.hold(*line));
+        } else if block.lines == 1 {
+            block.origins.push(line.origin);
+        }
+        Some((&mut block.text, block.lines))
+    }
+
+    /// Flushes a stream's block unless it is empty. Later lines start a new block with the same
+    /// labels, timestamp and values.
+    pub(super) fn cut(&mut self, labels: &Arc<Labels>) -> Option<Line> {
+        let block = self.stage.blocks.get_mut(labels)?;
+        if block.lines == 0 {
+            return None;
+        }
+        let text = std::mem::take(&mut block.text);
+        let origins = std::mem::take(&mut block.origins);
+        block.lines = 0;
+        self.tracked.bytes = self.tracked.bytes.saturating_sub(text.len());
+        if self.tracked.is_streaming {
+            origins.iter().for_each(|line| self.tracked.release(*line));
+        }
+        Some(block.head.line(text, origins, &self.sets))
+    }
+
+    /// Flushes and removes a stream's block.
+    pub(super) fn end(&mut self, labels: &Arc<Labels>) -> Option<Line> {
+        let line = self.cut(labels);
+        self.stage.blocks.remove(labels);
+        line
+    }
+
+    /// Flushes all blocks, oldest first.
+    pub(super) fn end_all(&mut self) -> Vec<Line> {
+        self.end_those(|_| true)
+    }
+
+    /// Flushes the blocks whose deadline has passed.
+    pub(super) fn due(&mut self) -> Vec<Line> {
+        if !self.tracked.is_streaming || self.tracked.bytes > BYTES_MAX {
+            return self.end_all();
+        }
+        let soonest = self.stage.soonest;
+        let known = self.tracked.known;
+        let Some(known) = known.filter(|known| soonest.is_some_and(|at| at <= *known)) else {
+            return Vec::new();
+        };
+        let lines = self.end_those(|block| block.due <= known);
+        self.stage.soonest = self.stage.blocks.values().map(|block| block.due).min();
+        lines
+    }
+
+    fn end_those(&mut self, ends: impl Fn(&Block) -> bool) -> Vec<Line> {
+        let blocks = self.stage.blocks.iter();
+        let ended = blocks.filter(|(_, block)| ends(block));
+        let ended: Vec<_> = ended.map(|(labels, _)| labels.clone()).collect();
+        let mut lines: Vec<Line> = ended.iter().filter_map(|labels| self.end(labels)).collect();
+        lines.sort_by_key(|line| line.origin);
+        lines
+    }
+}

@@ -1,0 +1,119 @@
+//! The cluster status shown by the API and the CLI.
+
+use ring::{Health, Member, State, View};
+use serde::Serialize;
+
+use super::admission::Admission;
+
+/// A member, in the format of Alloy's API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Peer {
+    /// The node name.
+    pub name: String,
+    /// The gossip address.
+    pub addr: String,
+    /// Whether this is the node that served the request.
+    pub is_self: bool,
+    /// `viewer`, `participant` or `terminating`.
+    pub state: &'static str,
+    /// The address on which it accepts data from peers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer_addr: Option<String>,
+    /// The Corten version.
+    pub version: String,
+    /// The hash of its configuration.
+    pub configuration: String,
+    /// Bytes queued for destinations.
+    pub pending_bytes: u64,
+    /// Same as `pending_bytes`, for existing scripts.
+    pub owed_bytes: u64,
+    /// Percentage of its memory budget in use.
+    pub memory_percent: u8,
+    /// Throughput of its shard in bytes per second.
+    pub work_rate: u64,
+}
+
+/// The cluster's status from one node's point of view.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Standing {
+    /// The cluster's name.
+    pub cluster: String,
+    /// Whether clustered components are running (`--cluster.wait-for-size`).
+    pub admitted: bool,
+    /// Whether this node sees half of the known members or fewer.
+    pub minority: bool,
+    /// Whether a newer process with this node's name has taken over its shard.
+    pub superseded: bool,
+    /// Members that became unreachable without leaving.
+    pub missing: Vec<String>,
+    /// Names used by more than one live member.
+    pub conflicts: Vec<String>,
+    /// Number of live members above the size limit, which own nothing.
+    pub left_out: usize,
+    /// The configuration hashes, if active members run more than one.
+    pub configurations: Vec<String>,
+    /// The error, while gossip is down on this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gossip_fault: Option<String>,
+    /// Number of times gossip has failed and restarted.
+    pub gossip_restarts: u64,
+    /// Number of heavy targets and streams pinned to another member to balance the load.
+    pub pinned: usize,
+    /// The live members.
+    pub peers: Vec<Peer>,
+}
+
+impl Peer {
+    pub(super) fn of(member: &Member, me: &str) -> Self {
+        Self {
+            name: member.name.clone(),
+            addr: member.gossip.to_string(),
+            is_self: member.name == me,
+            state: alloy_state(member.state),
+            peer_addr: member.peer.map(|address| address.to_string()),
+            version: member.version.clone(),
+            configuration: member.configuration.clone(),
+            pending_bytes: member.load.owed_bytes,
+            owed_bytes: member.load.owed_bytes,
+            memory_percent: member.load.memory_percent,
+            work_rate: member.work.rate,
+        }
+    }
+}
+
+impl Standing {
+    pub(super) fn new(cluster: &str, admission: Admission, view: &View, gossip: &Health) -> Self {
+        Self {
+            cluster: cluster.to_owned(),
+            admitted: admission.admits(),
+            minority: view.is_minority(),
+            superseded: view.is_superseded(),
+            missing: view.missing().to_vec(),
+            conflicts: view.conflicts().to_vec(),
+            left_out: view.left_out(),
+            configurations: view
+                .disagreeing_configurations()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            gossip_fault: gossip.fault.clone(),
+            gossip_restarts: gossip.restarts,
+            pinned: view.pins().len(),
+            peers: view
+                .members()
+                .map(|member| Peer::of(member, view.me()))
+                .collect(),
+        }
+    }
+}
+
+/// Alloy's name for a member state.
+pub(super) fn alloy_state(state: State) -> &'static str {
+    match state {
+        State::Joining => "viewer",
+        State::Active => "participant",
+        State::Leaving => "terminating",
+    }
+}
