@@ -1,6 +1,7 @@
 //! The running gateway, which `corten run` builds and the admin server operates on.
 
 mod observe;
+mod orphans;
 mod process;
 mod profile;
 pub mod trial;
@@ -89,10 +90,16 @@ impl App {
         }
     }
 
-    /// Components that a reload takes out or replaces have this long to stop, and when the gateway
-    /// ends they have `drain` before that to send what they owe.
-    pub fn stopping_within(mut self, deadline: Duration, drain: Duration) -> Self {
-        self.engine = self.engine.stopping_within(deadline).draining_for(drain);
+    /// Sets the timeouts of shutdown and reload. A component has `deadline` to stop. At shutdown it
+    /// first has `drain` to deliver its queues, or `stall` if it makes no progress.
+    pub fn stopping_within(
+        mut self,
+        deadline: Duration,
+        drain: Duration,
+        stall: Option<Duration>,
+    ) -> Self {
+        let engine = self.engine.stopping_within(deadline);
+        self.engine = engine.draining_for(drain).with_stall_timeout(stall);
         self.remote = Arc::new(self.engine.beside(REMOTE));
         let run = run_beside(self.remote.clone());
         self.services.beside().run_by(run);
@@ -257,37 +264,42 @@ impl App {
             LoadError::Wrong(diagnostics)
         })?;
         note(&loaded, "configuration loaded");
-        self.name_orphans().await;
+        self.warn_about_orphans().await;
         Ok(hash(&files))
     }
 
-    /// Says what the log owes to components that the configuration does not have: nothing else
-    /// would, and it takes up the log's budget.
-    async fn name_orphans(&self) {
-        let views = self.engine.view().await;
-        let leaving = self.engine.leaving().await;
-        let mut owed: BTreeMap<String, u64> = BTreeMap::new();
-        for queue in self.services.log().queues() {
-            // What stands behind a # is an endpoint of a component, which looks after it itself.
-            if let Some((component, _)) = QueueKey::parse(&queue.name)
-                && let Some(id) = component.split('#').next()
-                && queue.items > 0
-                // What a server tells it to run is not known before it was asked.
-                && !(is_remote(id) && self.services.beside().is_held())
-                && !views.iter().any(|view| *view.id == *id)
-                && !leaving.iter().any(|leaving| **leaving == *id)
-            {
-                *owed.entry(component.to_owned()).or_default() += queue.items;
+    /// Logs how much data is still queued, and where. Call it after [`App::drain`].
+    pub fn log_remaining_data(&self) {
+        let mut pending: BTreeMap<String, u64> = BTreeMap::new();
+        for queue in self
+            .services
+            .log()
+            .queues()
+            .iter()
+            .filter(|queue| queue.items > 0)
+        {
+            if let Some((destination, _)) = QueueKey::parse(&queue.name) {
+                *pending.entry(destination.to_owned()).or_default() += queue.items;
             }
         }
-        for (component, items) in owed {
-            tracing::warn!(
-                component,
-                items,
-                "the WAL has data queued for a component that is not in the configuration; it is kept, \
-                 and delivered when a component has that name again"
-            );
+        if pending.is_empty() {
+            return tracing::info!("stopped; no data remains queued");
         }
+        let items: u64 = pending.values().sum();
+        let queues = pending
+            .iter()
+            .map(|(destination, items)| format!("{destination}: {items}"));
+        let queues = queues.collect::<Vec<_>>().join(", ");
+        let path = self
+            .services
+            .storage()
+            .map(|path| path.display().to_string());
+        tracing::warn!(
+            items,
+            queues,
+            path,
+            "stopped; undelivered data remains in the WAL and is sent at the next start"
+        );
     }
 
     /// Periodically gossips this node's load.

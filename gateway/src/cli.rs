@@ -6,6 +6,7 @@ mod compare;
 mod convert;
 mod ignored;
 mod ottl;
+mod queue;
 mod replay;
 mod test;
 mod wal;
@@ -27,11 +28,15 @@ pub use self::ottl::OttlOptions;
 pub use self::replay::ReplayOptions;
 pub use self::test::{TestFormat, TestOptions};
 pub use cluster::{ClusterCommand, ClusterCommandOptions, ClusterOptions};
+pub use queue::{
+    DestinationOptions, LiveDeadLetterFilter, LiveDeadLettersCommand, LiveDeadLettersOptions,
+    QueueChange, QueueCommand, QueueFilter, QueueOptions,
+};
 pub use wal::{
     AdoptOptions, DeadLetterFilter, DeadLettersCommand, DeadLettersOptions, ExportOptions,
     WalCommand, WalLocation, WalOptions,
 };
-pub use watch::{QueueCommand, QueueOptions, QueueSelector, StatusOptions, TapOptions, TopOptions};
+pub use watch::{StatusOptions, TapOptions, TopOptions};
 
 use crate::{graph::Stability, net::Address};
 
@@ -129,8 +134,10 @@ pub enum Command {
     Top(TopOptions),
     /// Stream the data passing through a component of a running gateway
     Tap(TapOptions),
-    /// Manage the delivery queues of a running gateway
+    /// List, pause, skip, drop, move or retag the queued data of a running gateway
     Queue(QueueOptions),
+    /// List, show, replay or delete the dead letters of a running gateway
+    DeadLetters(LiveDeadLettersOptions),
     /// Generate a cluster key or show the cluster's status
     Cluster(ClusterCommandOptions),
     /// Inspect or repair the write-ahead log (WAL) of a stopped gateway
@@ -212,15 +219,11 @@ pub struct RunOptions {
     )]
     pub repeat_window: Duration,
 
-    /// How long to keep delivering queued data during shutdown, such as 2m. No new data is accepted
-    /// in that time, and undelivered data stays in the WAL. 0s does not wait
-    #[arg(
-        long = "storage.drain-timeout",
-        default_value = "0s",
-        value_name = "DURATION",
-        value_parser = duration
-    )]
-    pub drain_timeout: Duration,
+    /// How long to keep delivering queued data during shutdown, such as 2m. Shutdown ends as soon as
+    /// nothing is queued, and undelivered data stays in the WAL. 0s does not flush or wait. Default:
+    /// 20s, without waiting for a destination that has delivered nothing for 8s
+    #[arg(long = "storage.drain-timeout", value_name = "DURATION", value_parser = duration)]
+    pub drain_timeout: Option<Duration>,
 
     /// Maximum memory for in-flight requests, such as 256MiB. Above the limit, new requests are
     /// refused and clients are told to retry later

@@ -31,6 +31,7 @@ fn main() -> ExitCode {
         Command::Status(options) => corten::commands::status(&options),
         Command::Top(options) => corten::commands::top(&options),
         Command::Tap(options) => corten::commands::tap(&options),
+        Command::DeadLetters(options) => corten::commands::live_dead_letters(&options),
         Command::Queue(options) => corten::commands::queue(&options),
         Command::Cluster(options) => corten::commands::cluster(&options),
         Command::Wal(options) => corten::commands::wal(&options),

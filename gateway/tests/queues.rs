@@ -54,14 +54,29 @@ impl Rig {
             }}
             {more}"#
         );
-        let gateway = testkit::Gateway::start(CORTEN, folder, &configuration, flags).await.unwrap();
+        let gateway = testkit::Gateway::start(CORTEN, folder, &configuration, flags)
+            .await
+            .unwrap();
         let receiver = receiver.to_string();
-        Self { gateway, receiver, backend }
+        Self {
+            gateway,
+            receiver,
+            backend,
+        }
     }
 
     async fn post(&self, path: &str, tenant: &str, body: Value) -> u16 {
-        let headers = [("content-type", "application/json"), ("x-scope-orgid", tenant)];
-        let response = testkit::ask(&self.receiver, Method::POST, path, &headers, body.to_string());
+        let headers = [
+            ("content-type", "application/json"),
+            ("x-scope-orgid", tenant),
+        ];
+        let response = testkit::ask(
+            &self.receiver,
+            Method::POST,
+            path,
+            &headers,
+            body.to_string(),
+        );
         response.await.unwrap().0
     }
 
@@ -80,7 +95,12 @@ impl Rig {
     /// Runs `corten queue`, and returns whether it succeeded and its output.
     fn queue(&self, arguments: &[&str]) -> (bool, String) {
         let server = format!("--server={}", self.gateway.admin);
-        let output = Command::new(CORTEN).arg("queue").args(arguments).arg(server).output().unwrap();
+        let output = Command::new(CORTEN)
+            .arg("queue")
+            .args(arguments)
+            .arg(server)
+            .output()
+            .unwrap();
         let text = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8(text).unwrap())
     }
@@ -103,7 +123,10 @@ async fn backlog_causes_backpressure_only_for_its_tenant_and_destination() {
         assert!(accepted < 60, "the budget was exceeded");
     }
     assert_eq!(rig.send_log("noisy", &line).await, 503);
-    assert_eq!((rig.send_log("quiet", "line").await, rig.send_span().await), (200, 200));
+    assert_eq!(
+        (rig.send_log("quiet", "line").await, rig.send_span().await),
+        (200, 200)
+    );
     testkit::eventually(async || rig.backend.counts().items == 1).await;
     assert_eq!(rig.pending("noisy"), accepted);
 }
@@ -119,7 +142,14 @@ async fn queue_commands_need_confirmation_and_affect_only_the_selection() {
     assert!(!succeeded && text.contains("would be deleted: 3"), "{text}");
     assert_eq!(rig.pending("a"), 3);
     let plan = format!("/queues/manage/drop?component={DOWN}&signal=logs&tenant=a&confirm=true");
-    assert!(rig.gateway.get(&plan).await.unwrap().1.contains("permanently deletes"));
+    assert!(
+        rig.gateway
+            .get(&plan)
+            .await
+            .unwrap()
+            .1
+            .contains("permanently deletes")
+    );
 
     for (arguments, expected) in [
         (&["skip", DOWN, "--tenant=a", "--yes"][..], [2, 2, 1]),
@@ -129,7 +159,11 @@ async fn queue_commands_need_confirmation_and_affect_only_the_selection() {
     ] {
         let (succeeded, text) = rig.queue(arguments);
         assert!(succeeded, "{arguments:?}: {text}");
-        assert_eq!(["a", "b", "c"].map(|tenant| rig.pending(tenant)), expected, "{arguments:?}");
+        assert_eq!(
+            ["a", "b", "c"].map(|tenant| rig.pending(tenant)),
+            expected,
+            "{arguments:?}"
+        );
     }
     testkit::eventually(async || rig.backend.counts().items == 4).await;
     let (_, metrics) = rig.gateway.get("/metrics").await.unwrap();
@@ -149,7 +183,10 @@ async fn move_to_an_unknown_or_incompatible_destination_is_refused() {
     let rig = Rig::start(folder.path(), UP, loki, &[]).await;
     assert_eq!(rig.send_log("a", "line").await, 200);
     for (target, error) in [
-        ("otelcol.exporter.otlphttp.typo", "is not a running destination"),
+        (
+            "otelcol.exporter.otlphttp.typo",
+            "is not a running destination",
+        ),
         ("loki.write.l", "different protocols"),
         (DOWN, "the same queue"),
     ] {
@@ -176,12 +213,24 @@ async fn shutdown_flushes_stateful_processors_and_reports_the_rest() {
             output {{ traces = [{UP}.input] }}
         }}"#
     );
-    let rig = Rig::start(folder.path(), "otelcol.processor.tail_sampling.s", &slow, &[]).await;
-    assert_eq!((rig.send_span().await, rig.send_log("a", "line").await), (200, 200));
+    let rig = Rig::start(
+        folder.path(),
+        "otelcol.processor.tail_sampling.s",
+        &slow,
+        &[],
+    )
+    .await;
+    assert_eq!(
+        (rig.send_span().await, rig.send_log("a", "line").await),
+        (200, 200)
+    );
     rig.gateway.end().await.unwrap();
 
     assert_eq!(rig.backend.counts().items, 1);
     let log = std::fs::read_to_string(folder.path().join("log")).unwrap();
     let last = log.lines().last().unwrap();
-    assert!(last.contains("remains in the WAL") && last.contains(&format!("{DOWN}: 1")), "{last}");
+    assert!(
+        last.contains("remains in the WAL") && last.contains(&format!("{DOWN}: 1")),
+        "{last}"
+    );
 }

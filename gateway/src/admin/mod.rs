@@ -15,6 +15,7 @@ mod live;
 mod pages;
 mod profiles;
 mod questions;
+mod queue_operations;
 mod status;
 mod support;
 mod trial;
@@ -110,6 +111,8 @@ fn own() -> Router<Arc<App>> {
             get(dead_letters::list).delete(dead_letters::remove),
         )
         .route("/api/v0/dead-letters/replay", post(dead_letters::replay))
+        .route("/api/v0/queues", get(queue_operations::list))
+        .route("/api/v0/queues/{operation}", post(queue_operations::change))
         .route("/api/v0/queues/pause", post(halts::pause))
         .route("/api/v0/queues/resume", post(halts::resume))
 }

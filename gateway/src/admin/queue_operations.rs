@@ -63,7 +63,9 @@ impl QueueQuery {
     pub(super) fn selector(&self) -> Result<QueueSelector, QueueApiError> {
         let signal = self.signal.as_deref().map(|signal| {
             let expected = "expected logs, metrics, profiles or traces";
-            signal.parse().map_err(|_| bad_request(format!("invalid signal {signal:?}: {expected}")))
+            signal
+                .parse()
+                .map_err(|_| bad_request(format!("invalid signal {signal:?}: {expected}")))
         });
         Ok(QueueSelector {
             component: self.component.clone(),
@@ -98,7 +100,11 @@ impl QueueQuery {
     }
 
     /// Runs the operation with this name, or only plans it if the request is not confirmed.
-    pub(super) async fn run(&self, app: &App, name: &str) -> Result<Vec<QueueContents>, QueueApiError> {
+    pub(super) async fn run(
+        &self,
+        app: &App,
+        name: &str,
+    ) -> Result<Vec<QueueContents>, QueueApiError> {
         let (selector, operation) = (self.selector()?, self.operation(name)?);
         let admin = QueueAdmin::new(app.services());
         if !self.confirm {
@@ -127,7 +133,9 @@ pub(super) async fn change(
     Query(query): Query<QueueQuery>,
 ) -> Result<Json<Value>, QueueApiError> {
     let queues = query.run(&app, &operation).await?;
-    Ok(Json(json!({ "applied": query.confirm, "queues": to_json(&queues) })))
+    Ok(Json(
+        json!({ "applied": query.confirm, "queues": to_json(&queues) }),
+    ))
 }
 
 fn to_json(queues: &[QueueContents]) -> Vec<Value> {

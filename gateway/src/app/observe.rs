@@ -23,6 +23,8 @@ impl App {
     pub async fn observe(&self) {
         loop {
             self.look().await;
+            // Imports and `foreach` change the graph without a reload.
+            self.mark_orphans().await;
             tokio::time::sleep(INTERVAL).await;
         }
     }

@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 
 use clap::{Args, Subcommand};
 
-use super::NodeOptions;
+use super::watch::NodeOptions;
 use crate::batch::Signal;
 
 /// `corten queue`

@@ -111,7 +111,7 @@ pub enum DeadLettersCommand {
 #[derive(Debug, Args)]
 pub struct DeadLetterFilter {
     /// Directory of the write-ahead log (WAL). The gateway must be stopped. For a running gateway,
-    /// use /api/v0/dead-letters on the admin server
+    /// use `corten dead-letters`
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",

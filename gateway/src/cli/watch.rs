@@ -61,35 +61,6 @@ pub struct TapOptions {
     pub json: bool,
 }
 
-/// `corten queue`
-#[derive(Debug, Args)]
-pub struct QueueOptions {
-    /// The subcommand to run
-    #[command(subcommand)]
-    pub command: QueueCommand,
-}
-
-/// Subcommands of `corten queue`.
-#[derive(Debug, Subcommand)]
-pub enum QueueCommand {
-    /// Pause delivery to a destination. Its data is queued in the WAL until delivery is resumed,
-    /// even across restarts
-    Pause(QueueSelector),
-    /// Resume delivery to a paused destination
-    Resume(QueueSelector),
-}
-
-/// Selects a destination.
-#[derive(Debug, Args)]
-pub struct QueueSelector {
-    /// Component ID, such as loki.write.default, which selects all its endpoints, or a single
-    /// endpoint as printed by `corten status`
-    pub component: String,
-
-    #[command(flatten)]
-    pub node: NodeOptions,
-}
-
 fn interval(text: &str) -> Result<Duration, String> {
     match syntax::parse_duration(text)? {
         Duration::ZERO => Err("must be greater than 0s".to_owned()),

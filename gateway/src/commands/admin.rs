@@ -22,6 +22,7 @@ const ERROR_BYTES_MAX: usize = 4096;
 pub(super) struct Admin<'s> {
     client: Client,
     server: &'s str,
+    timeout: Duration,
 }
 
 impl<'s> Admin<'s> {
@@ -35,7 +36,17 @@ impl<'s> Admin<'s> {
             ping_timeout: TIMEOUT,
             cookies: false,
         });
-        Self { client, server }
+        Self {
+            client,
+            server,
+            timeout: TIMEOUT,
+        }
+    }
+
+    /// Waits for a day instead of seconds, for a request that works through a whole backlog.
+    pub(super) fn without_timeout(self) -> Self {
+        let timeout = Duration::from_secs(24 * 60 * 60);
+        Self { timeout, ..self }
     }
 
     /// Sends a GET request and parses the JSON response.
@@ -54,8 +65,19 @@ impl<'s> Admin<'s> {
         self.send_json(Method::POST, path).await
     }
 
+    /// Sends a DELETE request and parses the JSON response.
+    ///
+    /// # Errors
+    /// See [`Admin::get`].
+    pub(super) async fn delete(&self, path: &str) -> Result<Value, String> {
+        self.send_json(Method::DELETE, path).await
+    }
+
     async fn send_json(&self, method: Method, path: &str) -> Result<Value, String> {
-        let response = self.client.send(self.request(method, path)?, TIMEOUT).await;
+        let response = self
+            .client
+            .send(self.request(method, path)?, self.timeout)
+            .await;
         let response = response.map_err(|error| self.request_error(&error.to_string()))?;
         match response.status {
             StatusCode::OK => serde_json::from_slice(&response.body).map_err(|error| {

@@ -72,7 +72,13 @@ fn open(options: &DeadLetterFilter) -> Result<wal::Log, String> {
         let path = path.display();
         return Err(format!("no WAL found in {path}; set --storage.path"));
     }
-    wal::Log::open(wal::Options::new(path)).map_err(|error| error.to_string())
+    wal::Log::open(wal::Options::new(path)).map_err(|error| match error {
+        wal::OpenError::Locked { .. } => format!(
+            "the WAL in {} is in use by a running gateway; use `corten dead-letters` instead",
+            path.display()
+        ),
+        error => error.to_string(),
+    })
 }
 
 fn lines(kept: &[Kept], show: fn(&str, &Letter) -> String) -> String {

@@ -51,8 +51,7 @@ fn page(name: &str) -> Result<String, String> {
         return Ok(pages.swap_remove(at).1);
     }
     if VOCABULARY.has(name) {
-        let what =
-            "is part of the language and has no reference page; see docs/process/modules.md";
+        let what = "is part of the language and has no reference page; see docs/process/modules.md";
         return Err(format!("{name} {what}"));
     }
     if let Some(known) = VOCABULARY.known(name) {

@@ -4,7 +4,11 @@ use std::path::Path;
 
 /// Magic numbers from `statfs(2)`, with the name of the file system and the event that erases it.
 const EPHEMERAL: [(u32, &str, &str); 3] = [
-    (0x0102_1994, "tmpfs", "the host restarts or the pod is deleted"),
+    (
+        0x0102_1994,
+        "tmpfs",
+        "the host restarts or the pod is deleted",
+    ),
     (0x8584_58f6, "ramfs", "the host restarts"),
     (0x794c_7630, "overlayfs", "the container is replaced"),
 ];
@@ -14,7 +18,9 @@ pub(super) fn warn_if_ephemeral(path: &Path) {
     let Ok(stat) = rustix::fs::statfs(path) else {
         return;
     };
-    let found = EPHEMERAL.iter().find(|(magic, ..)| *magic == stat.f_type as u32);
+    let found = EPHEMERAL
+        .iter()
+        .find(|(magic, ..)| *magic == stat.f_type as u32);
     if let Some((_, name, event)) = found {
         tracing::warn!(
             path = %path.display(),

@@ -24,7 +24,9 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), String> {
     let admin = Admin::at(&filter.filter.node.server).without_timeout();
     let selection = selection(filter);
     if matches!(command, Replay(_) | Remove { .. }) && selection.is_empty() {
-        return Err("select dead letters with --component, --signal, --tenant, --id or --all".to_owned());
+        return Err(
+            "select dead letters with --component, --signal, --tenant, --id or --all".to_owned(),
+        );
     }
     let path = format!("/api/v0/dead-letters?{selection}");
     match command {
@@ -40,7 +42,10 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), String> {
         Remove { yes: true, .. } => write_out(&summary("deleted", &admin.delete(&path).await?)),
         Remove { yes: false, .. } => {
             write_out(&letter_table(&admin.get(&path).await?))?;
-            Err("these dead letters would be deleted; nothing has changed, add --yes to proceed".to_owned())
+            Err(
+                "these dead letters would be deleted; nothing has changed, add --yes to proceed"
+                    .to_owned(),
+            )
         }
     }
 }
@@ -48,7 +53,10 @@ async fn run(command: &LiveDeadLettersCommand) -> Result<(), String> {
 fn selection(filter: &LiveDeadLetterFilter) -> String {
     let ids = filter.ids.join(",");
     let ids = (!ids.is_empty()).then_some(("id", ids.as_str()));
-    let more: Vec<_> = ids.into_iter().chain(filter.all.then_some(("all", "true"))).collect();
+    let more: Vec<_> = ids
+        .into_iter()
+        .chain(filter.all.then_some(("all", "true")))
+        .collect();
     query(filter.component.as_deref(), &filter.filter, &more)
 }
 
@@ -57,8 +65,26 @@ fn letters(response: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn letter_table(response: &Value) -> String {
-    let header = ["ID", "REJECTED", "DESTINATION", "SIGNAL", "TENANT", "ITEMS", "REASON", "ERROR"];
-    let fields = ["id", "refusedAt", "component", "signal", "tenant", "items", "reason", "message"];
+    let header = [
+        "ID",
+        "REJECTED",
+        "DESTINATION",
+        "SIGNAL",
+        "TENANT",
+        "ITEMS",
+        "REASON",
+        "ERROR",
+    ];
+    let fields = [
+        "id",
+        "refusedAt",
+        "component",
+        "signal",
+        "tenant",
+        "items",
+        "reason",
+        "message",
+    ];
     let row = |letter: &Value| fields.map(|field| cell(&letter[field]));
     table(header, letters(response).map(row).collect())
 }

@@ -17,8 +17,10 @@ use wal::{
 use super::{fail, progress, write_out};
 use crate::{
     batch::QueueKey,
+    batch::{QueueKey, Signal},
     cli::{AdoptOptions, ExportOptions, Output, WalLocation},
     delivery,
+    delivery::exporter_type,
 };
 
 /// Exit code for corruption. Code 1 means that the WAL could not be inspected, and 2 is a usage
@@ -113,10 +115,22 @@ pub(super) fn repair(options: &WalLocation) -> ExitCode {
 /// Adopts the pending data of another WAL.
 pub(super) fn adopt(options: &AdoptOptions) -> ExitCode {
     let bar = progress::bar("adopting", 1);
-    let adopted = offline::adopt_telling(&options.log.storage, &options.from, &|done, all| {
-        bar.set_length(all);
-        bar.set_position(done);
-    });
+    // Backends reject samples and old lines that arrive after newer ones.
+    let is_ordered = |queue: &str| {
+        QueueKey::parse(queue).is_some_and(|(destination, key)| {
+            exporter_type(destination).is_some()
+                && matches!(key.signal, Signal::Logs | Signal::Metrics)
+        })
+    };
+    let adopted = offline::adopt_in_order(
+        &options.log.storage,
+        &options.from,
+        &is_ordered,
+        &|done, all| {
+            bar.set_length(all);
+            bar.set_position(done);
+        },
+    );
     drop(bar);
     let adopted = match adopted {
         Ok(adopted) => adopted,
@@ -290,7 +304,7 @@ fn counts(counts: &Counts) -> String {
 }
 
 /// Formats a table in which each column is as wide as its widest cell.
-fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
+pub(super) fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
     let mut text = String::new();
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());

@@ -1,27 +1,133 @@
-//! `corten queue`: pauses and resumes delivery to a destination of a running gateway.
+//! `corten queue`: lists, pauses and changes the queues of a running gateway.
 
 use std::process::ExitCode;
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
 
 use super::{
     admin::{Admin, plain, wait},
-    fail, write_out,
+    fail,
+    offline::table,
+    write_out,
 };
-use crate::cli::{QueueCommand, QueueOptions};
+use crate::cli::{DestinationOptions, QueueChange, QueueCommand, QueueFilter, QueueOptions};
 
-/// Pauses or resumes delivery.
+/// Runs a subcommand of `corten queue`.
 pub fn queue(options: &QueueOptions) -> ExitCode {
-    let (word, done, chosen) = match &options.command {
-        QueueCommand::Pause(chosen) => ("pause", "paused", chosen),
-        QueueCommand::Resume(chosen) => ("resume", "resumed", chosen),
+    let result = match &options.command {
+        QueueCommand::List {
+            component,
+            filter,
+            json,
+        } => list(component.as_deref(), filter, *json),
+        QueueCommand::Pause(destination) => switch("pause", "paused", destination),
+        QueueCommand::Resume(destination) => switch("resume", "resumed", destination),
+        QueueCommand::Skip { change, records } => apply(
+            "skip",
+            "deleted",
+            change,
+            Some(("records", &records.to_string())),
+        ),
+        QueueCommand::Drop(change) => apply("drop", "deleted", change, None),
+        QueueCommand::Move { change, to } => {
+            apply("move", &format!("moved to {to}"), change, Some(("to", to)))
+        }
+        QueueCommand::Retag { change, to } => apply(
+            "retag",
+            &format!("moved to tenant {to:?}"),
+            change,
+            Some(("to", to)),
+        ),
     };
-    let component = utf8_percent_encode(&chosen.component, NON_ALPHANUMERIC);
-    let path = format!("/api/v0/queues/{word}?component={component}");
-    let answer = match wait(Admin::at(&chosen.node.server).post(&path)) {
-        Ok(answer) => answer,
-        Err(reason) => return fail(reason),
-    };
-    let name = answer[done].as_str().unwrap_or_default();
-    write_out(&format!("{done}: {}\n", plain(name))).map_or_else(fail, |()| ExitCode::SUCCESS)
+    result.map_or_else(fail, |()| ExitCode::SUCCESS)
+}
+
+/// The query string that selects a component, signal and tenant, followed by `more`.
+pub(super) fn query(
+    component: Option<&str>,
+    filter: &QueueFilter,
+    more: &[(&str, &str)],
+) -> String {
+    let selection = [
+        ("component", component),
+        ("signal", filter.signal.map(|signal| signal.as_str())),
+        ("tenant", filter.tenant.as_deref()),
+    ];
+    let selection = selection
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)));
+    let mut query = url::form_urlencoded::Serializer::new(String::new());
+    query.extend_pairs(selection).extend_pairs(more).finish()
+}
+
+/// A JSON value as a table cell that cannot control the terminal.
+pub(super) fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) if text.is_empty() => "-".to_owned(),
+        Value::String(text) => plain(text).replace(['\n', '\t'], " "),
+        other => other.to_string(),
+    }
+}
+
+fn list(component: Option<&str>, filter: &QueueFilter, json: bool) -> Result<(), String> {
+    let path = format!("/api/v0/queues?{}", query(component, filter, &[]));
+    let response = wait(Admin::at(&filter.node.server).get(&path))?;
+    if json {
+        write_out(&format!("{response}\n"))
+    } else {
+        write_out(&queue_table(&response))
+    }
+}
+
+fn switch(route: &str, done: &str, destination: &DestinationOptions) -> Result<(), String> {
+    let mut query = url::form_urlencoded::Serializer::new(String::new());
+    let query = query
+        .append_pair("component", &destination.component)
+        .finish();
+    let path = format!("/api/v0/queues/{route}?{query}");
+    let response = wait(Admin::at(&destination.node.server).post(&path))?;
+    write_out(&format!("{done}: {}\n", cell(&response[done])))
+}
+
+fn apply(
+    route: &str,
+    effect: &str,
+    change: &QueueChange,
+    argument: Option<(&str, &str)>,
+) -> Result<(), String> {
+    let confirm = change.yes.then_some(("confirm", "true"));
+    let more: Vec<_> = argument.into_iter().chain(confirm).collect();
+    let query = query(Some(&change.component), &change.filter, &more);
+    let admin = Admin::at(&change.filter.node.server).without_timeout();
+    let response = wait(admin.post(&format!("/api/v0/queues/{route}?{query}")))?;
+    let items: u64 = queues(&response)
+        .filter_map(|queue| queue["items"].as_u64())
+        .sum();
+    write_out(&queue_table(&response))?;
+    if change.yes {
+        write_out(&format!("items {effect}: {items}\n"))
+    } else {
+        Err(format!(
+            "items that would be {effect}: {items}; nothing has changed, add --yes to proceed"
+        ))
+    }
+}
+
+fn queues(response: &Value) -> impl Iterator<Item = &Value> {
+    response["queues"].as_array().into_iter().flatten()
+}
+
+fn queue_table(response: &Value) -> String {
+    let header = [
+        "DESTINATION",
+        "SIGNAL",
+        "TENANT",
+        "RECORDS",
+        "ITEMS",
+        "BYTES",
+        "OLDEST",
+    ];
+    let row = |queue: &Value| header.map(|column| cell(&queue[column.to_lowercase()]));
+    table(header, queues(response).map(row).collect())
 }

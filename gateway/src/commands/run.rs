@@ -18,7 +18,10 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use super::{cluster::membership, fail, huge_pages, log_settings, sources::Sources};
+use super::{
+    cluster::membership, ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings,
+    sources::Sources,
+};
 use crate::{
     admin,
     app::App,
@@ -32,6 +35,14 @@ use crate::{
 
 /// How long shutdown waits for in-flight admin requests.
 const ADMIN_GRACE: Duration = Duration::from_secs(1);
+
+/// The default drain timeout. With the time that requests in flight get afterwards, it fits the
+/// default grace period of Kubernetes, 30 s.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// By default, the drain waits this long for a destination that delivers nothing, so that an outage
+/// does not slow down every restart by the whole timeout.
+const DRAIN_STALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long shutdown waits for threads that are blocked on disk I/O.
 const THREADS_GRACE: Duration = Duration::from_secs(1);
@@ -105,6 +116,7 @@ async fn gateway(options: RunOptions, sources: Sources, logs: Logs) -> Result<()
         }
     };
     services.open(log);
+    warn_if_ephemeral(&options.storage);
     services.keep_in(options.storage.clone());
     let ended = tokio::select! {
         joined = join(&options, &services) => joined,
@@ -132,7 +144,12 @@ async fn serve(
     let format_hint = sources.format_hint();
     let stability = options.config.stability.into();
     let app = App::new(services, stability, Box::new(move || sources.read()));
-    let app = Arc::new(app.stopping_within(options.shutdown_deadline, options.drain_timeout));
+    let drain = options.drain_timeout.unwrap_or(DRAIN_TIMEOUT);
+    let stall = options
+        .drain_timeout
+        .is_none()
+        .then_some(DRAIN_STALL_TIMEOUT);
+    let app = Arc::new(app.stopping_within(options.shutdown_deadline, drain, stall));
 
     let listener = app
         .services()
@@ -167,7 +184,6 @@ async fn serve(
         () = signals.stop() => {}
     }
 
-    let drain = options.drain_timeout;
     match drain.is_zero() {
         true => tracing::info!("stopping: refusing new data; queued data stays in the WAL"),
         false => {
@@ -192,6 +208,7 @@ async fn serve(
     }
     stop_admin.cancel();
     let _ = tokio::time::timeout(ADMIN_GRACE, admin).await;
+    app.log_remaining_data();
     Ok(())
 }
 

@@ -43,14 +43,21 @@ pub struct PlannedChange {
 
 /// The link to the page of a queue.
 pub(crate) fn link(frame: &Frame, destination: &str, signal: &str, tenant: &str) -> String {
-    let [destination, tenant] = [destination, tenant].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-    frame.link(&format!("/queues/manage?component={destination}&signal={signal}&tenant={tenant}"))
+    let [destination, tenant] =
+        [destination, tenant].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+    frame.link(&format!(
+        "/queues/manage?component={destination}&signal={signal}&tenant={tenant}"
+    ))
 }
 
 impl ManageQueue {
     /// Renders the page.
     pub fn render(&self, frame: &Frame) -> String {
-        let amount = format!("{} ({})", units::items(self.items, &self.signal), units::bytes(self.bytes));
+        let amount = format!(
+            "{} ({})",
+            units::items(self.items, &self.signal),
+            units::bytes(self.bytes)
+        );
         let content = html! {
             h1 { "Queue of " (name(&self.destination)) }
             p.note { "Signal: " (self.signal) @if !self.tenant.is_empty() { ", tenant: " (self.tenant) } }
@@ -66,14 +73,16 @@ impl ManageQueue {
 
     /// The forms only request a plan, so submitting one changes nothing.
     fn forms(&self, frame: &Frame) -> Markup {
-        let form = |operation: &str, title: &str, field: Markup| html! {
-            h2 { (title) }
-            form.actions method="get" action=(frame.link(&format!("/queues/manage/{operation}"))) {
-                input type="hidden" name="component" value=(self.destination);
-                input type="hidden" name="signal" value=(self.signal);
-                input type="hidden" name="tenant" value=(self.tenant);
-                (field)
-                button { "Review" span.hidden { ": " (title) } }
+        let form = |operation: &str, title: &str, field: Markup| {
+            html! {
+                h2 { (title) }
+                form.actions method="get" action=(frame.link(&format!("/queues/manage/{operation}"))) {
+                    input type="hidden" name="component" value=(self.destination);
+                    input type="hidden" name="signal" value=(self.signal);
+                    input type="hidden" name="tenant" value=(self.tenant);
+                    (field)
+                    button { "Review" span.hidden { ": " (title) } }
+                }
             }
         };
         html! {
@@ -93,7 +102,10 @@ impl ManageQueue {
     }
 
     fn confirmation(frame: &Frame, plan: &PlannedChange, amount: &str) -> Markup {
-        let path = format!("/queues/manage/{}?{}&confirm=true", plan.operation, plan.query);
+        let path = format!(
+            "/queues/manage/{}?{}&confirm=true",
+            plan.operation, plan.query
+        );
         html! {
             p {
                 @match (plan.operation.as_str(), &plan.to) {

@@ -9,7 +9,7 @@ use crate::{
     Frame, State,
     chart::tenths,
     frame::{Tab, name, nothing},
-    units,
+    manage_queue, units,
 };
 
 /// All queues, and the dead letters.
@@ -226,7 +226,12 @@ impl Queue {
                         (self.switch(frame))
                     }
                 }
-                td { (self.signal) }
+                td {
+                    (self.signal)
+                    @if self.can_be_paused && self.items > 0 {
+                        br; a href=(manage_queue::link(frame, &self.destination, &self.signal, &self.tenant)) { "Manage" }
+                    }
+                }
                 @if has_tenants { td { (self.tenant) } }
                 td.number title=(units::whole(self.items)) { (units::short(self.items as f64)) }
                 td.number { (units::bytes(self.bytes)) }

@@ -96,7 +96,12 @@ scrape_configs:
 #[test]
 fn unreadable_input_is_critical() {
     for (format, text, line, reason) in [
-        (Format::Promtail, "clients:\n  - url: [\n", 3, "invalid YAML"),
+        (
+            Format::Promtail,
+            "clients:\n  - url: [\n",
+            3,
+            "invalid YAML",
+        ),
         (
             Format::Prometheus,
             "global: 1\nglobal: 2\n",

@@ -13,7 +13,10 @@ use crate::{
 };
 
 /// Shows a queue with the forms that change it.
-pub(super) async fn page(visit: Visit, Query(query): Query<QueueQuery>) -> Result<Response, QueueApiError> {
+pub(super) async fn page(
+    visit: Visit,
+    Query(query): Query<QueueQuery>,
+) -> Result<Response, QueueApiError> {
     let page = forms(&visit, &query)?;
     Ok(visit.answer(page.render(&visit.frame)))
 }
@@ -31,7 +34,11 @@ pub(super) async fn plan(
         Ok(affected) => {
             (page.items, page.bytes) = totals(&affected);
             let (to, query) = (query.to, raw.unwrap_or_default());
-            page.plan = Some(PlannedChange { operation, to, query });
+            page.plan = Some(PlannedChange {
+                operation,
+                to,
+                query,
+            });
         }
         Err(error) => page.error = Some(error.1),
     }
@@ -53,7 +60,8 @@ fn forms(visit: &Visit, query: &QueueQuery) -> Result<ManageQueue, QueueApiError
     let (items, bytes) = totals(&QueueAdmin::new(services).list(&query.selector()?));
     let destination = query.component.clone().unwrap_or_default();
     let running = services.queues().destinations().into_iter();
-    let targets = running.filter(|name| **name != destination && exporter_type(name) == exporter_type(&destination));
+    let targets = running
+        .filter(|name| **name != destination && exporter_type(name) == exporter_type(&destination));
     Ok(ManageQueue {
         targets: targets.map(|name| name.to_string()).collect(),
         signal: query.signal.clone().unwrap_or_default(),
@@ -67,5 +75,7 @@ fn forms(visit: &Visit, query: &QueueQuery) -> Result<ManageQueue, QueueApiError
 
 fn totals(queues: &[QueueContents]) -> (u64, u64) {
     let stats = queues.iter().map(|queue| &queue.stats);
-    stats.fold((0, 0), |(items, bytes), stats| (items + stats.items, bytes + stats.bytes))
+    stats.fold((0, 0), |(items, bytes), stats| {
+        (items + stats.items, bytes + stats.bytes)
+    })
 }

@@ -5,6 +5,7 @@ mod cluster;
 mod component;
 mod cost;
 mod live;
+mod manage_queue;
 mod missing;
 mod overview;
 mod pipeline;
@@ -91,6 +92,11 @@ pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
         .route(&at("/queues"), get(queues::page))
         .route(&at("/queues/replay"), post(queues::replay))
         .route(&at("/queues/remove"), post(queues::remove))
+        .route(&at("/queues/manage"), get(manage_queue::page))
+        .route(
+            &at("/queues/manage/{operation}"),
+            get(manage_queue::plan).post(manage_queue::apply),
+        )
         .route(&at("/queues/pause"), post(queues::pause))
         .route(&at("/queues/resume"), post(queues::resume))
         .route(&at("/live"), get(live::choice))

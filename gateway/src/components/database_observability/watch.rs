@@ -12,7 +12,7 @@ use collectors::observability::{
     CONNECTION_INFO, Identity, Line, Observer, Provider, Teller, Told,
 };
 use common::{
-    outlet::{Attached, Outlet},
+    outlet::{Attached, Outlet, Refused},
     receivers::loki::LogsReceiver,
     sharding::{Clustering, Share},
     time::now,
@@ -210,7 +210,8 @@ impl<O: Observer> Watch<O> {
             let (collector, error) = match told {
                 Told::Lines(lines) => {
                     let lines = database.streams(identity, lines);
-                    outlet.forward(lines, Attached::default()).await;
+                    let forwarded = outlet.forward(lines, Attached::default()).await;
+                    forwarded.unwrap_or_else(Refused::skip);
                     continue;
                 }
                 Told::Looked { collector, error } => (collector, error),

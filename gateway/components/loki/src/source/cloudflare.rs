@@ -48,7 +48,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     super::LogsReceiver,
     labeler::Labeler,
-    outlet::{Attached, Outlet},
+    outlet::{Attached, Outlet, Refused},
     positions::Positions,
     positions_file,
 };
@@ -362,7 +362,8 @@ impl Zone<'_> {
                     notes,
                     ..Attached::default()
                 };
-                self.outlet.forward(loki, attached).await;
+                let forwarded = self.outlet.forward(loki, attached).await;
+                forwarded.unwrap_or_else(Refused::skip);
                 self.entries.inc_by(count);
             }
             if is_last {

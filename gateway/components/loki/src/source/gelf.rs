@@ -37,7 +37,7 @@ use super::{
     super::LogsReceiver,
     Times,
     labeler::Labeler,
-    outlet::{Attached, Drops, Outlet},
+    outlet::{Attached, Drops, Outlet, Refused},
 };
 
 /// Maximum UDP packet size.
@@ -121,7 +121,7 @@ impl graph::Component for Component {
         let Some(socket) = socket.datagrams() else {
             return Err("listener is not a UDP socket".to_owned());
         };
-        let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to);
+        let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to).without_backpressure();
         let (mut reader, mut chunks) = (Reader::new(&self), Chunks::default());
         let mut buffer = vec![0; DATAGRAM_BYTES];
         while !stop.is_cancelled() {
@@ -143,7 +143,8 @@ impl graph::Component for Component {
                     drops,
                     ..Attached::default()
                 };
-                outlet.forward(lines, attached).await;
+                let forwarded = outlet.forward(lines, attached).await;
+                forwarded.unwrap_or_else(Refused::skip);
             }
         }
         Ok(())

@@ -54,7 +54,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     labeler::Labeler,
-    outlet::{Attached, Drops, Outlet},
+    outlet::{Attached, Drops, Outlet, Refused},
     positions::{Position, Positions},
     positions_file,
 };
@@ -362,7 +362,8 @@ impl Reader {
             drops,
             ..Attached::default()
         };
-        self.outlet.forward(loki, attached).await;
+        let forwarded = self.outlet.forward(loki, attached).await;
+        forwarded.unwrap_or_else(Refused::skip);
         self.lines.inc_by(lines);
     }
 

@@ -53,7 +53,7 @@ use super::{
     super::LogsReceiver,
     Times,
     labeler::Labeler,
-    outlet::{Attached, Drops, Outlet},
+    outlet::{Attached, Drops, Outlet, Refused},
     positions::{Position, Positions},
 };
 
@@ -475,7 +475,8 @@ impl Reader for Lines {
             drops,
             ..Attached::default()
         };
-        self.outlet.forward(loki, attached).await;
+        let forwarded = self.outlet.forward(loki, attached).await;
+        forwarded.unwrap_or_else(Refused::skip);
         self.entries.inc_by(lines);
     }
 

@@ -3,7 +3,7 @@
 use engine::batch::{Entry, Labels, Loki, Stream};
 
 use super::{
-    outlet::{Attached, Outlet},
+    outlet::{Attached, Outlet, Refused},
     positions::Position,
 };
 
@@ -85,7 +85,8 @@ impl<const N: usize> Pending<N> {
             entries: entries.collect(),
         };
         let loki = Loki::new(vec![stream]);
-        self.outlet.forward(loki, attached).await;
+        let forwarded = self.outlet.forward(loki, attached).await;
+        forwarded.unwrap_or_else(Refused::skip);
         let taken = self.lines.len();
         self.clear();
         taken

@@ -106,7 +106,7 @@ impl<A: Aggregate> Aggregation<A> {
                 ctx: ctx.clone(),
                 settings: Arc::new(settings),
                 interval,
-                intake: Intake::new(ctx),
+                intake: Intake::new(ctx).transferring(),
                 output,
                 state: ctx.reload_state(),
             }),
@@ -165,6 +165,7 @@ impl<A: Aggregate> Worker<A> {
         let interval = interval.max(Duration::from_millis(1));
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let services = outlet.ctx.services().clone();
         let mut worker = Self {
             shared,
             key,
@@ -186,6 +187,9 @@ impl<A: Aggregate> Worker<A> {
                     if is_immediate || worker.unacked_bytes > bytes_max {
                         worker.forward().await?;
                     }
+                }
+                () = services.shutdown().flush_due(), if !worker.unacked.is_empty() => {
+                    worker.forward().await?;
                 }
             }
         }

@@ -246,6 +246,7 @@ impl Worker {
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
         let mut ticks = interval_at(Instant::now() + shared.interval, shared.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let services = outlet.ctx.services().clone();
         let mut worker = Self {
             shared,
             queue,
@@ -261,6 +262,9 @@ impl Worker {
                 entry = reader.next() => {
                     let entry = entry.map_err(|error| error.to_string())?;
                     worker.take(&key, &entry)?;
+                }
+                () = services.shutdown().flush_due(), if !worker.records.is_empty() => {
+                    worker.forward(&stop).await;
                 }
             }
         }

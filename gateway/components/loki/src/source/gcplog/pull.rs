@@ -135,7 +135,14 @@ pub(super) async fn run(
             drops,
             ..Attached::default()
         };
-        outlet.forward(Loki::gather(converted), attached).await;
+        if outlet
+            .forward(Loki::gather(converted), attached)
+            .await
+            .is_err()
+        {
+            // Without an acknowledgement, Pub/Sub redelivers them or applies its dead-letter policy.
+            continue;
+        }
         entries.inc_by(messages.len() as u64);
         let ids = messages.iter().map(|received| &received.ack_id);
         let body = json!({ "ackIds": ids.collect::<Vec<_>>() });

@@ -17,7 +17,11 @@ use kube::{
 use tokio::time::{sleep, timeout};
 
 use super::{
-    super::{outlet::Attached, positions::Position, readers::Reader},
+    super::{
+        outlet::{Attached, Refused},
+        positions::Position,
+        readers::Reader,
+    },
     Events, line,
 };
 
@@ -197,7 +201,8 @@ impl Watch {
                     notes: end.map_or_else(Vec::new, |end| self.position.to(end)),
                     ..Attached::default()
                 };
-                self.events.outlet.forward(loki, attached).await;
+                let forwarded = self.events.outlet.forward(loki, attached).await;
+                forwarded.unwrap_or_else(Refused::skip);
             }
         }
         if let Some([time, _]) = end {

@@ -201,6 +201,7 @@ impl Worker {
         let stop = self.stop.clone();
         let ctx = &self.common.ctx;
         let mut questions = ctx.services().trail().decider(ctx.id());
+        let services = ctx.services().clone();
         let mut overflow = self.common.overflow.subscribe();
         loop {
             let ended = tokio::select! {
@@ -218,6 +219,10 @@ impl Worker {
                         self.common.overflow.send_replace(());
                     }
                     Ok(())
+                }
+                () = services.shutdown().flush_due(), if self.traces.len() > 0 => {
+                    self.traces.expedite(self.traces.len());
+                    self.round().await
                 }
             };
             if ended.is_err() {

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 use common::{
     clock,
     files::{Lines, Places, numbers},
-    outlet::{Attached, Outlet},
+    outlet::{Attached, Outlet, Refused},
     positions::Position,
 };
 use stanza::{Entry, Map, Piece, Splitter, State, Value};
@@ -208,7 +208,8 @@ impl Records {
             drops: self.state.take_dropped(),
             ..Attached::default()
         };
-        self.outlet.forward(payload(entries), attached).await;
+        let forwarded = self.outlet.forward(payload(entries), attached).await;
+        forwarded.unwrap_or_else(Refused::skip);
     }
 
     fn is_quiet(&self) -> bool {
