@@ -165,7 +165,7 @@ impl<A: Aggregate> Worker<A> {
         let interval = interval.max(Duration::from_millis(1));
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let services = outlet.ctx.services().clone();
+        let services = shared.ctx.services().clone();
         let mut worker = Self {
             shared,
             key,

@@ -246,7 +246,7 @@ impl Worker {
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
         let mut ticks = interval_at(Instant::now() + shared.interval, shared.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let services = outlet.ctx.services().clone();
+        let services = shared.ctx.services().clone();
         let mut worker = Self {
             shared,
             queue,
