@@ -1,4 +1,5 @@
-//! Receivers that are one HTTP server: what is left for them to say is what they do with a request.
+//! The component shared by receivers that consist of one HTTP server. They only supply the request
+//! handler.
 
 use std::sync::Arc;
 
@@ -10,53 +11,53 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::Output,
-    http::{HttpIngest, Room, service},
+    http::{HttpIngest, RouteHandler, service},
     settings::HttpSettings,
 };
 
-/// The arguments of such a receiver.
+/// The arguments of a receiver that consists of one HTTP server.
 pub(super) trait HttpReceiver:
     syntax::Arguments + Clone + PartialEq + Send + Sync + 'static
 {
     /// `host:port` to listen on.
     fn endpoint(&self) -> &str;
 
-    /// How it serves.
+    /// The server settings.
     fn settings(&self) -> &HttpSettings;
 
-    /// Where goes what it takes.
+    /// Where to send the data.
     fn output(&self) -> Output;
 
-    /// What answers the requests that come through `door`.
-    fn room(self, door: HttpIngest) -> impl Room;
+    /// Creates the request handler.
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler;
 }
 
-/// What is wrong with the address, for the check of all arguments.
+/// Validates the listen address.
 pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), (&'static str, String)> {
     let address = Address::new("tcp", arguments.endpoint()).map(drop);
     address.map_err(|error| ("endpoint", error))
 }
 
-/// It exports nothing.
+/// The component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The server.
+/// Runs the HTTP server of a receiver.
 #[derive(Debug)]
-pub struct Served<A> {
+pub struct HttpComponent<A> {
     arguments: A,
     ctx: ComponentContext,
 }
 
-impl<A: HttpReceiver> graph::Component for Served<A> {
+impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     type Arguments = A;
     type Exports = Exports;
 
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
         let component = Self { arguments, ctx };
-        // Certificates and handlers are tried here, so that a bad one changes nothing.
+        // Check certificates and auth handlers now, so that an invalid one fails the reload.
         component.arguments.settings().server()?;
-        door(&component.arguments, &component.ctx)?;
+        ingest(&component.arguments, &component.ctx)?;
         Ok(component)
     }
 
@@ -68,8 +69,8 @@ impl<A: HttpReceiver> graph::Component for Served<A> {
         let listeners = self.ctx.services().listeners();
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;
-        let door = door(arguments, &self.ctx)?;
-        let service = service(arguments.clone().room(door));
+        let ingest = ingest(arguments, &self.ctx)?;
+        let service = service(arguments.clone().handler(ingest));
         let address = Address::new("tcp", arguments.endpoint())?;
         let listener = listeners.open(&address).await?;
         server.serve(listener, service, stop).await;
@@ -77,6 +78,6 @@ impl<A: HttpReceiver> graph::Component for Served<A> {
     }
 }
 
-fn door(arguments: &impl HttpReceiver, ctx: &ComponentContext) -> Result<HttpIngest, String> {
+fn ingest(arguments: &impl HttpReceiver, ctx: &ComponentContext) -> Result<HttpIngest, String> {
     HttpIngest::of(arguments.settings(), ctx, &arguments.output())
 }
