@@ -205,12 +205,14 @@ impl Consul {
         }
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
-        self.account(path, self.web.json(path).await)
+    /// Go encodes an empty list or map as `null`, such as the WAN members of a client agent.
+    async fn ask<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
+        let response = self.web.json::<Option<T>>(path).await;
+        self.account(path, response.map(Option::unwrap_or_default))
     }
 
     /// The same for what servers answer, and not the agent itself.
-    async fn query<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
+    async fn query<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
         self.ask(&self.with_consistency(path)).await
     }
 
@@ -487,5 +489,22 @@ mod tests {
             assert!(text.contains(&format!("\nconsul_{line}\n")), "{text}");
         }
         assert!(!text.contains("consul_raft_peers"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn null_is_an_empty_list() {
+        let text = shown(&[
+            ("/v1/status/peers", 200, "null"),
+            ("/v1/status/leader", 200, r#""10.0.0.1:8300""#),
+            ("/v1/catalog/nodes?stale", 200, "null"),
+            ("/v1/agent/members", 200, MEMBERS),
+            ("/v1/agent/members?wan=1", 200, "null"),
+            ("/v1/catalog/services?stale", 200, r#"{"web": null}"#),
+            ("/v1/health/service/web?stale", 200, "null"),
+            ("/v1/health/state/any?stale", 200, "null"),
+            ("/v1/kv/limits?recurse&stale", 200, "null"),
+        ])
+        .await;
+        assert!(text.contains("\nconsul_up 1\n"), "{text}");
     }
 }

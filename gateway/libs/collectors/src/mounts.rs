@@ -15,7 +15,10 @@ use std::{
     time::Duration,
 };
 
-use rustix::fs::{StatVfs, statvfs};
+use rustix::{
+    fs::{StatVfs, statvfs},
+    io::Errno,
+};
 use tokio::time::Instant;
 
 use crate::files::Paths;
@@ -72,10 +75,7 @@ impl Mounts {
                 let answer = statvfs(folder);
                 calls.asked(|asked| asked.remove(&point));
                 // Nobody waits any longer if this was the one that took too long.
-                if sender
-                    .send(answer.map_err(|error| error.to_string()))
-                    .is_err()
-                {
+                if sender.send(answer.map_err(go_error_text)).is_err() {
                     return;
                 }
             }
@@ -94,6 +94,14 @@ impl Mounts {
                 .is_some_and(|since| since.elapsed() >= timeout)
         })
     }
+}
+
+/// Formats an error number as Go does, because dashboards filter on the `device_error` label.
+fn go_error_text(errno: Errno) -> String {
+    let text = errno.to_string();
+    let text = text.split(" (os error").next().unwrap_or_default();
+    let (first, rest) = text.split_at_checked(1).unwrap_or_default();
+    first.to_lowercase() + rest
 }
 
 /// A line of `/proc/1/mountinfo`.
@@ -199,5 +207,11 @@ mod tests {
         let mount = super::mount(line, &Paths::default()).unwrap();
         assert_eq!(mount.folder.as_os_str().as_bytes(), b"/a\xff\\b");
         assert_eq!(mount.point, "/a\u{fffd}\\b");
+    }
+
+    #[test]
+    fn device_errors_use_go_wording() {
+        assert_eq!(go_error_text(Errno::NOENT), "no such file or directory");
+        assert_eq!(go_error_text(Errno::ACCESS), "permission denied");
     }
 }

@@ -34,8 +34,17 @@ impl Pattern {
         &self.0
     }
 
+    /// As in Go, each byte that is not valid UTF-8 counts as one U+FFFD, so `.` matches it.
     pub(super) fn is_match(&self, text: &[u8]) -> bool {
-        self.0.is_match(text)
+        if str::from_utf8(text).is_ok() {
+            return self.0.is_match(text);
+        }
+        let mut repaired = String::with_capacity(text.len());
+        for chunk in text.utf8_chunks() {
+            repaired.push_str(chunk.valid());
+            repaired.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+        }
+        self.0.is_match(repaired.as_bytes())
     }
 }
 

@@ -36,6 +36,7 @@ use super::{
     report::{Report, Step},
     settings::secret,
 };
+use crate::x509;
 
 /// The authorities that the system trusts, read once, as the original does.
 static OF_SYSTEM: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
@@ -136,8 +137,9 @@ impl TlsSettings {
             let key = read(self.key.expose(), &self.key_file)?;
             let key = PrivateKeyDer::from_pem_slice(&key)
                 .map_err(|error| format!("cannot read the client's key: {error}"))?;
-            let config = builder.with_client_auth_cert(chain, key);
-            config.map_err(|error| format!("cannot use the client's certificate: {error}"))?
+            let identity = x509::client_identity(chain, key, &PROVIDER)
+                .map_err(|error| format!("invalid client certificate or key: {error}"))?;
+            builder.with_client_cert_resolver(identity)
         };
         config.alpn_protocols = protocols.iter().map(|name| (*name).into()).collect();
         Ok(config)
@@ -282,6 +284,22 @@ impl Watcher {
                 now if now > until => Err(CertificateError::Expired.into()),
                 _ => Ok(vec![until]),
             };
+        }
+        if x509::is_rejected_by_webpki(certificate) {
+            let roots = &self.authorities.certificates;
+            let root = x509::verify_issued_by_root(certificate, roots, &self.provider, now)?;
+            let named = verify_server_name(&ParsedCertificate::try_from(certificate)?, name);
+            allow_short_wildcard(named, certificate, name)?;
+            let validities = [
+                certificate::validity(certificate),
+                certificate::validity(root),
+            ];
+            let expiry = validities
+                .into_iter()
+                .flatten()
+                .map(|(_, until)| until)
+                .min();
+            return Ok(expiry.into_iter().collect());
         }
         let verifier = WebPkiServerVerifier::builder_with_provider(
             self.authorities.store.clone(),

@@ -82,7 +82,11 @@ impl Connection {
             let stream = login.dialer.dial(&format!("{host}:{port}"), LIMIT).await?;
             let (stream, answer) = greet(login, host, stream).await?;
             match answer.elsewhere {
-                Some(elsewhere) => place = elsewhere,
+                // A redirect can name `host\instance`; the port already identifies the instance.
+                Some((server, port)) => {
+                    let host = server.split('\\').next().unwrap_or_default();
+                    place = (host.to_owned(), port);
+                }
                 None => {
                     let lifetime = Some(login.lifetime).filter(|time| !time.is_zero());
                     let end = lifetime.map(|lifetime| Instant::now() + lifetime);

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_postgres::{CancelToken, Client, Error, SimpleQueryMessage, types::Type};
+use tokio_postgres::{
+    CancelToken, Client, Error, SimpleQueryMessage, config::SslMode, error::SqlState, types::Type,
+};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{source::Source, tls};
@@ -59,12 +61,18 @@ impl sql::Connection for Connection {
 impl Connection {
     async fn log_in(source: &Source) -> Result<Self, String> {
         let source = source.completed();
-        let config = source.config(&|path| std::fs::read_to_string(path).ok())?;
+        let mut config = source.config(&|path| std::fs::read_to_string(path).ok())?;
         let tls = tls::connector(&source.tls())?;
-        let (client, connection) = config
-            .connect(tls.clone())
-            .await
-            .map_err(|error| said(&error))?;
+        let (client, connection) = match config.connect(tls.clone()).await {
+            Err(first)
+                if config.get_ssl_mode() == SslMode::Prefer && may_be_tls_failure(&first) =>
+            {
+                let plain = config.ssl_mode(SslMode::Disable).connect(tls.clone()).await;
+                plain
+                    .map_err(|second| format!("{}; without TLS: {}", said(&first), said(&second)))?
+            }
+            result => result.map_err(|error| said(&error))?,
+        };
         // It ends when the client is dropped; errors are seen by the queries.
         tokio::spawn(connection);
         let mut new = Self {
@@ -145,6 +153,13 @@ impl Drop for Running {
     }
 }
 
+/// Whether the TLS handshake failed or `pg_hba.conf` rejected the connection. In both cases libpq retries without TLS if `sslmode` allows it.
+fn may_be_tls_failure(error: &Error) -> bool {
+    // The driver exposes the kind of an error only in its message.
+    error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
+        || error.to_string().contains("TLS handshake")
+}
+
 /// An error with its cause, which the driver keeps to itself.
 fn said(error: &Error) -> String {
     if let Some(error) = error.as_db_error() {
@@ -194,7 +209,84 @@ fn plain(text: String, kind: &Type) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use rustls::{
+        ServerConfig, SupportedProtocolVersion,
+        crypto::aws_lc_rs::default_provider,
+        version::{TLS12, TLS13},
+    };
+    use tokio::{
+        io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+        net::TcpListener,
+    };
+    use tokio_rustls::TlsAcceptor;
+
     use super::*;
+    use crate::x509;
+
+    /// Reads the rest of a startup message and responds with a fatal error.
+    async fn reject(mut stream: impl AsyncRead + AsyncWrite + Unpin, length: u32, error: &str) {
+        stream
+            .read_exact(&mut vec![0; length as usize - 4])
+            .await
+            .unwrap();
+        let fields = format!("SFATAL\0C28000\0M{error}\0\0");
+        let length = u32::try_from(fields.len() + 4).unwrap().to_be_bytes();
+        stream
+            .write_all(&[&b"E"[..], &length, fields.as_bytes()].concat())
+            .await
+            .unwrap();
+        stream.flush().await.unwrap();
+    }
+
+    /// Logs in to a server with a version 1 certificate that rejects every client, and returns the error.
+    async fn login_error(mode: &str, version: &'static SupportedProtocolVersion) -> String {
+        let (_, certificate, key) = x509::testing::version_1();
+        let identity = x509::client_identity(vec![certificate], key, &default_provider()).unwrap();
+        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_protocol_versions(&[version])
+            .unwrap()
+            .with_no_client_auth()
+            .with_cert_resolver(identity);
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let length = stream.read_u32().await.unwrap();
+                // Only the request for TLS is this short.
+                if length > 8 {
+                    reject(stream, length, "plain").await;
+                    continue;
+                }
+                stream.read_u32().await.unwrap();
+                stream.write_all(b"S").await.unwrap();
+                let mut stream = acceptor.accept(stream).await.unwrap();
+                let length = stream.read_u32().await.unwrap();
+                reject(stream, length, "encrypted").await;
+            }
+        });
+        let source = Source::parse(&format!("postgres://u:p@{address}/db?sslmode={mode}")).unwrap();
+        Connection::log_in(&source).await.err().unwrap()
+    }
+
+    #[tokio::test]
+    async fn require_accepts_version_1_certificate_and_never_falls_back() {
+        for version in [&TLS12, &TLS13] {
+            assert_eq!(login_error("require", version).await, "encrypted");
+        }
+    }
+
+    #[tokio::test]
+    async fn prefer_and_allow_fall_back_to_plain_text() {
+        for mode in ["prefer", "allow"] {
+            assert_eq!(
+                login_error(mode, &TLS13).await,
+                "encrypted; without TLS: plain"
+            );
+        }
+    }
 
     #[test]
     fn a_server_says_its_version() {

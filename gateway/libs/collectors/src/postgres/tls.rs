@@ -3,19 +3,21 @@
 use std::{path::PathBuf, sync::Arc};
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, PeerMisbehaved, RootCertStore,
+    SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
+    crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature_with_raw_key},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::source::Tls;
+use crate::x509;
 
 /// Makes the client's side. Reads files.
 pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
@@ -27,13 +29,14 @@ pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
         .with_custom_certificate_verifier(Arc::new(Verifier {
             trusted: trusted(tls, &provider)?,
             checks_name: tls.mode == "verify-full",
-            provider,
+            provider: provider.clone(),
         }));
     let config = match identity(tls)? {
         None => builder.with_no_client_auth(),
-        Some((certificates, key)) => builder
-            .with_client_auth_cert(certificates, key)
-            .map_err(|error| format!("sslcert and sslkey do not fit: {error}"))?,
+        Some((certificates, key)) => builder.with_client_cert_resolver(
+            x509::client_identity(certificates, key, &provider)
+                .map_err(|error| format!("sslcert and sslkey are not a valid key pair: {error}"))?,
+        ),
     };
     Ok(MakeRustlsConnect::new(config))
 }
@@ -138,6 +141,13 @@ impl ServerCertVerifier for Verifier {
             }
             return Ok(ServerCertVerified::assertion());
         }
+        if x509::is_rejected_by_webpki(certificate) {
+            x509::verify_issued_by_root(certificate, &trusted.named, &self.provider, now)?;
+            if self.checks_name {
+                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+            }
+            return Ok(ServerCertVerified::assertion());
+        }
         let result = trusted
             .webpki
             .verify_server_cert(certificate, others, name, ocsp, now);
@@ -156,8 +166,17 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
+        // Checked even if the certificate is not, because SCRAM channel binding depends on it.
+        let mut schemes = self
+            .provider
+            .signature_verification_algorithms
+            .mapping
+            .iter();
+        let (_, algorithms) = schemes
+            .find(|(scheme, _)| *scheme == signed.scheme)
+            .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        x509::verify_signature(certificate, algorithms, message, signed.signature())?;
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
@@ -167,7 +186,8 @@ impl ServerCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
+        let key = x509::public_key(certificate)?;
+        verify_tls13_signature_with_raw_key(message, &key, signed, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

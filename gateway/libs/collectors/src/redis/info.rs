@@ -151,9 +151,12 @@ impl Info {
         }
     }
 
-    /// Writes the fields of `CLUSTER INFO`.
-    pub(super) fn write_plain(&self, metrics: &mut Metrics) {
-        for (_, name, value) in self.fields() {
+    /// Writes the fields of `CLUSTER INFO`, except those in `written`: Valkey 9.1 repeats them in `INFO`.
+    pub(super) fn write_plain(&self, written: &Self, metrics: &mut Metrics) {
+        for (_, name, value) in self
+            .fields()
+            .filter(|(_, name, _)| written.get(name).is_empty())
+        {
             field(name, value, false, metrics);
         }
     }

@@ -252,7 +252,7 @@ impl Redis {
             None => None,
         };
         let databases = if info.get("cluster_enabled") == "1" {
-            self.part("cluster", server::cluster(client, metrics).await)?;
+            self.part("cluster", server::cluster(client, info, metrics).await)?;
             1
         } else {
             databases.unwrap_or(DATABASES)

@@ -123,9 +123,13 @@ pub(super) async fn latencies(
 }
 
 /// The state of the cluster that the server is in.
-pub(super) async fn cluster(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
+pub(super) async fn cluster(
+    client: &mut Client,
+    info: &Info,
+    metrics: &mut Metrics<'_>,
+) -> Result<(), Error> {
     let state = client.ask(&[b"CLUSTER", b"INFO"]).await?;
-    Info::new(state.text().unwrap_or_default()).write_plain(metrics);
+    Info::new(state.text().unwrap_or_default()).write_plain(info, metrics);
     Ok(())
 }
 

@@ -352,3 +352,20 @@ async fn keys_of_a_cluster_are_asked_for_where_they_are() {
         ],
     );
 }
+
+#[test]
+fn cluster_fields_repeated_in_info_are_exposed_once() {
+    let info = info::Info::new("# Cluster Info\r\ncluster_state:ok\r\n".to_owned());
+    let cluster = info::Info::new("cluster_state:ok\r\ncluster_known_nodes:3\r\n".to_owned());
+    let mut exposition = Exposition::new();
+    let mut metrics = Metrics::new(&mut exposition, "redis");
+    info.write(0, false, &mut metrics);
+    cluster.write_plain(&info, &mut metrics);
+    let text = exposition.finish();
+    for line in [
+        "\nredis_cluster_state 1\n",
+        "\nredis_cluster_known_nodes 3\n",
+    ] {
+        assert_eq!(text.matches(line).count(), 1, "{text}");
+    }
+}

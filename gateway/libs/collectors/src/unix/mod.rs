@@ -110,6 +110,8 @@ pub struct Options {
     pub netclass_ignore_invalid_speed: bool,
     /// Devices of `netdev`.
     pub netdev: Filter,
+    /// Whether `netdev` exposes IP addresses.
+    pub netdev_address_info: bool,
     /// Fields of `netstat`.
     pub netstat_fields: Filter,
     /// The server and the limits of `ntp`.

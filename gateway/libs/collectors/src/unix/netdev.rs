@@ -1,5 +1,9 @@
 //! Network devices: what went through them, and how they are set.
 
+use std::net::IpAddr;
+
+use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
+
 use super::{Fault, Unix};
 use crate::{
     files::{Folder, number},
@@ -48,7 +52,56 @@ pub(super) fn netdev(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             show("receive_nohandler", value);
         }
     }
+    if unix.options.netdev_address_info {
+        write_addresses(page)?;
+    }
     Ok(())
+}
+
+/// As in node_exporter, the device filter does not apply to addresses.
+fn write_addresses(page: &mut Page) -> Result<(), Fault> {
+    let ip = |address: Option<SockaddrStorage>| {
+        let address = address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
+    };
+    for interface in getifaddrs().map_err(|error| Fault::at("getifaddrs", &error))? {
+        let (Some(address), Some(netmask)) = (ip(interface.address), ip(interface.netmask)) else {
+            continue;
+        };
+        let prefix_length = match netmask {
+            IpAddr::V4(mask) => mask.to_bits().count_ones(),
+            IpAddr::V6(mask) => mask.to_bits().count_ones(),
+        };
+        // An alias such as `eth0:1` belongs to the device `eth0`.
+        let device = interface
+            .interface_name
+            .split(':')
+            .next()
+            .unwrap_or_default();
+        page.info(
+            "node_network_address_info",
+            "IP address assigned to a network device.",
+            &[
+                ("device", device),
+                ("address", &address.to_string()),
+                ("netmask", &prefix_length.to_string()),
+                ("scope", scope(address)),
+            ],
+        );
+    }
+    Ok(())
+}
+
+/// node_exporter reports loopback addresses as link-local.
+fn scope(address: IpAddr) -> &'static str {
+    match address {
+        _ if address.is_loopback() => "link-local",
+        IpAddr::V4(v4) if v4.is_link_local() => "link-local",
+        IpAddr::V6(v6) if v6.is_unicast_link_local() => "link-local",
+        _ if address.is_multicast() || address.is_unspecified() => "",
+        _ => "global",
+    }
 }
 
 /// Files of a device, and what they are called.
@@ -125,4 +178,37 @@ pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::unix::{Options, testing::collected};
+
+    #[test]
+    fn address_info_is_opt_in() {
+        let loopback = r#"node_network_address_info{device="lo",address="127.0.0.1",netmask="8",scope="link-local"} 1"#;
+        for netdev_address_info in [false, true] {
+            let text = collected(
+                netdev,
+                Options {
+                    netdev_address_info,
+                    ..Options::default()
+                },
+            );
+            assert_eq!(text.contains(loopback), netdev_address_info, "{text}");
+        }
+    }
+
+    #[test]
+    fn address_scopes() {
+        for (address, expected) in [
+            ("10.0.0.1", "global"),
+            ("fd00::2", "global"),
+            ("169.254.0.1", "link-local"),
+            ("fe80::1", "link-local"),
+        ] {
+            assert_eq!(scope(address.parse().unwrap()), expected, "{address}");
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Metrics that others have written into files, `*.prom`: of backups, of jobs, of whatever has no server.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap, HashSet},
     fs,
     path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
@@ -13,10 +13,11 @@ use protos::prometheus::{
 };
 
 use super::{Fault, Unix};
-use crate::page::Page;
+use crate::{glob, page::Page};
 
 pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let mut faults = Vec::new();
+    let mut written = HashSet::new();
     for folder in folders(&unix.options.textfile_directories) {
         let files = match files(&folder) {
             Ok(files) => files,
@@ -27,7 +28,7 @@ pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         };
         for file in files {
             let name = file.to_string_lossy();
-            match show(page, &file) {
+            match show(page, &file, &mut written) {
                 Ok(changed) => {
                     let changed = changed.duration_since(UNIX_EPOCH).unwrap_or_default();
                     let help = "When a file was written, in seconds since 1970.";
@@ -58,36 +59,17 @@ pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The folders that a list of paths names, whose last part may have stars.
-fn folders(patterns: &[String]) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+/// Expands glob patterns. A pattern without matches is kept as a literal path, so that reading it reports an error.
+fn folders(patterns: &[String]) -> BTreeSet<PathBuf> {
+    let mut directories = BTreeSet::new();
     for pattern in patterns.iter().filter(|pattern| !pattern.is_empty()) {
-        let path = Path::new(pattern);
-        let (parent, name) = (
-            path.parent(),
-            path.file_name().unwrap_or_default().to_string_lossy(),
-        );
-        let matching = name.split_once('*').map(|(before, after)| {
-            let entries = parent.and_then(|parent| fs::read_dir(parent).ok());
-            let entries = entries.into_iter().flatten().flatten();
-            let is = |entry: &fs::DirEntry| {
-                let name = entry.file_name().to_string_lossy().into_owned();
-                name.len() >= before.len() + after.len()
-                    && name.starts_with(before)
-                    && name.ends_with(after)
-            };
-            entries
-                .filter(is)
-                .map(|entry| entry.path())
-                .collect::<Vec<_>>()
-        });
-        match matching {
-            Some(folders) if !folders.is_empty() => found.extend(folders),
-            _ => found.push(path.to_owned()),
+        let matches = glob::expand(pattern);
+        if matches.is_empty() {
+            directories.insert(pattern.into());
         }
+        directories.extend(matches);
     }
-    found.sort();
-    found
+    directories
 }
 
 fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
@@ -103,7 +85,11 @@ fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
 }
 
 /// Shows a file, all of it or nothing, and says when it was written.
-fn show(page: &mut Page, file: &Path) -> Result<SystemTime, String> {
+fn show(
+    page: &mut Page,
+    file: &Path,
+    written: &mut HashSet<Vec<u8>>,
+) -> Result<SystemTime, String> {
     let text = fs::read(file).map_err(|error| error.to_string())?;
     let changed = fs::metadata(file).and_then(|about| about.modified());
     let changed = changed.map_err(|error| error.to_string())?;
@@ -137,6 +123,11 @@ fn show(page: &mut Page, file: &Path) -> Result<SystemTime, String> {
             Entry::Unit { .. } | Entry::Histogram(_) => {}
         }
     }
+    // The first occurrence of a series wins, as in node_exporter.
+    samples.retain_mut(|(labels, _)| {
+        let mut key = Vec::new();
+        labels.encode(&mut key).is_err() || written.insert(key)
+    });
     for (labels, value) in samples {
         let name = labels.get(NAME);
         let base = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| {
@@ -156,4 +147,36 @@ fn show(page: &mut Page, file: &Path) -> Result<SystemTime, String> {
         page.part(family, &name[family.len()..], &help, kind, &others, value);
     }
     Ok(changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::unix::{
+        Options,
+        testing::{assert_lines, collected, tree},
+    };
+
+    #[test]
+    fn reads_all_matching_directories_and_drops_duplicate_series() {
+        let root = tree(&[
+            ("app1/metrics/a.prom", "first 1\nboth{a=\"1\",b=\"2\"} 1\n"),
+            ("app2/metrics/a.prom", "second 2\nboth{b=\"2\",a=\"1\"} 2\n"),
+        ]);
+        let options = Options {
+            textfile_directories: vec![format!("{}/app[0-9]/metrics", root.path().display())],
+            ..Options::default()
+        };
+        let text = collected(textfile, options);
+        assert_lines(
+            &text,
+            &[
+                "first 1",
+                "second 2",
+                r#"both{a="1",b="2"} 1"#,
+                "node_textfile_scrape_error 0",
+            ],
+        );
+        assert_eq!(text.matches("\nboth{").count(), 1, "{text}");
+    }
 }

@@ -313,3 +313,19 @@ async fn a_socks_proxy_leads_to_the_server() {
     let found = probe(&settings, &format!("127.0.0.1:{port}")).await;
     found.fails_with("");
 }
+
+#[tokio::test]
+async fn accepts_malformed_headers_and_latin_1_like_go() {
+    let port = serve(|mut stream| async move {
+        head(&mut stream).await;
+        let headers =
+            "X-Folded: a\r\n b\r\nX-Space : c\r\n".to_owned() + &"X-Many: d\r\n".repeat(150);
+        let response = answer("200 OK", &headers, b"caf\xe9 ok");
+        stream.write_all(&response).await.unwrap();
+    })
+    .await;
+    let module = "{prober: http, http: {fail_if_body_not_matches_regexp: ['^caf. ok$']}}";
+    probe(module, &format!("127.0.0.1:{port}"))
+        .await
+        .fails_with("");
+}

@@ -53,8 +53,13 @@ impl Authority {
 
     /// What a server needs whose certificate ends in that year.
     fn server(&self, year: i32, protocol: &str) -> TlsAcceptor {
+        self.server_with(IsCa::NoCa, year, protocol)
+    }
+
+    fn server_with(&self, is_ca: IsCa, year: i32, protocol: &str) -> TlsAcceptor {
         let names = ["localhost", "*.lan", "127.0.0.1"].map(str::to_owned);
         let mut params = CertificateParams::new(names).unwrap();
+        params.is_ca = is_ca;
         params.not_before = date_time_ymd(2019, 1, 1);
         params.not_after = date_time_ymd(year, 1, 1);
         let subject = &mut params.distinguished_name;
@@ -317,5 +322,22 @@ async fn a_grpc_server_says_how_it_is() {
                 found.has(&[(&*series, f64::from(u8::from(health == expected)))]);
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn server_certificate_marked_as_ca_is_verified() {
+    let authority = Authority::new();
+    let is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let port = serve_secure(
+        authority.server_with(is_ca, SERVER.0, "http/1.1"),
+        say_hello,
+    )
+    .await;
+    for (trusted, error) in [(&authority, ""), (&Authority::new(), "UnknownIssuer")] {
+        let module = format!("{{prober: http, http: {{ {} }} }}", trusted.trusted());
+        probe(&module, &format!("https://localhost:{port}"))
+            .await
+            .fails_with(error);
     }
 }

@@ -62,6 +62,9 @@ pub(super) struct Connection {
     _driver: JoinSet<()>,
 }
 
+/// hyper's default is 100. Go limits only the total size of the headers.
+const MAX_RESPONSE_HEADERS: usize = 4096;
+
 enum Sender {
     Http1(http1::SendRequest<Full<Bytes>>),
     Http2(http2::SendRequest<Full<Bytes>>),
@@ -257,7 +260,12 @@ async fn speak(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), 
         Sender::Http2(sender)
     } else {
         let mut builder = http1::Builder::new();
-        builder.title_case_headers(true);
+        // Accept the malformed response headers that Go's client accepts.
+        builder
+            .title_case_headers(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .max_headers(MAX_RESPONSE_HEADERS);
         let speaking = builder.handshake(stream).await;
         let (sender, connection) = speaking.map_err(failed)?;
         driver.spawn(async { drop(connection.await) });
