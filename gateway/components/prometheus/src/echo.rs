@@ -1,4 +1,4 @@
-//! Writes the samples that arrive to standard output, for a person to read.
+//! Prints received samples to standard output, for debugging.
 //!
 //! ```alloy
 //! prometheus.echo "default" { }
@@ -15,26 +15,26 @@ use protos::prometheus::{Labels, NAME, SeriesView, series};
 
 use super::{MetricsReceiver, ReceiverExports};
 
-/// How samples are written.
+/// Arguments of `prometheus.echo`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// `text` or `openmetrics`.
+    /// Output format: `text` or `openmetrics`.
     #[attr(default = Format::Text)]
     format: Format,
 }
 
-/// A form of text.
+/// Output format.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Prometheus's, with times in milliseconds.
+    /// The Prometheus text format, with timestamps in milliseconds.
     #[keyword("text")]
     Text,
-    /// OpenMetrics, with times in seconds, and exemplars.
+    /// OpenMetrics, with timestamps in seconds and exemplars.
     #[keyword("openmetrics")]
     OpenMetrics,
 }
 
-/// A writer of what arrives.
+/// The `prometheus.echo` component.
 #[derive(Debug)]
 pub struct Component {
     format: Format,
@@ -70,8 +70,8 @@ impl Consumer for Component {
 }
 
 impl Component {
-    /// Shows a batch, and counts what became of it. What cannot be shown is not tried again: what is
-    /// sent elsewhere at the same time must not wait for a console.
+    /// Prints a batch and records the outcome in the ledger. A failed write is not retried, so that
+    /// a broken console does not hold up other destinations.
     async fn show(&self, batch: Batch) -> Result<Staged, Refusal> {
         let requested = batch.payload.prometheus()?;
         let (body, items, format) = (requested.body().clone(), requested.items(), self.format);
@@ -98,10 +98,10 @@ impl Component {
     }
 }
 
-/// Samples of one batch that are shown to people who watch.
+/// Maximum number of series per batch in live debugging output.
 const DESCRIBED_SERIES_MAX: usize = 1000;
 
-/// The first samples of a request, for people who watch what flows.
+/// Formats the first series of a request for live debugging.
 pub(super) fn describe(body: &[u8]) -> String {
     let mut text = String::new();
     let mut all = series(body);
@@ -111,12 +111,13 @@ pub(super) fn describe(body: &[u8]) -> String {
     match all.count() {
         0 => {}
         // Writing to a String cannot fail.
-        hidden => drop(writeln!(text, "and {hidden} series more")),
+        hidden => drop(writeln!(text, "and {hidden} more series")),
     }
     text
 }
 
-/// The samples of a request: each as it is written without its time, and its time in milliseconds since 1970.
+/// Returns each sample of a request as a text line without timestamp, and its Unix timestamp in
+/// milliseconds.
 pub fn samples(body: &[u8]) -> Vec<(String, i64)> {
     let mut all = Vec::new();
     for series in series(body) {
@@ -137,7 +138,7 @@ pub fn samples(body: &[u8]) -> Vec<(String, i64)> {
     all
 }
 
-/// The samples of a request, one a line.
+/// Formats the samples of a request, one per line.
 fn render(body: &[u8], format: Format) -> String {
     let mut text = String::new();
     for series in series(body) {
@@ -236,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_can_be_read_again() {
+    fn output_is_valid_exposition_format() {
         let mut writer = SeriesWriter::new();
         let encode = |labels: &[(&str, &str)]| {
             let mut set: LabelSet = labels.iter().copied().collect();

@@ -1,4 +1,4 @@
-//! Gives series labels of the targets that they are of, such as those that discovery finds for their host.
+//! Adds labels from matching targets, such as discovered hosts, to series.
 //!
 //! ```alloy
 //! prometheus.enrich "hosts" {
@@ -26,26 +26,30 @@ use protos::prometheus::{Edit, LabelSet, Labels, edit};
 
 use super::{MetricsReceiver, ReceiverExports, fanout};
 
-/// Where series go, and how their targets are found.
+/// Arguments of `prometheus.enrich`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the series.
+    /// Receivers to forward the enriched series to.
     #[attr]
     forward_to: Vec<MetricsReceiver>,
-    /// Labels of the target that series get, in place of those that they may have; all if it is empty.
+    /// Target labels to copy to matching series, overwriting existing values. If empty, all labels
+    /// are copied.
     #[attr(default)]
     labels_to_copy: Vec<String>,
-    /// The label of a series that says which target it is of; `target_match_label` if it is empty.
+    /// Series label to match against `target_match_label`. Defaults to the value of
+    /// `target_match_label`.
     #[attr(default)]
     metrics_match_label: String,
-    /// The label of a target that has the same value. `target_to_metric_match` goes before it.
+    /// Target label to match against `metrics_match_label`. Ignored if `target_to_metric_match` is
+    /// set.
     #[attr(default)]
     target_match_label: String,
-    /// Labels of a target, and the labels of its series that have the same values. All have to be the same.
+    /// Map of target label names to series label names. A series matches a target if the values of
+    /// all pairs are equal.
     #[attr(default)]
     target_to_metric_match: BTreeMap<String, String>,
-    /// The targets. Of several with the same values the last counts.
+    /// Targets to copy labels from. If several targets match, the last one wins.
     #[attr]
     targets: Vec<Target>,
 }
@@ -79,10 +83,10 @@ impl Arguments {
     }
 }
 
-/// The targets, and the way on.
+/// The `prometheus.enrich` component.
 pub type Component = Processing<Enricher>;
 
-/// The targets, by the labels that series name them with.
+/// Looks up the target of each series and copies its labels.
 pub struct Enricher {
     matcher: Matcher,
 }
@@ -122,7 +126,7 @@ impl Processor for Enricher {
     }
 }
 
-/// A series with the labels of its target.
+/// Adds the labels of the matching target to a series.
 fn enriched(matcher: &Matcher, labels: Labels<'_>) -> Edit {
     let mut copied = matcher.labels(|name| Some(labels.get(name))).peekable();
     if copied.peek().is_none() {
@@ -132,7 +136,7 @@ fn enriched(matcher: &Matcher, labels: Labels<'_>) -> Edit {
     labels
         .iter()
         .for_each(|(name, value)| set.push(name, value));
-    // An empty value takes the label away.
+    // An empty value removes the label.
     copied.for_each(|(name, value)| set.set(name, value));
     let mut encoded = Vec::with_capacity(labels.encoded().len());
     match set.encode(&mut encoded) {
@@ -159,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn series_get_the_labels_of_their_target() {
+    fn copies_labels_from_matching_target() {
         let enriched = |text: &str| {
             let matcher = arguments(text).unwrap().matcher();
             let mut set = LabelSet::new();
@@ -194,7 +198,7 @@ mod tests {
             enriched(&some),
             "__name__=up node=a ns=shop pod=web-1 zone=z"
         );
-        // Of two targets the last counts.
+        // The last of two matching targets wins.
         let old = r#"target_match_label = "pod"
             labels_to_copy = ["node"]"#;
         assert_eq!(
@@ -207,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_way_to_find_targets_has_to_be_named() {
+    fn match_labels_are_required() {
         assert!(
             arguments("")
                 .unwrap_err()

@@ -1,4 +1,4 @@
-//! Components of Prometheus's family: series and their samples.
+//! The `prometheus.*` components.
 
 pub mod echo;
 pub mod enrich;
@@ -14,11 +14,11 @@ pub use common::receivers::prometheus::{MetricsReceiver, ReceiverExports, fanout
 
 use engine::batch::Prometheus;
 
-/// How far in the future the time of a sample may be, in milliseconds: as far as Prometheus lets it be. Versions
-/// that do not look at it take nothing older afterwards.
+/// Maximum time a sample's timestamp can be in the future, as in Prometheus. A backend that accepts
+/// a later one rejects all following samples as out of order.
 const AHEAD_MILLISECONDS: i64 = 10 * 60 * 1000;
 
-/// Series in words, for people who watch what flows.
+/// Formats series for live debugging.
 pub fn describe(series: &Prometheus) -> String {
     echo::describe(series.body())
 }

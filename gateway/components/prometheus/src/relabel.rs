@@ -1,8 +1,8 @@
-//! Changes the labels of series, and drops series, by rules.
+//! Rewrites the labels of series, or drops series, with relabel rules.
 //!
-//! What the rules make of a set of labels is remembered, so that a series that comes again and again
-//! costs a lookup. What nobody has asked for is forgotten: results lie in two halves, one that is being
-//! filled and the one before, from which what is asked for moves over before it goes as a whole.
+//! Results are cached per label set, so a recurring series costs one lookup. The cache has two
+//! generations: entries that are used move to the current one, and the previous one is evicted as a
+//! whole.
 //!
 //! ```alloy
 //! prometheus.relabel "default" {
@@ -43,25 +43,25 @@ use tokio::time::Instant;
 
 use super::{MetricsReceiver, fanout};
 
-/// The shortest `cache_ttl`: below it results would be forgotten between two scrapes.
+/// Minimum `cache_ttl`. A shorter one would evict entries between scrapes.
 const TTL_MIN: Duration = Duration::from_secs(60);
 
-/// Where to, and by which rules.
+/// Arguments of `prometheus.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the series that are kept.
+    /// Receivers to forward the relabeled series to.
     #[attr]
     forward_to: Vec<MetricsReceiver>,
-    /// Series of which the new labels are remembered, and at most as many again of those that did not
-    /// come lately; 0 if `cache_ttl` says for how long instead.
+    /// Number of series in the relabel cache. Up to the same number of older entries is kept as
+    /// well. Set to 0 to use `cache_ttl` instead.
     #[attr(default = 100_000)]
     max_cache_size: u64,
-    /// How long the new labels of a series are remembered that does not come again, at least a minute;
-    /// it can be up to twice as long. Needs `max_cache_size = 0`.
+    /// Time after which an unused cache entry is evicted; it can stay for up to twice as long. Must
+    /// be at least `1m`, and requires `max_cache_size = 0`.
     #[attr(default = "0s")]
     cache_ttl: Duration,
-    /// What is done to each series, in this order. Without rules everything passes.
+    /// Relabel rules, applied in order. Without rules, all series are forwarded unchanged.
     #[block(name = "rule")]
     rules: Vec<RuleBlock>,
 }
@@ -70,7 +70,7 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         let has_ttl = !self.cache_ttl.is_zero();
         if has_ttl == (self.max_cache_size > 0) {
-            let why = "and cache_ttl exclude each other: exactly one of them must be above zero";
+            let why = "and cache_ttl are mutually exclusive: exactly one must be greater than 0";
             return Err(("max_cache_size", why.to_owned()));
         }
         if has_ttl && self.cache_ttl < TTL_MIN {
@@ -80,21 +80,21 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exports of `prometheus.relabel`.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes series and their samples.
+    /// Receiver to send series to.
     #[attr]
     receiver: MetricsReceiver,
-    /// The rules, for components that apply the same ones.
+    /// The configured rules, for use in other components.
     #[attr]
     rules: Rules,
 }
 
-/// Applies rules to what passes.
+/// The `prometheus.relabel` component.
 pub type Component = Processing<Relabel>;
 
-/// The rules, and what they made of the series that came lately.
+/// Applies relabel rules and caches the results.
 pub struct Relabel {
     rules: Rules,
     state: Mutex<State>,
@@ -171,28 +171,28 @@ impl Counters {
         Self {
             hits: counter(
                 "prometheus_relabel_cache_hits",
-                "Series whose new labels were remembered",
+                "Number of series found in the relabel cache",
             ),
             misses: counter(
                 "prometheus_relabel_cache_misses",
-                "Series to which the rules had to be applied",
+                "Number of series not found in the relabel cache",
             ),
             expired: counter(
                 "prometheus_relabel_cache_ttl_evictions",
-                "Remembered results that nobody asked for within cache_ttl",
+                "Number of cache entries evicted after cache_ttl",
             ),
             size: meters::gauge(
                 ctx,
                 "prometheus_relabel_cache_size",
-                "Results that are remembered",
+                "Number of entries in the relabel cache",
             ),
             processed: counter(
                 "prometheus_relabel_metrics_processed",
-                "Series that came in",
+                "Number of series received",
             ),
             written: counter(
                 "prometheus_relabel_metrics_written",
-                "Series that were kept",
+                "Number of series forwarded after relabeling",
             ),
             forwarded: meters::forwarded(ctx),
         }
@@ -200,7 +200,7 @@ impl Counters {
 }
 
 impl Relabel {
-    /// The series as the rules want them.
+    /// Applies the rules to all series of a request.
     fn edit(&self, series: &Prometheus) -> Prometheus {
         if self.rules.is_empty() {
             return series.clone();
@@ -238,7 +238,7 @@ impl Relabel {
     }
 }
 
-/// What the rules make of a set of labels. Without labels there is no series.
+/// Applies the rules to one label set. A series without labels is dropped.
 fn apply(rules: &Rules, labels: Labels<'_>, set: &mut LabelSet, scratch: &mut Scratch) -> Edit {
     set.clear();
     for (name, value) in labels.iter() {
@@ -256,16 +256,16 @@ fn apply(rules: &Rules, labels: Labels<'_>, set: &mut LabelSet, scratch: &mut Sc
     }
 }
 
-/// How much is remembered.
+/// Eviction policy of the cache.
 #[derive(Clone, Copy, Debug)]
 enum Bound {
-    /// So many results.
+    /// Maximum number of entries per generation.
     Results(usize),
-    /// Everything that was asked for in so long a time.
+    /// Lifetime of a generation.
     Idle(Duration),
 }
 
-/// Results by encoded labels.
+/// Relabel results, keyed by encoded labels.
 #[derive(Debug)]
 struct Cache {
     bound: Bound,
@@ -310,7 +310,7 @@ impl Cache {
         self.fresh.insert(labels, edit);
     }
 
-    /// Forgets what nobody has asked for in time. How many results that were.
+    /// Evicts the old generation if its TTL has passed. Returns the number of evicted entries.
     fn rotate(&mut self, now: Instant) -> u64 {
         match self.bound {
             Bound::Idle(time) if now.duration_since(self.rotated) >= time => {
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_is_remembered_and_the_rest_has_a_bound() {
+    fn cache_keeps_used_entries_and_stays_bounded() {
         let mut cache = Cache::new(Bound::Results(100));
         cache.insert(b"kept", Edit::Drop);
         for number in 0..1000 {
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_series_as_the_bound_allows_are_found_however_often_they_come() {
+    fn working_set_within_limit_always_hits() {
         let mut cache = Cache::new(Bound::Results(100));
         for number in 0..100 {
             cache.insert(&label(number), Edit::Keep);
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_idle_is_forgotten() {
+    async fn idle_entries_expire() {
         let mut cache = Cache::new(Bound::Idle(Duration::from_secs(60)));
         for _ in 0..3 {
             cache.insert(b"idle", Edit::Keep);

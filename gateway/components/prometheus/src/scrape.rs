@@ -1,8 +1,7 @@
-//! Asks targets for their metrics at intervals, and hands the series on.
+//! Scrapes Prometheus metrics from targets at an interval, and forwards the series.
 //!
-//! Each target has a loop of its own and a cache of the series it had. A change of the targets makes a
-//! new instance of the component; the caches of targets that stay are left to it, so that nothing is
-//! parsed anew and no series is said to have ended that goes on.
+//! Each target has its own scrape loop and series cache. When the target list changes, remaining
+//! targets keep their caches, so their series are not parsed again or marked stale.
 //!
 //! ```alloy
 //! prometheus.scrape "shop" {
@@ -54,126 +53,128 @@ use limits::{Limits, Validation};
 pub(super) use protocol::Protocol;
 pub(super) use target::one as resolve_one;
 
-/// Whom to ask, and how.
+/// Arguments of `prometheus.scrape`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the series.
+    /// Receivers to forward the scraped series to.
     #[attr]
     pub(super) forward_to: Vec<MetricsReceiver>,
-    /// Whom to ask: `__address__` says where.
+    /// Targets to scrape. Each needs an `__address__` label.
     #[attr]
     pub(super) targets: Vec<Target>,
     #[squash]
     pub(super) client: HttpClientArguments,
-    /// Bytes that an answer may have once it is decompressed; 0 is no bound.
+    /// Maximum size of an uncompressed response body. 0 means no limit.
     #[attr(default = "0B")]
     pub(super) body_size_limit: ByteSize,
-    /// Whether targets are shared out in the cluster.
+    /// Distributes targets across the nodes of the cluster.
     #[block]
     pub(super) clustering: Option<Clustering>,
-    /// Whether classic histograms become native ones with custom buckets, which only remote write 2.0
-    /// can send.
+    /// Converts classic histograms to native histograms with custom buckets. Sending them requires
+    /// remote write 2.0.
     #[attr(default = false)]
     pub(super) convert_classic_histograms_to_nhcb: bool,
-    /// Whether answers may be compressed with gzip.
+    /// Requests gzip-compressed responses.
     #[attr(default = true)]
     pub(super) enable_compression: bool,
-    /// The old name for asking for protobuf first, and for native histograms.
+    /// Deprecated way to prefer the protobuf format and scrape native histograms. Use
+    /// `scrape_protocols` and `scrape_native_histograms`.
     #[attr(default = false)]
     pub(super) enable_protobuf_negotiation: bool,
-    /// Whether series get their family's type and unit as the labels `__type__` and `__unit__`.
+    /// Adds the metric's type and unit as the labels `__type__` and `__unit__`.
     #[attr(default = false)]
     pub(super) enable_type_and_unit_labels: bool,
-    /// Whether each target also has `scrape_timeout_seconds`, `scrape_sample_limit` and
-    /// `scrape_body_size_bytes`.
+    /// Adds `scrape_timeout_seconds`, `scrape_sample_limit` and `scrape_body_size_bytes` for each
+    /// target.
     #[attr(default = false)]
     pub(super) extra_metrics: bool,
-    /// Whether labels of a series win over labels of its target of the same name. Otherwise those of
-    /// the series are called `exported_...`.
+    /// Keeps a scraped label that conflicts with a target label. Otherwise the scraped label is
+    /// renamed to `exported_<name>`.
     #[attr(default = false)]
     pub(super) honor_labels: bool,
-    /// Whether descriptions of families are handed on, with each scrape.
+    /// Forwards metric metadata (HELP, type and unit) with each scrape.
     #[attr(default = false)]
     pub(super) honor_metadata: bool,
-    /// Whether times that targets write count, instead of the time at which they were asked.
+    /// Uses timestamps exposed by the target instead of the scrape time.
     #[attr(default = true)]
     pub(super) honor_timestamps: bool,
-    /// Value of the label `job` where a target has none; the component's name if empty.
+    /// Value of the `job` label for targets that have none. Defaults to the component ID.
     #[attr(default)]
     pub(super) job_name: String,
-    /// Labels that a series may have; 0 is no bound.
+    /// Maximum number of labels per series. Exceeding it fails the scrape. 0 means no limit.
     #[attr(default = 0)]
     pub(super) label_limit: u64,
-    /// Bytes that the name of a label may have; 0 is no bound.
+    /// Maximum length of a label name, in bytes. Exceeding it fails the scrape. 0 means no limit.
     #[attr(default = 0)]
     pub(super) label_name_length_limit: u64,
-    /// Bytes that the value of a label may have; 0 is no bound.
+    /// Maximum length of a label value, in bytes. Exceeding it fails the scrape. 0 means no limit.
     #[attr(default = 0)]
     pub(super) label_value_length_limit: u64,
-    /// How targets are asked to write names that old Prometheus does not take: `allow-utf-8`,
+    /// Escaping to request for names outside the legacy character set: `allow-utf-8`,
     /// `underscores`, `dots` or `values`.
     #[attr(default)]
     pub(super) metric_name_escaping_scheme: String,
-    /// Which names are taken: `legacy` or `utf8`.
+    /// Validation scheme for metric and label names: `legacy` or `utf8`.
     #[attr(default = Validation::Legacy)]
     pub(super) metric_name_validation_scheme: Validation,
-    /// Path on the target.
+    /// HTTP path to scrape.
     #[attr(default = "/metrics")]
     pub(super) metrics_path: String,
-    /// Buckets that a native histogram may have; one with more is made coarser, and if that does not
-    /// help, the scrape fails. 0 is no bound.
+    /// Maximum number of buckets in a native histogram. The resolution is reduced to fit; if that
+    /// is not enough, the scrape fails. 0 means no limit.
     #[attr(default = 0)]
     pub(super) native_histogram_bucket_limit: u64,
-    /// By what factor the buckets of a native histogram must grow at least; one with finer buckets is
-    /// made coarser. 0 is no bound.
+    /// Minimum growth factor between native histogram buckets. Finer histograms have their
+    /// resolution reduced. 0 means no limit.
     #[attr(default = 0.0)]
     pub(super) native_histogram_min_bucket_factor: f64,
-    /// Parameters of the request.
+    /// URL query parameters to send with each scrape.
     #[attr(default)]
     pub(super) params: BTreeMap<String, Vec<String>>,
-    /// Samples that an answer may have; 0 is no bound.
+    /// Maximum number of samples per scrape. Exceeding it fails the scrape. 0 means no limit.
     #[attr(default = 0)]
     pub(super) sample_limit: u64,
-    /// `http` or `https`.
+    /// URL scheme: `http` or `https`.
     #[attr(default = "http")]
     pub(super) scheme: String,
-    /// Whether the classic series of native histograms are taken too, and of those that
-    /// `convert_classic_histograms_to_nhcb` makes native.
+    /// Also keeps the classic series of native histograms, and of histograms converted by
+    /// `convert_classic_histograms_to_nhcb`.
     #[attr(default = false)]
     pub(super) scrape_classic_histograms: bool,
-    /// File to which failed scrapes are appended, a line of JSON each.
+    /// File to log failed scrapes to, as JSON lines.
     #[attr(default)]
     pub(super) scrape_failure_log_file: String,
-    /// How an answer is read that does not say what it is. With `""` such a scrape fails.
+    /// Format to assume if a response has a missing or unknown `Content-Type`. If set to `""`, such
+    /// a scrape fails.
     #[attr(default = Protocol::Text0)]
     pub(super) scrape_fallback_protocol: Protocol,
-    /// How often each target is asked.
+    /// Interval between scrapes of a target.
     #[attr(default = "60s")]
     pub(super) scrape_interval: Duration,
-    /// Whether native histograms are taken, which only protobuf has.
+    /// Scrapes native histograms, which requires the protobuf format.
     #[attr(default = false)]
     pub(super) scrape_native_histograms: bool,
-    /// Forms in which answers are wanted, best first.
+    /// Formats to negotiate with targets, in order of preference.
     #[attr(default = ["OpenMetricsText1.0.0", "OpenMetricsText0.0.1", "PrometheusText1.0.0", "PrometheusText0.0.4"])]
     pub(super) scrape_protocols: Vec<Protocol>,
-    /// How long a target may take to answer.
+    /// Timeout for each scrape.
     #[attr(default = "10s")]
     pub(super) scrape_timeout: Duration,
-    /// Whether a zero is written at the time at which a series began to count, if that was since this
-    /// component asks. OpenMetrics' `_created` series are taken for that, and not handed on.
+    /// Inserts a zero sample at a series' start timestamp, if the series started after this
+    /// component did. OpenMetrics `_created` series supply the timestamp and are not forwarded.
     #[attr(default = false)]
     pub(super) start_timestamp_zero_ingestion: bool,
-    /// Targets that there may be; with more, no target is asked. 0 is no bound.
+    /// Maximum number of targets. If it is exceeded, no target is scraped. 0 means no limit.
     #[attr(default = 0)]
     pub(super) target_limit: u64,
-    /// Whether series with times of their own are said to have ended when they are gone.
+    /// Writes staleness markers for series with explicit timestamps when they disappear.
     #[attr(default = false)]
     pub(super) track_timestamps_staleness: bool,
 }
 
 impl Default for Arguments {
-    /// What they are where a block says nothing of them.
+    /// The same defaults as for an empty block.
     fn default() -> Self {
         Self {
             forward_to: Vec::new(),
@@ -218,17 +219,17 @@ impl Default for Arguments {
 impl Arguments {
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         if self.scrape_interval.is_zero() {
-            return Err(("scrape_interval", "must be above zero".to_owned()));
+            return Err(("scrape_interval", "must be greater than 0".to_owned()));
         }
         if self.scrape_timeout.is_zero() || self.scrape_timeout > self.scrape_interval {
-            let why = "must be above zero and not above scrape_interval";
+            let why = "must be greater than 0 and not above scrape_interval";
             return Err(("scrape_timeout", why.to_owned()));
         }
         if !matches!(self.scheme.as_str(), "http" | "https") {
             return Err(("scheme", "must be \"http\" or \"https\"".to_owned()));
         }
         if self.enable_protobuf_negotiation && self.scrape_protocols != Protocol::DEFAULT {
-            let why = "and scrape_protocols are both set, keep scrape_protocols";
+            let why = "and scrape_protocols are mutually exclusive; use scrape_protocols";
             return Err(("enable_protobuf_negotiation", why.to_owned()));
         }
         self.check_protocols()?;
@@ -238,17 +239,17 @@ impl Arguments {
     fn check_protocols(&self) -> Result<(), (&'static str, String)> {
         let protocols = &self.scrape_protocols;
         if protocols.contains(&Protocol::Unset) {
-            let why = "has an empty text in it, which is no form of answers";
+            let why = "must not contain an empty string";
             return Err(("scrape_protocols", why.to_owned()));
         }
         if let Some(twice) =
             (1..protocols.len()).find(|at| protocols[..*at].contains(&protocols[*at]))
         {
-            let why = format!("has {:?} twice", protocols[twice].as_str());
+            let why = format!("contains {:?} twice", protocols[twice].as_str());
             return Err(("scrape_protocols", why));
         }
         if self.wants_native() && !self.protocols().contains(&Protocol::Proto) {
-            let why = "has no PrometheusProto, which alone has native histograms";
+            let why = "must include PrometheusProto to scrape native histograms";
             return Err(("scrape_protocols", why.to_owned()));
         }
         Ok(())
@@ -305,18 +306,18 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The targets of one configuration.
+/// The `prometheus.scrape` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
     client: HttpClient,
     ctx: ComponentContext,
     statuses: Arc<Statuses>,
-    /// What is wrong with targets that are left out.
+    /// Error messages for invalid targets, which are skipped.
     faults: Vec<String>,
 }
 
@@ -362,7 +363,7 @@ impl graph::Component for Component {
         if limit > 0 && targets as u64 > limit {
             job = job.with_too_many();
             self.ctx.report(Health::unhealthy(format!(
-                "there are {targets} targets and target_limit is {limit}: none is asked"
+                "{targets} targets exceed target_limit {limit}, so none is scraped"
             )));
         }
         let (job, clustering) = (Arc::new(job), self.arguments.clustering.as_ref());
@@ -380,7 +381,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// The file for failed scrapes. If it cannot be opened, targets are asked all the same.
+    /// Opens `scrape_failure_log_file`. If that fails, scraping continues without it.
     async fn failure_log(&self) -> Option<FailureLog> {
         let (path, id) = (&self.arguments.scrape_failure_log_file, self.ctx.id());
         if path.is_empty() {
@@ -406,7 +407,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_block_is_the_default() {
+    fn default_matches_empty_block() {
         let text = "targets = []\nforward_to = []";
         let decoded = common::testing::decode::<Arguments>(text).unwrap();
         assert_eq!(decoded, Arguments::default());

@@ -1,4 +1,4 @@
-//! The components of Prometheus's family, by name.
+//! Registry of the `prometheus.*` components.
 
 use engine::graph::{Definition, Stability, component};
 
@@ -8,7 +8,7 @@ use crate::{
     operator, receive_http, relabel, remote_write, scrape,
 };
 
-/// A row for each.
+/// The definition of each component.
 pub static TABLE: &[Definition] = &[
     component::<echo::Component>("prometheus.echo"),
     Definition::component::<enrich::Component>("prometheus.enrich", Stability::PublicPreview)
@@ -55,7 +55,7 @@ pub static TABLE: &[Definition] = &[
     component::<scrape::Component>("prometheus.scrape").patient(),
 ];
 
-/// A component that shows the metrics of something else.
+/// Defines an exporter component.
 const fn exporter<S: MetricsSource>(name: &'static str) -> Definition {
     component::<Exporter<S>>(name)
 }

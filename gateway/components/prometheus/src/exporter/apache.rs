@@ -1,4 +1,5 @@
-//! Shows the metrics of Apache's web server, as `apache_exporter` does: requests, workers, connections, balancers.
+//! Collects request, worker, connection and load balancer metrics from Apache HTTP Server.
+//! Compatible with `apache_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.apache "web" {
@@ -17,8 +18,8 @@
 //! }
 //! ```
 //!
-//! The server needs its module `mod_status`, and `ExtendedStatus On` for the counts of requests. `apache_up` is 0
-//! while it does not answer.
+//! The server needs `mod_status`, and `ExtendedStatus On` for request counts. `apache_up` is 0
+//! while the server does not respond.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -33,24 +34,24 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use super::MetricsSource;
 
-/// How long the server may take: less than a scrape, which is to say that it does not answer.
+/// Shorter than the default scrape timeout, so that the scrape can still report `apache_up 0`.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Bytes of its answer: a sign for each worker, and some lines for each one behind a balancer.
+/// Maximum response size. The status page has one character per worker and a few lines per balancer
+/// member.
 const ANSWER_BYTES: usize = 4 << 20;
 
-/// Which server is asked.
+/// Arguments of `prometheus.exporter.apache`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// What the request's header `Host` says, where it is not the host of `scrape_uri`.
+    /// Overrides the `Host` header of the request.
     #[attr(default)]
     host_override: String,
-    /// Whether any server is believed to be the right one: whoever is on the way can then read and change what is
-    /// sent.
+    /// Disables verification of the server certificate. This allows man-in-the-middle attacks.
     #[attr(default)]
     insecure: bool,
-    /// Where `mod_status` answers, with `?auto` for its form for machines.
+    /// URL of the `mod_status` page, including `?auto` for the machine-readable format.
     #[attr(default = "http://localhost/server-status?auto")]
     scrape_uri: String,
 }
@@ -60,7 +61,12 @@ impl Arguments {
         let at = self.client().at(&self.scrape_uri);
         at.map_err(|why| ("scrape_uri", why))?;
         let host = HeaderValue::from_str(&self.host_override);
-        let wrong = |_| ("host_override", "cannot stand in a header".to_owned());
+        let wrong = |_| {
+            (
+                "host_override",
+                "is not a valid HTTP header value".to_owned(),
+            )
+        };
         host.map(drop).map_err(wrong)
     }
 
@@ -75,7 +81,7 @@ impl Arguments {
     }
 }
 
-/// A server.
+/// Collects metrics from one Apache server.
 #[derive(Debug)]
 pub struct Server {
     url: Uri,
@@ -84,7 +90,7 @@ pub struct Server {
     past: Mutex<Past>,
 }
 
-/// What went wrong so far.
+/// The number of failed requests, and the last error that was logged.
 #[derive(Debug, Default)]
 struct Past {
     failures: f64,
@@ -120,7 +126,7 @@ impl MetricsSource for Server {
         let status = self.ask().await;
         apache::write(status.as_deref().ok(), page);
         let failures = self.account_for(status.err());
-        let help = "Times that the server did not answer.";
+        let help = "Number of failed requests for the status page.";
         page.family(
             "apache_exporter_scrape_failures_total",
             help,
@@ -139,17 +145,17 @@ impl Server {
             .await?;
         match answer.status() {
             StatusCode::OK => Ok(String::from_utf8_lossy(answer.body()).into_owned()),
-            status => Err(format!("{url} answers {status}")),
+            status => Err(format!("{url} returned HTTP status {status}")),
         }
     }
 
-    /// Counts what went wrong, and says it once.
+    /// Counts a failure, and logs it unless it repeats the previous one. Returns the total.
     fn account_for(&self, why: Option<String>) -> f64 {
         let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(why) = &why {
             past.failures += 1.0;
             if past.said.as_ref() != Some(why) {
-                tracing::warn!("metrics of Apache are missing: {why}");
+                tracing::warn!("failed to collect Apache metrics: {why}");
             }
         }
         past.said = why;

@@ -1,4 +1,4 @@
-//! Looks at others from outside, as Prometheus's blackbox exporter does: by HTTP, TCP, ICMP, DNS and gRPC.
+//! Probes endpoints over HTTP, TCP, ICMP, DNS and gRPC. Compatible with `blackbox_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.blackbox "default" {
@@ -23,12 +23,14 @@
 //! }
 //! ```
 //!
-//! Modules are written as in the `CONFIGURATION.md` of `blackbox_exporter`. Taken as well are `http_headers` of `http`,
-//! `expect_bytes` and `labels` in dialogues of `tcp`, `metadata` of `grpc`, and the prober `unix`. When a probe begins
-//! to fail, the log says why.
+//! Modules use the format described in the `CONFIGURATION.md` of `blackbox_exporter`, including
+//! `http_headers` for `http`, `expect_bytes` and `labels` in the `query_response` of `tcp`,
+//! `metadata` for `grpc`, and the `unix` prober. When a probe starts to fail, the reason is logged.
 //!
-//! A certificate that is refused is shown, too, so that an alert on its end goes on when it has expired. TLS older
-//! than 1.2 is not spoken.
+//! Certificate metrics are exposed even if verification fails, so an expiry alert keeps firing
+//! after the certificate has expired. TLS versions before 1.2, CBC cipher suites and RSA keys
+//! shorter than 2048 bits are not supported. A server certificate marked `CA:TRUE` must be trusted
+//! itself, or be signed directly by a trusted CA.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,44 +45,45 @@ use syntax::OptionalSecret;
 
 use super::MetricsSource;
 
-/// Failing probes that are remembered, so that each is said once. Whoever asks the admin server can probe anything.
+/// Maximum number of failing probes tracked to log each failure once. Clients of the admin server
+/// can probe arbitrary targets, so this needs a limit.
 const FAILING_MAX: usize = 10_000;
 
-/// What is probed, and how.
+/// Arguments of `prometheus.exporter.blackbox`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// The modules, which say how to probe, in the original's form.
+    /// Inline `blackbox_exporter` configuration in YAML, which defines the modules.
     #[attr(default)]
     config: OptionalSecret,
-    /// Path of a file with the modules. It is read again when it has changed.
+    /// Path to a `blackbox_exporter` configuration file. The file is reloaded when it changes.
     #[attr(file, default)]
     config_file: String,
-    /// What a probe leaves of the scrape's timeout for the way back.
+    /// Time to subtract from the scrape timeout to get the probe timeout.
     #[attr(default = "500ms")]
     probe_timeout_offset: Duration,
-    /// Whom to probe, in place of the blocks: each has a `name` and an `address` (or `__address__`), perhaps a
-    /// `module`, and labels for its metrics.
+    /// Targets to probe, as an alternative to `target` blocks. Each needs a `name` and an `address`
+    /// (or `__address__`), and can have a `module`. Other keys become labels.
     #[attr(default)]
     targets: Vec<Target>,
-    /// Whom to probe.
+    /// A target to probe.
     #[block(name = "target")]
     blocks: Vec<Probed>,
 }
 
-/// Whom to probe.
+/// A target to probe.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Probed {
-    /// A URL, a host, or a host and a port, as the module's prober wants it.
+    /// URL, host or `host:port` to probe, depending on the module's prober.
     #[attr]
     address: String,
-    /// Labels for its metrics.
+    /// Labels to add to the target's metrics.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// The module that says how; `http_2xx` if it is not set.
+    /// Module to probe with. Defaults to `http_2xx`.
     #[attr(default)]
     module: String,
-    /// What the label `job` of its metrics ends with.
+    /// Name of the target, which is appended to the `job` label.
     #[attr]
     name: String,
 }
@@ -99,7 +102,7 @@ impl Arguments {
         }
         self.inline()?;
         if !self.blocks.is_empty() && !self.targets.is_empty() {
-            let why = "and the block target are mutually exclusive";
+            let why = "and target blocks are mutually exclusive";
             return Err(("targets", why.to_owned()));
         }
         for target in &self.targets {
@@ -107,7 +110,7 @@ impl Arguments {
                 return Err(("targets", "must all have a name".to_owned()));
             }
             if address(target).is_none() {
-                let why = "must all have an address or a label __address__";
+                let why = "must all have an address or an __address__ label";
                 return Err(("targets", why.to_owned()));
             }
         }
@@ -119,7 +122,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// The argument that says whom to probe.
+    /// Name of the argument that lists the targets.
     fn list(&self) -> &'static str {
         match self.blocks.is_empty() {
             true => "targets",
@@ -127,14 +130,19 @@ impl Arguments {
         }
     }
 
-    /// The modules that stand in the configuration.
+    /// Parses the modules in `config`.
     fn inline(&self) -> Result<Modules, Wrong> {
         Modules::read(self.config.expose()).map_err(|wrong| {
             let why = match (self.config.is_secret, wrong.line) {
                 (true, Some(line)) => {
-                    format!("line {line} is wrong, and not shown, as it is part of a secret")
+                    format!(
+                        "error in line {line} (details are hidden because the value is a \
+                         secret)"
+                    )
                 }
-                (true, None) => "it cannot be read, and is not shown, as it is a secret".to_owned(),
+                (true, None) => {
+                    "parse error (details are hidden because the value is a secret)".to_owned()
+                }
                 (false, _) => wrong.to_string(),
             };
             let why = format!("is an invalid blackbox_exporter config: {why}");
@@ -149,7 +157,7 @@ impl Arguments {
         }
     }
 
-    /// What is wrong with single targets, which does not keep the others from being probed.
+    /// Returns warnings about individual targets. These do not prevent probing the others.
     fn doubts(&self, modules: &Modules) -> Vec<Wrong> {
         let known: Vec<&str> = modules.names().collect();
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
@@ -161,11 +169,13 @@ impl Arguments {
             let name = &probed.name;
             if !known.contains(&module) {
                 let known = known.join(", ");
-                let why = format!("{name:?} has the unknown module {module:?}; there are: {known}");
+                let why = format!(
+                    "{name:?} has the unknown module {module:?}; available modules: {known}"
+                );
                 found.push((self.list(), why));
             }
             if seen.contains(&probed) {
-                let why = format!("{name:?} is there twice, and probed once");
+                let why = format!("{name:?} is a duplicate and is probed only once");
                 found.push((self.list(), why));
             }
             seen.insert(probed);
@@ -173,7 +183,8 @@ impl Arguments {
         found
     }
 
-    /// What scrapers are given. Labels of their own do not replace those that every target of the component has.
+    /// Builds the exported targets. A target's labels do not override the component's common
+    /// labels.
     fn targets(&self, own: &Target) -> Vec<Target> {
         let probed = self.probed().into_iter().map(|probed| {
             let mut labels = probed.labels;
@@ -213,21 +224,21 @@ fn address(target: &Target) -> Option<&str> {
     target.get("address").or_else(|| target.get("__address__"))
 }
 
-/// Probes others.
+/// Runs a probe for each scrape.
 #[derive(Debug)]
 pub struct Blackbox {
     arguments: Arguments,
     id: Arc<str>,
     loaded: Mutex<Loaded>,
-    /// Probes that fail, by module and target.
+    /// Module and target of each probe that is currently failing.
     failing: Mutex<BTreeSet<(String, String)>>,
 }
 
-/// The modules as they were read last.
+/// The most recently loaded modules.
 #[derive(Clone, Debug)]
 struct Loaded {
     modules: Arc<Modules>,
-    /// When the file was written that they come from.
+    /// Modification time of `config_file` when it was loaded.
     written: Option<SystemTime>,
 }
 
@@ -261,7 +272,7 @@ impl MetricsSource for Blackbox {
         })
     }
 
-    /// As Alloy has it; rules can put `__param_target` in its place.
+    /// The component ID, as in Alloy. Relabel rules can replace it with `__param_target`.
     fn instance(&self) -> String {
         self.id.to_string()
     }
@@ -287,7 +298,8 @@ impl MetricsSource for Blackbox {
 }
 
 impl Blackbox {
-    /// The modules, read again where their file has changed. As long as that is broken the old ones count.
+    /// Returns the modules, reloading the file if it changed. If it is invalid, the previous
+    /// modules stay in use.
     fn modules(&self) -> Arc<Modules> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let file = &*self.arguments.config_file;
@@ -297,7 +309,7 @@ impl Blackbox {
                 Err(error) => {
                     tracing::warn!(
                         component = %self.id,
-                        "the old modules stay in use: {error}"
+                        "keeping the previous modules: {error}"
                     );
                     loaded.written = written(file);
                 }
@@ -306,7 +318,7 @@ impl Blackbox {
         loaded.modules.clone()
     }
 
-    /// Says when a probe begins to fail, why, and when it works again.
+    /// Logs when a probe starts to fail and when it recovers.
     fn say(&self, request: &Request, failure: Option<String>) {
         let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (request.module.to_owned(), request.target.to_owned());
@@ -318,18 +330,18 @@ impl Blackbox {
         let probed = without_account(request.target);
         match failure {
             Some(why) if has_changed => {
-                tracing::warn!(%component, module, probed, "the probe fails: {why}");
+                tracing::warn!(%component, module, probed, "probe failed: {why}");
             }
-            Some(why) => tracing::debug!(%component, module, probed, "the probe fails: {why}"),
+            Some(why) => tracing::debug!(%component, module, probed, "probe failed: {why}"),
             None if has_changed => {
-                tracing::info!(%component, module, probed, "the probe succeeds again");
+                tracing::info!(%component, module, probed, "probe recovered");
             }
             None => {}
         }
     }
 }
 
-/// A target without the name and the password that a URL can have.
+/// Removes the username and password from a URL.
 fn without_account(target: &str) -> String {
     let (scheme, rest) = target.split_once("://").unwrap_or(("", target));
     let end = rest.find('/').unwrap_or(rest.len());
@@ -347,7 +359,7 @@ fn written(file: &str) -> Option<SystemTime> {
 
 fn load(file: &str) -> Result<Loaded, String> {
     let failed = |why: String| format!("failed to load blackbox config from file {file}: {why}");
-    // What is written while it is read is read once more.
+    // Get the modification time first, so that a concurrent write causes another reload.
     let written = written(file);
     let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
     let modules = Modules::read(&text).map_err(|wrong| failed(wrong.to_string()))?;
@@ -371,9 +383,9 @@ mod tests {
 
     const CONFIG: &str = "config = \"modules: { http_2xx: { prober: http } }\"\n";
 
-    /// As `internal/component/prometheus/exporter/blackbox` of Alloy builds them.
+    /// Matches `internal/component/prometheus/exporter/blackbox` in Alloy.
     #[test]
-    fn targets_have_alloy_s_labels() {
+    fn target_labels_match_alloy() {
         let block = "target {\n name = \"a\"\n address = \"http://a\"\n module = \"http_2xx\"\n \
                      labels = {env = \"dev\", job = \"mine\"}\n}";
         let list = "targets = [{name = \"a\", __address__ = \"http://a\", module = \"http_2xx\", \
@@ -401,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn rejects_invalid_arguments() {
         let target = "target {\n name = \"a\"\n address = \"b\"\n}\n";
         let table = [
             (target.to_owned(), "config or config_file must be set"),
@@ -437,25 +449,25 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_not_shown() {
+    fn credentials_are_removed_from_urls() {
         assert_eq!(without_account("http://a:p@b:1/c@d"), "http://b:1/c@d");
         assert_eq!(without_account("https://b/c@d"), "https://b/c@d");
         assert_eq!(without_account("b:22"), "b:22");
     }
 
     #[test]
-    fn targets_that_cannot_be_probed_are_named() {
+    fn warns_about_unknown_modules_and_duplicates() {
         let target = "target {\n name = \"a\"\n address = \"b\"\n module = \"icmp\"\n}\n";
         let found = warnings::<Arguments>(&format!("{CONFIG}{target}{target}"));
         assert_eq!(found.len(), 3, "{found:?}");
         assert!(
-            found[0].contains("unknown module \"icmp\"; there are: http_2xx"),
+            found[0].contains("unknown module \"icmp\"; available modules: http_2xx"),
             "{found:?}"
         );
-        assert!(found[2].contains("\"a\" is there twice"), "{found:?}");
+        assert!(found[2].contains("\"a\" is a duplicate"), "{found:?}");
     }
     #[tokio::test]
-    async fn a_scrape_probes_by_the_modules_that_the_file_has_now() {
+    async fn reloads_changed_config_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let module = |name: &str| format!("modules: {{ {name}: {{ prober: tcp }} }}");
         let write = |text: String, seconds| {
@@ -468,7 +480,7 @@ mod tests {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         let ctx = ComponentContext::alone("prometheus.exporter.blackbox.x", services);
         let blackbox = Blackbox::new(decode(&text).unwrap(), &ctx).unwrap();
-        // It takes connections without anybody who accepts them.
+        // The kernel completes the handshake without a call to `accept`.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let target = listener.local_addr().unwrap();
         let scrape = async |module: &str| {

@@ -1,4 +1,4 @@
-//! Shows what containers use, as cAdvisor does: processors, memory, disks, networks.
+//! Collects CPU, memory, disk and network usage of containers. Compatible with cAdvisor.
 //!
 //! ```alloy
 //! prometheus.exporter.cadvisor "default" { }
@@ -15,13 +15,13 @@
 //! }
 //! ```
 //!
-//! The kernel's control groups are read, whoever runs the containers. Names, images and labels come from the
-//! engine at `docker_host`, which Podman can be as well, and from containerd, whose containers have their ids for
-//! names. In a container, mount the machine's `/sys` and `/proc`, share its process ids (`--pid=host`), and mount the
-//! engine's socket.
+//! Usage is read from cgroups, so it works with any container runtime. Names, images and labels
+//! come from Docker or Podman at `docker_host`, and from containerd, whose containers are named by
+//! their ID. CRI-O is not queried. To run Corten in a container, mount the host's `/sys` and
+//! `/proc` and the runtime's socket, and share the host's PID namespace (`--pid=host`).
 //!
-//! On a node of Kubernetes `container_label_io_kubernetes_pod_name`, `..._pod_namespace` and `..._container_name` say
-//! whose container it is.
+//! On a Kubernetes node, the labels `container_label_io_kubernetes_pod_name`, `..._pod_namespace`
+//! and `..._container_name` identify each container.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -45,13 +45,13 @@ use tokio::time::Instant;
 
 use super::MetricsSource;
 
-/// How long the engine may take: less than a scrape, which is not to fail for want of names.
+/// Shorter than the default scrape timeout, so that a slow runtime costs only the container names.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the engine is asked for the sizes of containers: it walks through all their files.
+/// Interval between requests for container sizes, which make Docker walk all container files.
 const SIZES_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Parts that are left out where nobody has chosen.
+/// Metric kinds that are disabled by default.
 const NOT_BY_DEFAULT: [&str; 11] = [
     "advtcp",
     "cpu_topology",
@@ -66,29 +66,29 @@ const NOT_BY_DEFAULT: [&str; 11] = [
     "udp",
 ];
 
-/// What is shown of containers.
+/// Arguments of `prometheus.exporter.cadvisor`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Labels of containers that become labels of their metrics where `store_container_labels` is off.
+    /// Container labels to convert to metric labels if `store_container_labels` is `false`.
     #[attr(default)]
     allowlisted_container_labels: Vec<String>,
-    /// The socket of containerd, which knows images and labels of the containers of Kubernetes.
+    /// Path to the containerd socket, used to get the images and labels of Kubernetes containers.
     #[attr(default = "/run/containerd/containerd.sock")]
     containerd_host: String,
-    /// Which of containerd's containers these are.
+    /// containerd namespace to list containers in.
     #[attr(default = "k8s.io")]
     containerd_namespace: String,
-    /// Whether the machine as a whole is left out.
+    /// Omits the metrics of the root cgroup, which covers the whole host.
     #[attr(default)]
     disable_root_cgroup_stats: bool,
-    /// Parts that are left out, in place of the usual ones.
+    /// Metric kinds to disable. Replaces the default list of disabled kinds.
     #[attr(default)]
     disabled_metrics: Vec<String>,
-    /// The engine that knows the containers' names: `unix://` and a path, or `tcp://` and a place.
+    /// Address of the Docker API, used to get container names: `unix:///path` or `tcp://host:port`.
     #[attr(default = "unix:///var/run/docker.sock")]
     docker_host: String,
-    /// Whether only containers are shown, and the machine as a whole.
+    /// Exposes only containers and the root cgroup.
     #[attr(default)]
     docker_only: bool,
     /// Has no effect.
@@ -100,28 +100,28 @@ pub struct Arguments {
     /// Has no effect.
     #[attr(default = "key.pem")]
     docker_tls_key: String,
-    /// The only parts that are shown.
+    /// Metric kinds to enable. If set, all other kinds are disabled.
     #[attr(default)]
     enabled_metrics: Vec<String>,
-    /// Variables of Docker's containers that become labels of their metrics: those that begin so.
+    /// Prefixes of the environment variables of Docker containers to convert to metric labels.
     #[attr(default)]
     env_metadata_allowlist: Vec<String>,
-    /// Has no effect: there are no counters of the hardware.
+    /// Has no effect: hardware performance counters are not collected.
     #[attr(default)]
     perf_events_config: String,
-    /// Beginnings of the paths of control groups that are shown, though they are no containers.
+    /// Path prefixes of cgroups to expose although they are not containers.
     #[attr(default)]
     raw_cgroup_prefix_allowlist: Vec<String>,
-    /// Has no effect: there are no metrics of the processors' own groups.
+    /// Has no effect: resctrl metrics are not collected.
     #[attr(default = "0s")]
     resctrl_interval: Duration,
-    /// Has no effect: nothing is kept between two scrapes.
+    /// Has no effect: no data is stored between scrapes.
     #[attr(default = "2m")]
     storage_duration: Duration,
-    /// Whether all labels of containers become labels of their metrics.
+    /// Converts all container labels to metric labels.
     #[attr(default = true)]
     store_container_labels: bool,
-    /// Has no effect: an engine in the network is spoken to without TLS.
+    /// Has no effect: connections to Docker never use TLS.
     #[attr(default)]
     use_docker_tls: bool,
 }
@@ -138,7 +138,7 @@ impl Arguments {
                 .find(|name| !name.is_empty() && !KINDS.contains(&&***name));
             if let Some(name) = unknown {
                 let why = format!(
-                    "has {name:?}, which is no part; there are {}",
+                    "contains the unknown metric kind {name:?}; expected one of {}",
                     KINDS.join(", ")
                 );
                 return Err((list, why));
@@ -150,11 +150,12 @@ impl Arguments {
     fn warnings(&self) -> Vec<(&'static str, String)> {
         let mut found = Vec::new();
         if self.use_docker_tls {
-            let why = "has no effect: an engine in the network is spoken to without TLS, so use its socket";
+            let why = "has no effect: TCP connections to Docker do not use TLS; use its Unix socket \
+                 instead";
             found.push(("use_docker_tls", why.to_owned()));
         }
         if !self.perf_events_config.is_empty() {
-            let why = "has no effect: counters of the hardware are not shown";
+            let why = "has no effect: hardware performance counters are not collected";
             found.push(("perf_events_config", why.to_owned()));
         }
         found
@@ -183,7 +184,7 @@ impl Arguments {
     }
 }
 
-/// The containers of this machine.
+/// Collects metrics of the containers on this host.
 #[derive(Debug)]
 pub struct Cadvisor {
     arguments: Arguments,
@@ -193,15 +194,15 @@ pub struct Cadvisor {
     engine: Mutex<Engine>,
 }
 
-/// What the engine has said.
+/// Cached responses from Docker.
 #[derive(Debug, Default)]
 struct Engine {
-    /// Bytes that each container has written, and when that was asked for.
+    /// Size of each container's writable layer, in bytes.
     sizes: HashMap<String, u64>,
     asked: Option<Instant>,
-    /// Variables by container, which never change.
+    /// Environment variables by container. They never change.
     variables: HashMap<String, Vec<(String, String)>>,
-    /// Why it does not answer: said once.
+    /// The last error that was logged.
     said: Option<String>,
 }
 
@@ -237,8 +238,7 @@ impl MetricsSource for Cadvisor {
 
     async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
         let asked = tokio::time::timeout(ENGINE_TIMEOUT, self.ask()).await;
-        let known =
-            asked.unwrap_or_else(|_| Err(format!("it did not answer within {ENGINE_TIMEOUT:?}")));
+        let known = asked.unwrap_or_else(|_| Err(format!("no response within {ENGINE_TIMEOUT:?}")));
         let known = self.heard(known);
         let containers = self.containers.clone();
         let look = tokio::task::spawn_blocking(move || {
@@ -247,7 +247,7 @@ impl MetricsSource for Cadvisor {
         });
         *page = look
             .await
-            .map_err(|error| format!("the look at control groups broke: {error}"))??;
+            .map_err(|error| format!("cgroup collection task failed: {error}"))??;
         Ok(())
     }
 }
@@ -257,8 +257,8 @@ impl Cadvisor {
         action(&mut self.engine.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The containers that the engine names. Where it does not answer they are shown by their ids, and that is
-    /// said once.
+    /// Returns the container metadata. On an error, logs it once and returns none, so containers
+    /// are exposed by ID only.
     fn heard(
         &self,
         known: Result<HashMap<String, Container>, String>,
@@ -272,7 +272,8 @@ impl Cadvisor {
                 if let Some(why) = &why {
                     let host = &self.arguments.docker_host;
                     tracing::warn!(
-                        "containers have no names, as the engine at {host} cannot be asked: {why}"
+                        "failed to query the container runtime at {host}; containers have no \
+                         names: {why}"
                     );
                 }
                 engine.said = why;
@@ -281,13 +282,13 @@ impl Cadvisor {
         known
     }
 
-    /// All containers that somebody knows.
+    /// Lists containers from both Docker and containerd.
     async fn ask(&self) -> Result<HashMap<String, Container>, String> {
         let (docker, containerd) = tokio::join!(self.ask_docker(), self.ask_containerd());
         match (docker, containerd) {
-            // Docker has a containerd, too, in which nothing is of Kubernetes.
+            // Docker runs its own containerd, which has no Kubernetes containers.
             (Err(why), Ok(known)) if known.is_empty() => Err(why),
-            (Err(why), Err(also)) => Err(format!("{why}; and containerd {also}")),
+            (Err(why), Err(also)) => Err(format!("{why}; containerd: {also}")),
             (docker, containerd) => {
                 let mut known = docker.unwrap_or_default();
                 known.extend(containerd.unwrap_or_default());
@@ -398,7 +399,7 @@ impl Cadvisor {
         }
     }
 
-    /// The labels that are wanted, by the names that they have in metrics.
+    /// Selects container labels and converts their names to metric label names.
     fn labels(&self, labels: &HashMap<String, String>) -> Vec<(String, String)> {
         let is_wanted = |name: &String| {
             self.arguments.store_container_labels
@@ -409,12 +410,12 @@ impl Cadvisor {
             .map(|(name, value)| (label_name("container_label_", name), value.clone()))
             .collect();
         labels.sort();
-        // Two names can become one; a label stands once.
+        // Two names can be equal after sanitizing.
         labels.dedup_by(|a, b| a.0 == b.0);
         labels
     }
 
-    /// Variables that are wanted, from texts such as `PATH=/bin`.
+    /// Selects environment variables from strings such as `PATH=/bin`.
     fn variables(&self, set: &[String]) -> Vec<(String, String)> {
         let wanted = &self.arguments.env_metadata_allowlist;
         let pairs = set.iter().filter_map(|variable| variable.split_once('='));
@@ -433,7 +434,7 @@ impl Cadvisor {
     }
 }
 
-/// Docker's words for how a container is, such as `Up 5 minutes (healthy)`, as a number.
+/// Converts a Docker status such as `Up 5 minutes (healthy)` to a metric value.
 fn health(status: &str) -> f64 {
     match status.rsplit_once(" (") {
         Some((_, "healthy)")) => 1.0,
@@ -447,7 +448,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn health_is_read_from_what_the_engine_says() {
+    fn parses_health_from_docker_status() {
         for (status, expected) in [
             ("Up 5 minutes (healthy)", 1.0),
             ("Up 5 minutes (unhealthy)", 0.0),

@@ -1,4 +1,4 @@
-//! Shows metrics of Amazon CloudWatch, as `yet-another-cloudwatch-exporter` does.
+//! Collects metrics from Amazon CloudWatch. Compatible with `yet-another-cloudwatch-exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.cloudwatch "queues" {
@@ -31,10 +31,11 @@
 //! }
 //! ```
 //!
-//! The keys are those of AWS's own clients: of the environment, of a profile, of the pod or the machine. They need the
-//! permissions `cloudwatch:ListMetrics`, `cloudwatch:GetMetricData`, `cloudwatch:GetMetricStatistics` and
-//! `tag:GetResources`. **AWS wants money for each metric that is asked for**: with `decoupled_scraping` it is asked as
-//! often as that says, however often it is scraped.
+//! Credentials are found as in the AWS SDKs: from the environment, a profile, the pod or the
+//! instance. They need the permissions `cloudwatch:ListMetrics`, `cloudwatch:GetMetricData`,
+//! `cloudwatch:GetMetricStatistics` and `tag:GetResources`. **AWS charges for each metric
+//! requested.** Use `decoupled_scraping` to query AWS at a fixed interval, regardless of how often
+//! the exporter is scraped.
 
 mod client;
 
@@ -51,171 +52,173 @@ use regex::Regex;
 
 use super::MetricsSource;
 
-/// Over which time values are put together, if nothing else is said.
+/// Default aggregation period.
 const PERIOD: Duration = Duration::from_secs(300);
 
-/// Which metrics are shown.
+/// Arguments of `prometheus.exporter.cloudwatch`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// The region in which roles are assumed.
+    /// AWS region to call STS in when assuming roles.
     #[attr]
     sts_region: String,
-    /// Whether AWS is asked at its usual endpoints, and not at those that comply with FIPS 140.
+    /// Uses the standard AWS endpoints instead of the FIPS 140 endpoints.
     #[attr(default = true)]
     fips_disabled: bool,
-    /// Tags that become labels of the metrics, by namespace.
+    /// Resource tags to add to metrics as labels, by namespace.
     #[attr(default)]
     discovery_exported_tags: BTreeMap<String, Vec<String>>,
-    /// Whether labels are in snake case.
+    /// Converts label names to snake case.
     #[attr(default = false)]
     labels_snake_case: bool,
-    /// Which of AWS's libraries is used.
-    #[attr(default = true, unused = "there is one way to ask AWS")]
+    /// Selects the AWS SDK version in Alloy.
+    #[attr(default = true, unused = "Corten has a single AWS client")]
     aws_sdk_version_v2: bool,
-    /// Whether more is logged.
-    #[attr(default = false, unused = "the block logging says what is logged")]
+    /// Enables debug logging in Alloy.
+    #[attr(default = false, unused = "set the log level in the logging block")]
     debug: bool,
-    /// Metrics of all resources of a service.
+    /// Collects metrics for all discovered resources of a service.
     #[block]
     discovery: Vec<Discovery>,
-    /// Metrics whose dimensions are known.
+    /// Collects metrics with a fixed set of dimensions.
     #[block(name = "static")]
     fixed: Vec<Static>,
-    /// All metrics of a namespace.
+    /// Collects metrics from a custom namespace.
     #[block]
     custom_namespace: Vec<CustomNamespace>,
-    /// Whether AWS is asked apart from scrapes.
+    /// Queries AWS in the background instead of on each scrape.
     #[block(default)]
     decoupled_scraping: Decoupled,
 }
 
-/// When AWS is asked.
+/// Settings for querying AWS in the background.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Decoupled {
-    /// Whether scrapes are answered with what was found last.
+    /// Serves scrapes from the results of the last background query.
     #[attr(default = false)]
     enabled: bool,
-    /// How often AWS is asked then.
+    /// Interval between background queries.
     #[attr(default = "5m")]
     scrape_interval: Duration,
 }
 
-/// What all kinds of jobs have.
+/// Arguments shared by all job types.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Common {
-    /// The regions that are asked.
+    /// AWS regions to query.
     #[attr]
     regions: Vec<String>,
-    /// Labels of all metrics, each with `custom_tag_` before its name.
+    /// Labels to add to all metrics. Each name is prefixed with `custom_tag_`.
     #[attr(default)]
     custom_tags: BTreeMap<String, String>,
-    /// Over which time values are put together; `5m` if nothing is said.
+    /// Aggregation period of the statistics. Defaults to `5m`.
     #[attr]
     period: Option<Duration>,
-    /// How far back values are looked for; as long as the period if nothing is said.
+    /// How far back to look for data points. Defaults to `period`.
     #[attr]
     length: Option<Duration>,
-    /// How late values come.
+    /// Shifts the query window into the past, for metrics that arrive late.
     #[attr(default = "0s")]
     delay: Duration,
-    /// Whether there is a 0 where there is no value.
+    /// Reports 0 for metrics without a data point.
     #[attr(default = true)]
     nil_to_zero: bool,
-    /// In whose names it is asked, one after the other; in that of the environment if there are none.
+    /// IAM role to assume. The job runs once for each role, or with the default credentials if
+    /// there is none.
     #[block]
     role: Vec<Role>,
-    /// The metrics.
+    /// A metric to collect.
     #[block(min = 1)]
     metric: Vec<Metric>,
 }
 
-/// A role that is assumed.
+/// An IAM role to assume.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Role {
-    /// Its name.
+    /// ARN of the role.
     #[attr]
     role_arn: String,
-    /// What its owner wants to hear.
+    /// External ID to pass when assuming the role.
     #[attr(default)]
     external_id: String,
 }
 
-/// A metric.
+/// A metric to collect.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Metric {
-    /// Its name.
+    /// Name of the metric in CloudWatch.
     #[attr]
     name: String,
-    /// `Average`, `Sum`, `Minimum`, `Maximum`, `SampleCount`, or a percentile such as `p99`.
+    /// Statistics to collect: `Average`, `Sum`, `Minimum`, `Maximum`, `SampleCount`, or a
+    /// percentile such as `p99`.
     #[attr]
     statistics: Vec<String>,
-    /// As in the job, which counts if nothing is said here.
+    /// Overrides the job's `period`.
     #[attr]
     period: Option<Duration>,
-    /// As in the job.
+    /// Overrides the job's `length`.
     #[attr]
     length: Option<Duration>,
-    /// As in the job.
+    /// Overrides the job's `nil_to_zero`.
     #[attr]
     nil_to_zero: Option<bool>,
-    /// Whether samples have the time that CloudWatch says, as in the job.
+    /// Overrides the job's `add_cloudwatch_timestamp`.
     #[attr]
     add_cloudwatch_timestamp: Option<bool>,
 }
 
-/// Metrics of all resources of a service.
+/// Collects metrics for all discovered resources of a service.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Discovery {
-    /// The service's namespace, such as `AWS/EC2`.
+    /// CloudWatch namespace of the service, such as `AWS/EC2`.
     #[attr(name = "type")]
     kind: String,
-    /// Tags that the resources have, with patterns for their values.
+    /// Selects resources by tag. The values are regular expressions.
     #[attr(default)]
     search_tags: BTreeMap<String, String>,
-    /// Only metrics with these dimensions, and no others.
+    /// Collects only metrics that have exactly these dimensions.
     #[attr(default)]
     dimension_name_requirements: Vec<String>,
-    /// Whether only metrics are shown that had values in the last three hours.
+    /// Collects only metrics that had data points in the last three hours.
     #[attr(default = false)]
     recently_active_only: bool,
-    /// Whether samples have the time that CloudWatch says.
+    /// Uses CloudWatch's timestamps instead of the scrape time.
     #[attr(default = false)]
     add_cloudwatch_timestamp: bool,
     #[squash]
     common: Common,
 }
 
-/// Metrics whose dimensions are known.
+/// Collects metrics with a fixed set of dimensions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Static {
     #[label]
     name: String,
-    /// Their namespace.
+    /// CloudWatch namespace of the metrics.
     #[attr]
     namespace: String,
-    /// Their dimensions: all of them, as CloudWatch has them.
+    /// The complete set of dimensions of the metrics, as in CloudWatch.
     #[attr]
     dimensions: BTreeMap<String, String>,
     #[squash]
     common: Common,
 }
 
-/// All metrics of a namespace.
+/// Collects metrics from a custom namespace.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct CustomNamespace {
     #[label]
     name: String,
-    /// The namespace.
+    /// CloudWatch namespace of the metrics.
     #[attr]
     namespace: String,
-    /// Only metrics with these dimensions, and no others.
+    /// Collects only metrics that have exactly these dimensions.
     #[attr(default)]
     dimension_name_requirements: Vec<String>,
-    /// Whether only metrics are shown that had values in the last three hours.
+    /// Collects only metrics that had data points in the last three hours.
     #[attr(default = false)]
     recently_active_only: bool,
-    /// Whether samples have the time that CloudWatch says.
+    /// Uses CloudWatch's timestamps instead of the scrape time.
     #[attr(default = false)]
     add_cloudwatch_timestamp: bool,
     #[squash]
@@ -236,12 +239,13 @@ impl Default for Decoupled {
 impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         if self.decoupled_scraping.scrape_interval.is_zero() {
-            let why = "needs a scrape_interval of more than 0".to_owned();
+            let why = "needs a scrape_interval greater than 0".to_owned();
             return Err(("decoupled_scraping", why));
         }
         let jobs = self.jobs()?;
         if jobs.is_empty() {
-            let why = "must be there, or static, or custom_namespace: nothing would be shown";
+            let why = "is missing: at least one discovery, static or custom_namespace block is \
+                 required";
             return Err(("discovery", why.to_owned()));
         }
         for namespace in self.discovery_exported_tags.keys() {
@@ -251,21 +255,24 @@ impl Arguments {
                 all.any(|job| Service::named(&job.kind).as_ref() == Some(service))
             };
             if !service.as_ref().is_some_and(is_there) {
-                let why = format!("has {namespace:?}, which is the type of no block discovery");
+                let why = format!("contains {namespace:?}, but no discovery block has that type");
                 return Err(("discovery_exported_tags", why));
             }
         }
         Ok(())
     }
 
-    /// Short names are what Alloy had before.
+    /// Warns about the short service aliases that older Alloy versions used.
     fn warnings(&self) -> Vec<Wrong> {
         let jobs = self.discovery.iter().map(|job| ("discovery", &job.kind));
         let tags = self.discovery_exported_tags.keys();
         let names = jobs.chain(tags.map(|name| ("discovery_exported_tags", name)));
         let old = names.filter_map(|(argument, name)| {
             let service = Service::named(name).filter(|service| service.namespace != name)?;
-            let why = format!("has {name:?}, write {:?}", service.namespace);
+            let why = format!(
+                "uses the deprecated alias {name:?}; use {:?}",
+                service.namespace
+            );
             Some((argument, why))
         });
         old.collect()
@@ -277,7 +284,7 @@ impl Arguments {
             let wrong = |why| ("discovery", why);
             let service = Service::named(&job.kind).ok_or_else(|| {
                 let why = format!(
-                    "has the type {:?}, which is none of AWS's namespaces",
+                    "has the type {:?}, which is not a supported AWS namespace",
                     job.kind
                 );
                 wrong(why)
@@ -285,8 +292,11 @@ impl Arguments {
             let mut tags = Vec::new();
             for (name, pattern) in &job.search_tags {
                 let pattern = Regex::new(pattern);
-                let pattern =
-                    pattern.map_err(|error| wrong(format!("has a wrong pattern: {error}")))?;
+                let pattern = pattern.map_err(|error| {
+                    wrong(format!(
+                        "has an invalid regular expression in search_tags: {error}"
+                    ))
+                })?;
                 tags.push((name.clone(), pattern));
             }
             let mut exported = self.discovery_exported_tags.iter();
@@ -331,7 +341,7 @@ impl Arguments {
 impl Common {
     fn job(&self, kind: Kind, has_time: bool) -> Result<Job, String> {
         if self.regions.is_empty() {
-            return Err("needs regions".to_owned());
+            return Err("needs at least one region".to_owned());
         }
         let metrics = self
             .metric
@@ -354,7 +364,7 @@ impl Common {
         })
     }
 
-    /// A metric with what the job says where it says nothing. A time of 0 says nothing, either.
+    /// Fills a metric's unset arguments from the job. A zero duration counts as unset.
     fn metric(&self, metric: &Metric, has_time: bool) -> Result<cloudwatch::Metric, String> {
         let name = &metric.name;
         let given = |own: Option<Duration>, of_job: Option<Duration>| {
@@ -368,11 +378,11 @@ impl Common {
         }
         if period.as_secs() == 0 || period.subsec_nanos() != 0 {
             return Err(format!(
-                "has the metric {name:?} with a period that is no whole seconds"
+                "has the metric {name:?} with a period that is not a whole number of seconds"
             ));
         }
         if length < period {
-            let why = "is shorter than its period: no value would be complete";
+            let why = "is shorter than its period, so no data point would be complete";
             return Err(format!("has the metric {name:?} with a length that {why}"));
         }
         Ok(cloudwatch::Metric {
@@ -387,13 +397,13 @@ impl Common {
     }
 }
 
-/// What CloudWatch has.
+/// Collects metrics from CloudWatch.
 #[derive(Debug)]
 pub struct Metrics {
     instance: String,
     cloudwatch: CloudWatch,
     decoupled: Decoupled,
-    /// What was found last, where that is not up to scrapes.
+    /// Result of the last background query.
     found: Mutex<Option<Exposition>>,
 }
 
@@ -442,7 +452,9 @@ impl MetricsSource for Metrics {
             return Ok(());
         }
         let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = found.as_ref().ok_or("AWS has not answered yet")?;
+        let found = found
+            .as_ref()
+            .ok_or("the first CloudWatch query has not finished yet")?;
         *page = found.clone();
         Ok(())
     }
@@ -459,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_metric_is_as_its_job_says_where_it_says_nothing() {
+    fn metrics_inherit_job_settings() {
         let arguments = decode::<Arguments>(&of(r#"
             discovery {
                 type        = "AWS/SQS"
@@ -511,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_show_nothing_is_said() {
+    fn rejects_jobs_that_collect_nothing() {
         let job = |kind: &str, more: &str| {
             let metric = "metric {\nname = \"A\"\nstatistics = [\"Sum\"]\nperiod = \"5m\"\n";
             of(&format!(
@@ -520,12 +532,12 @@ mod tests {
         };
         let tags = "discovery_exported_tags = {\"AWS/EC2\" = [\"team\"]}\n";
         for (body, expected) in [
-            (of(""), "nothing would be shown"),
-            (job("AWS/Nothing", ""), "none of AWS's namespaces"),
+            (of(""), "at least one discovery"),
+            (job("AWS/Nothing", ""), "not a supported AWS namespace"),
             (job("AWS/SQS", "length = \"1m\""), "shorter than its period"),
             (
                 job("AWS/SQS", "") + tags,
-                "which is the type of no block discovery",
+                "no discovery block has that type",
             ),
         ] {
             let why = decode::<Arguments>(&body).unwrap_err();

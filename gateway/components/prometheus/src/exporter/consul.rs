@@ -1,4 +1,5 @@
-//! Shows the metrics of Consul, as `consul_exporter` does: its members, services, their checks, and values of keys.
+//! Collects member, service, health check and key-value metrics from Consul. Compatible with
+//! `consul_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.consul "cluster" {
@@ -17,9 +18,10 @@
 //! }
 //! ```
 //!
-//! Where Consul asks for a token, it is that of the environment variable `CONSUL_HTTP_TOKEN`, or of the file that
-//! `CONSUL_HTTP_TOKEN_FILE` names. It needs `read` on nodes, services, agents, and on the keys that are shown.
-//! `consul_up` is 0 while a question is not answered; what is known is shown all the same.
+//! If Consul requires an ACL token, set the environment variable `CONSUL_HTTP_TOKEN` or
+//! `CONSUL_HTTP_TOKEN_FILE`. The token needs `read` access to nodes, services, agents and the
+//! exposed keys. If any request fails, `consul_up` is 0 and the results of the other requests are
+//! still exposed.
 
 use std::{env, time::Duration};
 
@@ -34,54 +36,56 @@ use super::{
     web::{instance, web},
 };
 
-/// How long the questions about all services may take: less than a scrape, which is to show the rest.
+/// Time limit for querying all services. Shorter than the default scrape timeout, so that the other
+/// metrics are still exposed.
 const LIMIT: Duration = Duration::from_secs(8);
 
-/// Bytes of an answer: a check takes some hundreds, and there are clusters with a hundred thousand.
+/// Maximum response size. A check takes a few hundred bytes, and large clusters have 100,000
+/// checks.
 const ANSWER_BYTES: usize = 64 << 20;
 
-/// Which agent is asked, and for what.
+/// Arguments of `prometheus.exporter.consul`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// An agent or server of Consul.
+    /// Address of a Consul agent or server.
     #[attr(default = "http://localhost:8500")]
     server: String,
-    /// Path of a file with the authorities that may vouch for the server; the system's if none is set.
+    /// Path to the CA certificates to verify the server with. Defaults to the system's CAs.
     #[attr(file, default)]
     ca_file: String,
-    /// Path of the certificate shown to the server.
+    /// Path to the client certificate.
     #[attr(file, default)]
     cert_file: String,
-    /// Path of the key of `cert_file`.
+    /// Path to the private key of the client certificate.
     #[attr(file, default)]
     key_file: String,
-    /// The name that the server's certificate must carry, if not the host that is asked.
+    /// Name to verify the server certificate against. Defaults to the host in `server`.
     #[attr(default)]
     server_name: String,
-    /// How long each answer may take.
+    /// Timeout for each request.
     #[attr(default = "500ms")]
     timeout: Duration,
-    /// Whether any server is believed to be the right one: whoever is on the way can then read and change what is
-    /// sent.
+    /// Disables verification of the server certificate. This allows man-in-the-middle attacks.
     #[attr(default = false)]
     insecure_skip_verify: bool,
-    /// Questions about services that are under way at most. 0 stands for 50.
+    /// Maximum number of concurrent service health requests. 0 means 50.
     #[attr(default)]
     concurrent_request_limit: usize,
-    /// Whether any server of Consul may answer, and not only the leader.
+    /// Allows any Consul server to respond, not only the leader.
     #[attr(default = true)]
     allow_stale: bool,
-    /// Whether the leader makes sure that it still is one before it answers. It goes before `allow_stale`.
+    /// Makes the leader confirm its leadership before it responds. Takes precedence over
+    /// `allow_stale`.
     #[attr(default = false)]
     require_consistent: bool,
-    /// Where the keys begin whose values are shown, if they are numbers. None are without it.
+    /// Exposes the numeric values of keys with this prefix. If empty, no keys are exposed.
     #[attr(default)]
     kv_prefix: String,
-    /// Which of these keys are shown, as a regular expression.
+    /// Regular expression that selects which keys under `kv_prefix` are exposed.
     #[attr(default = ".*")]
     kv_filter: String,
-    /// Whether each service is asked for its instances, their health and tags: a question for each.
+    /// Collects the health and tags of each service instance. This takes one request per service.
     #[attr(default = true)]
     generate_health_summary: bool,
 }
@@ -89,7 +93,7 @@ pub struct Arguments {
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.cert_file.is_empty() != self.key_file.is_empty() {
-            return Err(("cert_file", "and key_file belong together".to_owned()));
+            return Err(("cert_file", "and key_file must be set together".to_owned()));
         }
         let filter = search(&self.kv_filter);
         filter.map_err(|error| ("kv_filter", error.to_string()))?;
@@ -121,7 +125,7 @@ impl Arguments {
     }
 }
 
-/// A cluster.
+/// Collects metrics from one Consul cluster.
 #[derive(Debug)]
 pub struct Cluster {
     instance: String,

@@ -1,4 +1,4 @@
-//! Connections for those parts of the crate `exporters` that ask servers.
+//! Opens connections on behalf of the `collectors` crate.
 
 use std::sync::Arc;
 
@@ -8,10 +8,11 @@ use engine::net::dial::{self, Settings};
 use http::Uri;
 use tokio::net::UnixStream;
 
-/// Makes connections to hosts and sockets, with TLS if there is something to say of it.
+/// Creates a dialer for `host:port` addresses and Unix sockets. TCP connections use TLS if `tls` is
+/// set.
 ///
 /// # Errors
-/// A sentence that names the argument or file of TLS that is at fault.
+/// Fails if a TLS argument or file is invalid.
 pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, String> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let dialer = Arc::new(dial::Dialer::new(Settings {
@@ -29,7 +30,7 @@ pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, String> {
             }
             let uri: Uri = format!("{scheme}://{place}/")
                 .parse()
-                .map_err(|_| format!("{place:?} is no host with a port"))?;
+                .map_err(|_| format!("invalid address {place:?}: expected host:port"))?;
             let stream = dialer.dial(&uri, None).await;
             Ok(Box::new(stream.map_err(|error| error.to_string())?) as Stream)
         })

@@ -1,4 +1,5 @@
-//! Shows the metrics of dnsmasq, as `dnsmasq_exporter` does: its cache, the servers that it asks, its leases.
+//! Collects cache, upstream server and DHCP lease metrics from dnsmasq. Compatible with
+//! `dnsmasq_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.dnsmasq "router" {
@@ -17,7 +18,7 @@
 //! }
 //! ```
 //!
-//! `dnsmasq_up`, which the original lacks, is 0 while the server does not answer.
+//! Corten adds the metric `dnsmasq_up`, which is 0 while the server does not respond.
 
 use collectors::dnsmasq::Dnsmasq;
 use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
@@ -25,17 +26,17 @@ use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;
 
-/// Which server is asked.
+/// Arguments of `prometheus.exporter.dnsmasq`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The server, `host:port`.
+    /// Address of the server, as `host:port`.
     #[attr(default = "localhost:53")]
     address: String,
-    /// Whether leases are shown one by one: each has a series of its own then.
+    /// Exposes one series per DHCP lease, which increases cardinality.
     #[attr(default)]
     expose_leases: bool,
-    /// Path of the file in which the server keeps its leases.
+    /// Path to the server's leases file.
     #[attr(file, default = "/var/lib/misc/dnsmasq.leases")]
     leases_file: String,
 }
@@ -45,14 +46,14 @@ impl Arguments {
         match has_port(&self.address) {
             true => Ok(()),
             false => {
-                let why = format!("{:?} is not host:port, as localhost:53 is", self.address);
+                let why = format!("{:?} is not host:port, such as localhost:53", self.address);
                 Err(("address", why))
             }
         }
     }
 }
 
-/// A server.
+/// Collects metrics from one dnsmasq server.
 #[derive(Debug)]
 pub struct Server {
     address: String,

@@ -1,5 +1,5 @@
-//! Shows the metrics of Elasticsearch or OpenSearch, as `elasticsearch_exporter` does: the cluster's health, its nodes,
-//! and on demand its indices, shards, snapshots and settings.
+//! Collects cluster health and node metrics from Elasticsearch or OpenSearch, and optionally index,
+//! shard, snapshot and settings metrics. Compatible with `elasticsearch_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.elasticsearch "search" {
@@ -20,9 +20,10 @@
 //! }
 //! ```
 //!
-//! The user needs the cluster's privilege `monitor`, for indices `monitor` on all of them, and for snapshots
-//! `cluster:admin/snapshot/status` and `cluster:admin/repository/get`. Each part has a metric of its own that is 0
-//! while it is not answered: `elasticsearch_cluster_health_up`, `elasticsearch_node_stats_up` and so on.
+//! The user needs the `monitor` cluster privilege. Index metrics also need `monitor` on all
+//! indices, and snapshot metrics need `cluster:admin/snapshot/status` and
+//! `cluster:admin/repository/get`. Each collector has its own metric that is 0 while its requests
+//! fail, such as `elasticsearch_cluster_health_up` and `elasticsearch_node_stats_up`.
 
 use std::time::Duration;
 
@@ -36,67 +37,67 @@ use super::{
     web::{instance, web},
 };
 
-/// Bytes of an answer: an index takes ten thousand with its shards, and large clusters have as many of them.
+/// Maximum response size. An index with its shards takes about 10 kB, and large clusters have
+/// 10,000 indices.
 const ANSWER_BYTES: usize = 256 << 20;
 
-/// Which cluster is asked, and for what.
+/// Arguments of `prometheus.exporter.elasticsearch`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// A node of the cluster.
+    /// URL of a node in the cluster.
     #[attr(default = "http://localhost:9200")]
     address: String,
-    /// How long each part may take. It should be less than the scrape's timeout, so that a part that is too slow is
-    /// missing by itself.
+    /// Timeout for each collector. Keep it below the scrape timeout, so that a slow collector does
+    /// not fail the whole scrape.
     #[attr(default = "5s")]
     timeout: Duration,
-    /// Whether all nodes are shown, and not only `node`.
+    /// Collects statistics from all nodes instead of only `node`.
     #[attr(default = false)]
     all: bool,
-    /// The node that is shown; `_local` is the one that is asked.
+    /// Node to collect statistics from. `_local` is the node at `address`.
     #[attr(default = "_local")]
     node: String,
-    /// Whether statistics of each index are shown.
+    /// Collects statistics for each index.
     #[attr(default = false)]
     indices: bool,
-    /// Whether settings of each index are shown.
+    /// Collects the settings of each index.
     #[attr(default = false)]
     indices_settings: bool,
-    /// Whether settings of the cluster are shown.
+    /// Collects cluster settings.
     #[attr(default = false)]
     cluster_settings: bool,
-    /// Whether statistics of each shard are shown, and so of each index.
+    /// Collects statistics for each shard. Implies `indices`.
     #[attr(default = false)]
     shards: bool,
-    /// Whether the aliases of indices are shown, with `indices` or `shards`.
+    /// Collects index aliases. Requires `indices` or `shards`.
     #[attr(default = true)]
     aliases: bool,
-    /// Whether snapshots are shown.
+    /// Collects snapshot metrics.
     #[attr(default = false)]
     snapshots: bool,
-    /// How often the cluster is asked for its name and version.
+    /// Interval between requests for the cluster name and version.
     #[attr(default = "5m")]
     clusterinfo_interval: Duration,
-    /// Path of a file with the authorities that may vouch for the server; the system's if none is set.
+    /// Path to the CA certificates to verify the server with. Defaults to the system's CAs.
     #[attr(file, default)]
     ca: String,
-    /// Path of the key of `client_cert`.
+    /// Path to the private key of the client certificate.
     #[attr(file, default)]
     client_private_key: String,
-    /// Path of the certificate shown to the server.
+    /// Path to the client certificate.
     #[attr(file, default)]
     client_cert: String,
-    /// Whether any server is believed to be the right one: whoever is on the way can then read and change what is
-    /// sent.
+    /// Disables verification of the server certificate. This allows man-in-the-middle attacks.
     #[attr(default = false)]
     ssl_skip_verify: bool,
-    /// Whether data streams are shown.
+    /// Collects data stream metrics.
     #[attr(default = false)]
     data_stream: bool,
-    /// Whether the policies by which snapshots are made are shown. OpenSearch has none.
+    /// Collects snapshot lifecycle management (SLM) metrics. Not available in OpenSearch.
     #[attr(default = false)]
     slm: bool,
-    /// Name and password.
+    /// Credentials for HTTP basic authentication.
     #[block]
     basic_auth: Option<BasicAuth>,
 }
@@ -134,7 +135,7 @@ impl Arguments {
     }
 }
 
-/// A cluster.
+/// Collects metrics from one Elasticsearch cluster.
 #[derive(Debug)]
 pub struct Cluster {
     instance: String,

@@ -1,5 +1,5 @@
-//! Shows what GitHub tells of repositories, as `github-exporter` does: stars, forks, issues, pull requests, downloads of
-//! releases, and how often it may still be asked.
+//! Collects the stars, forks, issues, pull requests and release downloads of GitHub repositories,
+//! and the API rate limit. Compatible with `github-exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.github "code" {
@@ -19,10 +19,10 @@
 //! }
 //! ```
 //!
-//! Without a token GitHub answers 60 questions in an hour, and a repository takes three or more for each scrape. With
-//! one it answers 5000, and what did not change since the last time does not count. Of the repositories of
-//! `organizations` and `users` it is not asked one by one, so their releases, watchers and pull requests are missing,
-//! and `github_repo_open_issues` counts pull requests, too.
+//! GitHub allows 60 requests per hour without a token, and each repository takes at least three per
+//! scrape. With a token the limit is 5000, and unchanged responses do not count. Repositories found
+//! through `organizations` and `users` are not queried individually: they have no release, watcher
+//! or pull request metrics, and their `github_repo_open_issues` includes pull requests.
 
 use std::{fs, time::Duration};
 
@@ -37,45 +37,45 @@ use super::{
     web::{instance, web},
 };
 
-/// How long each answer may take.
+/// Timeout for each request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of an answer: a hundred releases, each with its text and its files.
+/// Maximum response size, enough for 100 releases with their notes and assets.
 const ANSWER_BYTES: usize = 32 << 20;
 
-/// Which repositories are shown, and in whose name GitHub is asked.
+/// Arguments of `prometheus.exporter.github`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// GitHub's API, or that of an own server: `https://HOST/api/v3`.
+    /// URL of the GitHub API. For GitHub Enterprise Server, use `https://HOST/api/v3`.
     #[attr(default = "https://api.github.com")]
     api_url: String,
-    /// Repositories, `owner/name`.
+    /// Repositories to collect metrics for, as `owner/name`.
     #[attr(default)]
     repositories: Vec<String>,
-    /// Organizations, all of whose repositories are shown.
+    /// Organizations whose repositories to collect metrics for.
     #[attr(default)]
     organizations: Vec<String>,
-    /// Users, all of whose repositories are shown.
+    /// Users whose repositories to collect metrics for.
     #[attr(default)]
     users: Vec<String>,
-    /// A token.
+    /// API token to authenticate with.
     #[attr(default)]
     api_token: Secret,
-    /// Path of a file with a token, read for each request.
+    /// Path to a file with the API token. The file is read for each request.
     #[attr(file, default)]
     api_token_file: String,
-    /// Path of the private key of an app of GitHub, in place of a token.
+    /// Path to the private key of a GitHub App, to authenticate with instead of a token.
     #[attr(file, default)]
     github_app_key_path: String,
-    /// The app's id.
+    /// ID of the GitHub App.
     #[attr(default)]
     github_app_id: i64,
-    /// The id of the app's installation.
+    /// Installation ID of the GitHub App.
     #[attr(default)]
     github_app_installation_id: i64,
-    /// How many of the app's questions must be left so that its token is not renewed.
-    #[attr(default, unused = "the token is renewed before it ends")]
+    /// Remaining rate limit below which Alloy renews the App's token.
+    #[attr(default, unused = "the token is renewed before it expires")]
     github_rate_limit: f64,
 }
 
@@ -85,12 +85,12 @@ impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         let has_token = !self.api_token.expose().is_empty() || !self.api_token_file.is_empty();
         if has_token && self.has_app() {
-            let why = "and a token are both set, keep one of them".to_owned();
+            let why = "and an API token are mutually exclusive".to_owned();
             return Err(("github_app_id", why));
         }
         let mut names = self.repositories.iter();
         if let Some(name) = names.find(|name| name.split('/').count() != 2) {
-            let why = format!("has {name:?}, which is not owner/name");
+            let why = format!("contains {name:?}: expected owner/name");
             return Err(("repositories", why));
         }
         let at = HttpClientArguments::default().at(&self.api_url);
@@ -109,11 +109,12 @@ impl Arguments {
         ];
         if !self.has_app() {
             let given = of_app.into_iter().filter(|(_, is_given)| *is_given);
-            let why = "has no effect: an app needs its id, its key and the id of its installation";
+            let why = "has no effect unless github_app_id, github_app_key_path and \
+                 github_app_installation_id are all set";
             found.extend(given.map(|(name, _)| (name, why.to_owned())));
         }
         if !self.api_token.expose().is_empty() && !self.api_token_file.is_empty() {
-            let why = "has no effect beside api_token";
+            let why = "has no effect when api_token is set";
             found.push(("api_token_file", why.to_owned()));
         }
         found
@@ -155,7 +156,7 @@ impl Arguments {
     }
 }
 
-/// Repositories.
+/// Collects metrics of GitHub repositories.
 #[derive(Debug)]
 pub struct Repositories {
     instance: String,

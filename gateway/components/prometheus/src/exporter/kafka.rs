@@ -1,4 +1,5 @@
-//! Shows the metrics of a cluster of Kafka, as `kafka_exporter` does: topics, and how far groups are behind.
+//! Collects topic metrics and consumer group lag from a Kafka cluster. Compatible with
+//! `kafka_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.kafka "events" {
@@ -17,9 +18,9 @@
 //! }
 //! ```
 //!
-//! As in Alloy, the records that a group has not read yet are `kafka_consumergroup_uncommitted_offsets`, where the
-//! original calls them `kafka_consumergroup_lag`; they are never below zero. How late that is stands in
-//! `kafka_consumer_lag_millis`. While no broker answers, scrapes fail.
+//! As in Alloy, the lag in records is `kafka_consumergroup_uncommitted_offsets`, which
+//! `kafka_exporter` calls `kafka_consumergroup_lag`. It is never negative. The lag in time is
+//! `kafka_consumer_lag_millis`. Scrapes fail while no broker responds.
 
 use std::time::Duration;
 
@@ -35,127 +36,131 @@ use syntax::Secret;
 
 use super::MetricsSource;
 
-/// How long a broker may take: two answers are less than a scrape usually has.
+/// Timeout for each broker request. Two requests fit within the default scrape timeout.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Which cluster is asked, and for what.
+/// Arguments of `prometheus.exporter.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Has no effect: no topic is asked for that is not there.
+    /// Allows brokers to create topics that Alloy requests metadata for.
     #[attr(
         default = false,
-        unused = "no topic is asked for that is not there, so none is made"
+        unused = "only existing topics are requested, so none is created"
     )]
     allow_auto_topic_creation: bool,
-    /// Needs no setting: scrapes at the same time share their answer.
+    /// Has no effect: concurrent scrapes share one collection.
     #[attr(default = true)]
     allow_concurrency: bool,
-    /// Path of a file with the authorities that may vouch for brokers; the system's if none is set.
+    /// Path to the CA certificates to verify brokers with. Defaults to the system's CAs.
     #[attr(file, default)]
     ca_file: String,
-    /// Path of the certificate that is shown to brokers.
+    /// Path to the client certificate.
     #[attr(file, default)]
     cert_file: String,
-    /// Pattern of groups that are not shown.
+    /// Regular expression for consumer groups to exclude.
     #[attr(default = "^$")]
     groups_exclude_regex: String,
-    /// Pattern of groups that are shown.
+    /// Regular expression for consumer groups to include.
     #[attr(default = ".*")]
     groups_filter_regex: String,
-    /// How Kerberos knows who we are.
+    /// Kerberos authentication type.
     #[attr(default, unused = "Kerberos is not supported")]
     gssapi_kerberos_auth_type: String,
-    /// Path of the configuration of Kerberos.
+    /// Path to the Kerberos configuration.
     #[attr(default, unused = "Kerberos is not supported")]
     gssapi_kerberos_config_path: String,
-    /// Path of a key for Kerberos.
+    /// Path to the Kerberos keytab.
     #[attr(default, unused = "Kerberos is not supported")]
     gssapi_key_tab_path: String,
-    /// Realm of Kerberos.
+    /// Kerberos realm.
     #[attr(default, unused = "Kerberos is not supported")]
     gssapi_realm: String,
-    /// Name of the service in Kerberos.
+    /// Kerberos service name.
     #[attr(default, unused = "Kerberos is not supported")]
     gssapi_service_name: String,
-    /// Whether any broker is believed to be the right one: whoever is on the way can then read and change what is
-    /// sent.
+    /// Disables verification of broker certificates. This allows man-in-the-middle attacks.
     #[attr(default = false)]
     insecure_skip_verify: bool,
-    /// What the label `instance` says; without it, the one broker.
+    /// Value of the `instance` label. Required with several `kafka_uris`; with one, the broker
+    /// address is used.
     #[attr(default)]
     instance: String,
-    /// Labels of all metrics: `cluster=a,environment=production`.
+    /// Labels to add to all metrics, such as `cluster=a,environment=production`.
     #[attr(default)]
     kafka_cluster_name: String,
-    /// Brokers that are asked first, `host:port`; the others are found by them.
+    /// Bootstrap brokers, as `host:port`. The other brokers are discovered from them.
     #[attr(default)]
     kafka_uris: Vec<String>,
-    /// Needs no setting: what is spoken is agreed on with each broker.
+    /// Has no effect: protocol versions are negotiated with each broker.
     #[attr(default = "2.0.0")]
     kafka_version: String,
-    /// Path of the certificate's key.
+    /// Path to the private key of the client certificate.
     #[attr(file, default)]
     key_file: String,
-    /// Ends of each partition that are remembered, by which a lag in records becomes one in time.
+    /// Number of end offsets to keep per partition, used to estimate the lag in time.
     #[attr(default = 1000)]
     max_offsets: u64,
-    /// How long it is believed which topics there are.
+    /// Interval between refreshes of the topic list.
     #[attr(default = "1m")]
     metadata_refresh_interval: Duration,
-    /// Whether groups are shown with all topics that they have read, and not only with what they read now.
+    /// Exposes offsets for all topics that a group has committed to, not only its current
+    /// assignments.
     #[attr(default = true)]
     offset_show_all: bool,
-    /// Has no effect.
-    #[attr(default = 30, unused = "metadata_refresh_interval counts")]
+    /// Interval at which Alloy prunes stored offsets, in seconds.
+    #[attr(
+        default = 30,
+        unused = "offsets are pruned every metadata_refresh_interval"
+    )]
     prune_interval_seconds: i64,
-    /// Whether Kerberos goes without an extension.
+    /// Disables the Kerberos PA-FX-FAST extension.
     #[attr(default = false, unused = "Kerberos is not supported")]
     sasl_disable_pafx_fast: bool,
-    /// `plain`, `scram-sha256` or `scram-sha512`.
+    /// SASL mechanism: `plain`, `scram-sha256` or `scram-sha512`.
     #[attr(default)]
     sasl_mechanism: String,
-    /// The password, if `use_sasl` is set.
+    /// SASL password. Required if `use_sasl` is `true`.
     #[attr]
     sasl_password: Option<Secret>,
-    /// The name, if `use_sasl` is set.
+    /// SASL username. Required if `use_sasl` is `true`.
     #[attr(default)]
     sasl_username: String,
-    /// The name that certificates of brokers must carry, if not their host.
+    /// Name to verify broker certificates against. Defaults to each broker's host.
     #[attr(default)]
     tls_server_name: String,
-    /// Has no effect.
+    /// Number of topics that Alloy queries concurrently.
     #[attr(
         default = 100,
-        unused = "each broker is asked for all of its topics at once"
+        unused = "each broker is queried for all its topics in one request"
     )]
     topic_workers: i64,
-    /// Pattern of topics that are not shown.
+    /// Regular expression for topics to exclude.
     #[attr(default = "^$")]
     topics_exclude_regex: String,
-    /// Pattern of topics that are shown.
+    /// Regular expression for topics to include.
     #[attr(default = ".*")]
     topics_filter_regex: String,
-    /// Whether brokers are told which mechanism of SASL is used: all of them want to hear it.
+    /// Sends a SASL handshake before authenticating.
     #[attr(
         default = true,
-        unused = "the mechanism is always told, as all brokers since Kafka 1.0 want it"
+        unused = "the handshake is always sent, as required since Kafka 1.0"
     )]
     use_sasl_handshake: bool,
-    /// Whether brokers ask who we are.
+    /// Authenticates with SASL.
     #[attr(default = false)]
     use_sasl: bool,
-    /// Whether connections are encrypted.
+    /// Connects with TLS.
     #[attr(default = false)]
     use_tls: bool,
-    /// Whether offsets of groups are read from ZooKeeper.
+    /// Reads consumer group offsets from ZooKeeper.
     #[attr(
         default = false,
-        unused = "no client keeps offsets in ZooKeeper since Kafka 0.9"
+        unused = "clients have not stored offsets in ZooKeeper since Kafka 0.9"
     )]
     use_zookeeper_lag: bool,
-    /// Where ZooKeeper is.
-    #[attr(default, unused = "ZooKeeper is not asked")]
+    /// Addresses of the ZooKeeper servers.
+    #[attr(default, unused = "ZooKeeper is not queried")]
     zookeeper_uris: Vec<String>,
 }
 
@@ -165,7 +170,7 @@ impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         check_brokers(&self.kafka_uris).map_err(|why| ("kafka_uris", why))?;
         if self.instance.is_empty() && self.kafka_uris.len() > 1 {
-            let why = "must be set, as kafka_uris names several brokers";
+            let why = "must be set when kafka_uris has more than one broker";
             return Err(("instance", why.to_owned()));
         }
         if self.use_sasl && (self.sasl_username.is_empty() || self.password().is_empty()) {
@@ -173,7 +178,7 @@ impl Arguments {
             return Err(("sasl_username", why.to_owned()));
         }
         if self.cert_file.is_empty() != self.key_file.is_empty() {
-            let why = "and key_file belong together, set both or none";
+            let why = "and key_file must be set together";
             return Err(("cert_file", why.to_owned()));
         }
         self.mechanism().map_err(|why| ("sasl_mechanism", why))?;
@@ -236,7 +241,7 @@ impl Arguments {
     }
 }
 
-/// What one pattern finds and the other does not.
+/// Builds a filter for names that match `filter` but not `exclude`.
 fn matches(filter: &str, exclude: &str) -> Result<Matches, String> {
     let compile = |source: &str| -> Result<Regex, String> {
         search(source).map_err(|error| error.to_string())
@@ -247,7 +252,7 @@ fn matches(filter: &str, exclude: &str) -> Result<Matches, String> {
     }))
 }
 
-/// A cluster.
+/// Collects metrics from one Kafka cluster.
 #[derive(Debug)]
 pub struct Server {
     instance: String,
@@ -274,7 +279,7 @@ impl MetricsSource for Server {
             refresh_interval: arguments.metadata_refresh_interval,
             ends_max: usize::try_from(arguments.max_offsets).unwrap_or(usize::MAX),
         };
-        // As in Alloy, one broker is the instance, whatever the argument says.
+        // As in Alloy, a single broker address takes precedence over `instance`.
         let instance = match &arguments.kafka_uris[..] {
             [only] => only.clone(),
             _ => arguments.instance.clone(),
@@ -301,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_are_those_of_alloy() {
+    fn decodes_alloy_arguments() {
         let one = "kafka_uris = [\"a:9092\"]";
         let good = format!("{one}\nkafka_cluster_name = \"cluster=a,b\"\nuse_tls = true");
         let arguments = decode::<Arguments>(&good).unwrap();

@@ -1,4 +1,5 @@
-//! Shows the metrics of a memcached server, as `memcached_exporter` does: items, memory, commands, connections.
+//! Collects item, memory, command and connection metrics from memcached. Compatible with
+//! `memcached_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.memcached "cache" {
@@ -17,7 +18,7 @@
 //! }
 //! ```
 //!
-//! `memcached_up` is 0 while the server does not answer. One connection is kept from scrape to scrape.
+//! `memcached_up` is 0 while the server does not respond. One connection is reused across scrapes.
 
 use std::time::Duration;
 
@@ -28,18 +29,18 @@ use protos::prometheus::exposition::Exposition;
 
 use super::{MetricsSource, dial::dialer};
 
-/// Which server is asked.
+/// Arguments of `prometheus.exporter.memcached`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The server, `host:port`, or the path of its socket.
+    /// Address of the server, as `host:port` or the path of a Unix socket.
     #[attr(default = "localhost:11211")]
     address: String,
-    /// How long a connection, and its answers, may take: at most four seconds, so that there is an answer for the
-    /// scrape in any case.
+    /// Timeout for connecting and for each response. Capped at four seconds, so that the scrape can
+    /// still report a failure.
     #[attr(default = "1s")]
     timeout: Duration,
-    /// TLS, for a server that wants it.
+    /// TLS settings. Without this block, the connection is not encrypted.
     #[block]
     tls_config: Option<TlsConfig>,
 }
@@ -49,14 +50,17 @@ impl Arguments {
         match self.address.starts_with('/') || has_port(&self.address) {
             true => Ok(()),
             false => {
-                let why = format!("{:?} is not host:port, as localhost:11211 is", self.address);
+                let why = format!(
+                    "{:?} is not host:port, such as localhost:11211",
+                    self.address
+                );
                 Err(("address", why))
             }
         }
     }
 }
 
-/// A server.
+/// Collects metrics from one memcached server.
 #[derive(Debug)]
 pub struct Server {
     address: String,

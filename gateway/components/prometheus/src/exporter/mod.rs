@@ -1,4 +1,5 @@
-//! Components that show metrics to a scraper in this process, or to one outside by the admin server.
+//! The `prometheus.exporter.*` components. They serve metrics to in-process scrapers directly, and
+//! to external scrapers through the admin server.
 
 pub mod apache;
 pub mod blackbox;
@@ -39,17 +40,16 @@ use engine::{
     telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoints},
 };
 
-/// What every exporter exports.
+/// Exports shared by all exporters.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// What is to be scraped: `prometheus.scrape` reads these targets without a connection.
+    /// Targets to scrape. `prometheus.scrape` reads them in-process, without a network connection.
     #[attr]
     targets: Vec<Target>,
 }
 
 impl Exports {
-    /// The one target of the exporter that stands here. `kind` is the last part of its component's
-    /// name.
+    /// Exports the single target of an exporter. `kind` is the last part of the component name.
     fn of(ctx: &ComponentContext, kind: &str, instance: &str) -> Self {
         Self {
             targets: vec![target(ctx.id(), kind, instance)],
@@ -57,7 +57,7 @@ impl Exports {
     }
 }
 
-/// A target with the labels that Alloy's exporters give theirs.
+/// Builds a target with the same labels as in Alloy.
 fn target(id: &str, kind: &str, instance: &str) -> Target {
     let name = id.rsplit_once('.').map_or(id, |(name, _)| name);
     Target::new([
@@ -71,7 +71,8 @@ fn target(id: &str, kind: &str, instance: &str) -> Target {
     ])
 }
 
-/// The files of a certificate and of its key: those exporters that take one without the other show neither.
+/// Returns both paths, or neither if one is missing. Some upstream exporters ignore a certificate
+/// without a key.
 fn pair(certificate: &str, key: &str) -> (String, String) {
     match (certificate, key) {
         ("", _) | (_, "") => Default::default(),
@@ -79,7 +80,7 @@ fn pair(certificate: &str, key: &str) -> (String, String) {
     }
 }
 
-/// The name of this machine, as Alloy finds it: the environment goes before the system.
+/// Returns the host name. As in Alloy, the `HOSTNAME` environment variable takes precedence.
 fn host() -> String {
     let name = std::env::var("HOSTNAME")
         .ok()
@@ -92,9 +93,9 @@ fn host() -> String {
 mod tests {
     use super::*;
 
-    /// As `internal/component/prometheus/exporter` of Alloy builds it.
+    /// Matches `internal/component/prometheus/exporter` in Alloy.
     #[test]
-    fn a_target_has_alloy_s_labels() {
+    fn target_labels_match_alloy() {
         let target = target("prometheus.exporter.self.default", "self", "host");
         let labels: Vec<_> = target.iter().collect();
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Shows the metrics of MongoDB, as `mongodb_exporter` does: what the server counts, its replica set, databases,
-//! collections and indexes.
+//! Collects server, replica set, database, collection and index metrics from MongoDB. Compatible
+//! with `mongodb_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.mongodb "shop" {
@@ -18,7 +18,7 @@
 //! }
 //! ```
 //!
-//! The user needs the role `clusterMonitor`, and `read` on `local` for the age of the replication's log:
+//! The user needs the `clusterMonitor` role, and `read` on the `local` database for oplog metrics:
 //!
 //! ```text
 //! db.getSiblingDB("admin").createUser({
@@ -27,8 +27,8 @@
 //! })
 //! ```
 //!
-//! `mongodb_up` is 0 while the server does not answer. What is not told within eight seconds is missing, collections
-//! first. One connection is kept from scrape to scrape.
+//! `mongodb_up` is 0 while the server does not respond. Collection stops after eight seconds;
+//! per-collection metrics are the first to be omitted. One connection is reused across scrapes.
 
 use std::time::Duration;
 
@@ -40,68 +40,69 @@ use syntax::Secret;
 
 use super::{MetricsSource, dial::dialer};
 
-/// How long a look may take: less than a scrape usually has.
+/// Time limit for a collection, shorter than the default scrape timeout.
 const LIMIT: Duration = Duration::from_secs(8);
 
-/// Which server is asked, and for what.
+/// Arguments of `prometheus.exporter.mongodb`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// The server, `mongodb://user:password@host:27017/`, or `mongodb+srv://` with a name from the DNS.
+    /// Connection string: `mongodb://user:password@host:27017/`, or `mongodb+srv://` with a DNS
+    /// name.
     #[attr]
     mongodb_uri: Secret,
-    /// Whether metrics have the names of the exporter's first version, too.
+    /// Also exposes metrics under the names of the first version of `mongodb_exporter`.
     #[attr(default = true)]
     compatible_mode: bool,
-    /// Whether all of the following is shown, but for `enable_profile`.
+    /// Enables all collectors except `enable_profile`.
     #[attr(default = true)]
     collect_all: bool,
-    /// Whether the server that is named is shown, and not the primary of its set.
+    /// Collects from the named server instead of the primary of its replica set.
     #[attr(default = false)]
     direct_connect: bool,
-    /// Whether collections are looked for, which `enable_coll_stats` and `enable_index_stats` need.
+    /// Discovers collections. Required by `enable_coll_stats` and `enable_index_stats`.
     #[attr(default = false)]
     discovering_mode: bool,
-    /// How long an operation has run that `enable_currentop_metrics` shows.
+    /// Minimum duration of the operations that `enable_currentop_metrics` exposes.
     #[attr(default = "1m")]
     currentop_slow_time: Duration,
-    /// Sizes of databases.
+    /// Collects database sizes.
     #[attr(default = false)]
     enable_db_stats: bool,
-    /// Free room in databases, with `enable_db_stats`.
+    /// Collects free storage per database. Requires `enable_db_stats`.
     #[attr(default = false)]
     enable_db_stats_free_storage: bool,
-    /// What the server counts.
+    /// Collects server statistics from `getDiagnosticData`.
     #[attr(default = false)]
     enable_diagnostic_data: bool,
-    /// How the members of the replica set are.
+    /// Collects the status of replica set members.
     #[attr(default = false)]
     enable_replicaset_status: bool,
-    /// How the replica set is set up.
+    /// Collects the replica set configuration.
     #[attr(default = false)]
     enable_replicaset_config: bool,
-    /// Operations that take long.
+    /// Collects long-running operations.
     #[attr(default = false)]
     enable_currentop_metrics: bool,
-    /// Time spent on each collection.
+    /// Collects the time spent on each collection.
     #[attr(default = false)]
     enable_top_metrics: bool,
-    /// How often indexes are used.
+    /// Collects index usage.
     #[attr(default = false)]
     enable_index_stats: bool,
-    /// Sizes of collections, and how fast they answer.
+    /// Collects the size and latency of each collection.
     #[attr(default = false)]
     enable_coll_stats: bool,
-    /// Slow operations of the last half minute, as far as the server's profiler writes them down.
+    /// Counts the slow operations that the server's profiler recorded in the last 30 seconds.
     #[attr(default = false)]
     enable_profile: bool,
-    /// Where the chunks of a sharded cluster are.
+    /// Collects the chunk distribution of a sharded cluster.
     #[attr(default = false)]
     enable_shards: bool,
-    /// The version by whose rules data is written.
+    /// Collects the feature compatibility version.
     #[attr(default = false)]
     enable_fcv: bool,
-    /// Backups of Percona Backup for MongoDB.
+    /// Collects metrics from Percona Backup for MongoDB.
     #[attr(default = false)]
     enable_pbm_metrics: bool,
 }
@@ -152,7 +153,7 @@ impl Arguments {
     }
 }
 
-/// A server, or a set of them.
+/// Collects metrics from a MongoDB server or replica set.
 #[derive(Debug)]
 pub struct Server {
     instance: String,
@@ -169,7 +170,7 @@ impl MetricsSource for Server {
         let address = Address::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
         let tls = address.tls.as_ref().map(|tls| TlsConfig {
             ca_file: tls.ca_file.clone(),
-            // One file has both.
+            // One file contains both the certificate and the key.
             cert_file: tls.certificate_file.clone(),
             key_file: tls.certificate_file.clone(),
             insecure_skip_verify: tls.is_insecure,

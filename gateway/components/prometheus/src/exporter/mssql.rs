@@ -1,4 +1,5 @@
-//! Shows the metrics of Microsoft SQL Server: connections, locks, memory, files, and what own queries find.
+//! Collects connection, lock, memory and file metrics from Microsoft SQL Server, or the results of
+//! custom queries.
 //!
 //! ```alloy
 //! prometheus.exporter.mssql "shop" {
@@ -17,7 +18,7 @@
 //! }
 //! ```
 //!
-//! The login needs no more than this:
+//! The login needs only these permissions:
 //!
 //! ```sql
 //! CREATE LOGIN corten WITH PASSWORD = '...';
@@ -25,7 +26,7 @@
 //! GRANT VIEW ANY DEFINITION TO corten;
 //! ```
 //!
-//! `query_config` has queries and their metrics, in the form of `sql_exporter`. They come in place of the usual ones:
+//! `query_config` replaces the default queries. It uses the collector format of `sql_exporter`:
 //!
 //! ```yaml
 //! collector_name: shop
@@ -38,7 +39,8 @@
 //!     query: SELECT country, COUNT(*) AS orders FROM shop.dbo.orders WHERE sent IS NULL GROUP BY country
 //! ```
 //!
-//! A query that fails is missing by itself, with a line in the log. While nobody lets us in, the scrape fails.
+//! If a query fails, the error is logged and only its metrics are omitted. If the login fails, the
+//! scrape fails.
 
 use std::time::Duration;
 
@@ -50,34 +52,35 @@ use syntax::{OptionalSecret, Secret};
 
 use super::{MetricsSource, dial::dialer};
 
-/// What is kept of `timeout` for the way to the scraper.
+/// Part of `timeout` reserved for returning the response to the scraper.
 const RESERVE: Duration = Duration::from_millis(500);
 
-/// Which server is asked, and for what.
+/// Arguments of `prometheus.exporter.mssql`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The server, `sqlserver://user:password@host:1433?database=master&encrypt=true`, with special letters encoded as
-    /// in URLs.
+    /// Connection string, such as
+    /// `sqlserver://user:password@host:1433?database=master&encrypt=true`. Special characters must
+    /// be URL-encoded.
     #[attr]
     connection_string: Secret,
-    /// What the server is called in the label `target` of `up` and `scrape_duration_seconds`, which are there only with
-    /// it.
+    /// If set, adds the metrics `up` and `scrape_duration_seconds` with this value in their
+    /// `target` label.
     #[attr(default)]
     connection_name: String,
-    /// Connections that are kept.
-    #[attr(default = 3, unused = "there is one, which is kept")]
+    /// Maximum number of idle connections.
+    #[attr(default = 3, unused = "a single connection is kept open")]
     max_idle_connections: i64,
-    /// Connections that are used.
-    #[attr(default = 3, unused = "there is one")]
+    /// Maximum number of open connections.
+    #[attr(default = 3, unused = "a single connection is used")]
     max_open_connections: i64,
-    /// For how long a connection is used; 0 for as long as it holds.
+    /// Maximum time to reuse a connection. 0 means no limit.
     #[attr(default = "0s")]
     max_connection_lifetime: Duration,
-    /// How long all queries of a scrape may take.
+    /// Timeout for all queries of a scrape.
     #[attr(default = "10s")]
     timeout: Duration,
-    /// Queries and their metrics, in place of the usual ones.
+    /// Custom queries and metrics in YAML. Replaces the default queries.
     #[attr(default)]
     query_config: OptionalSecret,
 }
@@ -87,7 +90,7 @@ type Wrong = (&'static str, String);
 impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         if self.timeout.is_zero() {
-            return Err(("timeout", "must be more than 0".to_owned()));
+            return Err(("timeout", "must be greater than 0".to_owned()));
         }
         for (name, count) in [
             ("max_idle_connections", self.max_idle_connections),
@@ -110,7 +113,7 @@ impl Arguments {
     }
 }
 
-/// A server.
+/// Collects metrics from one SQL Server instance.
 #[derive(Debug)]
 pub struct Server {
     instance: String,
@@ -131,7 +134,7 @@ impl MetricsSource for Server {
             insecure_skip_verify: source.trusts_all,
             ..TlsConfig::default()
         };
-        // The protocol is named only where encryption comes first.
+        // ALPN applies only in strict mode, where TLS starts before TDS.
         let tls = match source.encryption {
             Encryption::Never => None,
             Encryption::Strict => Some(tls.client(&["tds/8.0"])?),

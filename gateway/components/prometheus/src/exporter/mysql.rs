@@ -1,5 +1,5 @@
-//! Shows metrics of a MySQL or MariaDB server, as mysqld_exporter does: connections, statements, InnoDB,
-//! replication, variables.
+//! Collects connection, statement, InnoDB, replication and variable metrics from MySQL or MariaDB.
+//! Compatible with `mysqld_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.mysql "default" {
@@ -18,7 +18,7 @@
 //! }
 //! ```
 //!
-//! The user needs no more than this for the usual collectors:
+//! The default collectors need only these privileges:
 //!
 //! ```sql
 //! CREATE USER corten@'127.0.0.1' IDENTIFIED BY '...' WITH MAX_USER_CONNECTIONS 3;
@@ -26,8 +26,8 @@
 //! GRANT SLAVE MONITOR ON *.* TO corten@'127.0.0.1'; -- MariaDB only
 //! ```
 //!
-//! Those of `info_schema.tables`, `perf_schema.*`, `heartbeat`, `mysql.user` and `sys.user_summary` need `SELECT` on
-//! what they read.
+//! The collectors `info_schema.tables`, `perf_schema.*`, `heartbeat`, `mysql.user` and
+//! `sys.user_summary` also need `SELECT` on the tables they read.
 
 use std::{collections::BTreeSet, env};
 
@@ -38,134 +38,135 @@ use syntax::Secret;
 
 use super::MetricsSource;
 
-/// Has the data source where the configuration has none.
+/// Environment variable used if `data_source_name` is not set.
 const VARIABLE: &str = "MYSQLD_EXPORTER_DATA_SOURCE_NAME";
 
-/// What is shown of which server.
+/// Arguments of `prometheus.exporter.mysql`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// The server, as Go's driver has it: `user:password@tcp(host:3306)/`, or `user@unix(/run/mysqld/mysqld.sock)/`.
-    /// Without it, that of the environment variable `MYSQLD_EXPORTER_DATA_SOURCE_NAME`.
+    /// Data source name in the format of the Go MySQL driver: `user:password@tcp(host:3306)/` or
+    /// `user@unix(/run/mysqld/mysqld.sock)/`. Defaults to the environment variable
+    /// `MYSQLD_EXPORTER_DATA_SOURCE_NAME`.
     #[attr(default)]
     data_source_name: Secret,
-    /// Collectors that run beside the usual ones, or beside those of `set_collectors`.
+    /// Collectors to enable in addition to the defaults or to `set_collectors`.
     #[attr(default)]
     enable_collectors: Vec<String>,
-    /// Collectors that do not run, unless `enable_collectors` has them.
+    /// Collectors to disable. `enable_collectors` takes precedence.
     #[attr(default)]
     disable_collectors: Vec<String>,
-    /// The collectors that run in place of the usual ones.
+    /// Collectors to run instead of the defaults.
     #[attr(default)]
     set_collectors: Vec<String>,
-    /// Whether `lock_wait_timeout` is set.
+    /// Applies `lock_wait_timeout` to the session.
     #[attr(default = true)]
     enable_lock_wait_timeout: bool,
-    /// Seconds that a query waits while somebody changes a table's structure.
+    /// Maximum time a query waits for a metadata lock, in seconds.
     #[attr(default = 2)]
     lock_wait_timeout: i64,
-    /// Whether these queries are kept out of the log of slow ones, which only MariaDB can.
+    /// Keeps the exporter's queries out of the slow query log. Supported only by MariaDB.
     #[attr(default)]
     log_slow_filter: bool,
-    /// The collector `heartbeat`.
+    /// Configures the `heartbeat` collector.
     #[block(default)]
     heartbeat: Heartbeat,
-    /// The collector `info_schema.processlist`.
+    /// Configures the `info_schema.processlist` collector.
     #[block(name = "info_schema.processlist", default)]
     processlist: Processlist,
-    /// The collector `info_schema.tables`.
+    /// Configures the `info_schema.tables` collector.
     #[block(name = "info_schema.tables", default)]
     tables: Tables,
-    /// The collector `mysql.user`.
+    /// Configures the `mysql.user` collector.
     #[block(name = "mysql.user", default)]
     user: User,
-    /// The collector `perf_schema.eventsstatements`.
+    /// Configures the `perf_schema.eventsstatements` collector.
     #[block(name = "perf_schema.eventsstatements", default)]
     statements: Statements,
-    /// The collector `perf_schema.file_instances`.
+    /// Configures the `perf_schema.file_instances` collector.
     #[block(name = "perf_schema.file_instances", default)]
     file_instances: FileInstances,
-    /// The collector `perf_schema.memory_events`.
+    /// Configures the `perf_schema.memory_events` collector.
     #[block(name = "perf_schema.memory_events", default)]
     memory_events: MemoryEvents,
 }
 
-/// A table that somebody writes the time to, as pt-heartbeat does.
+/// The table that a tool such as pt-heartbeat writes timestamps to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Heartbeat {
-    /// Its database.
+    /// Database of the heartbeat table.
     #[attr(default = "heartbeat")]
     database: String,
-    /// Its name.
+    /// Name of the heartbeat table.
     #[attr(default = "heartbeat")]
     table: String,
-    /// Whether the times are UTC.
+    /// Treats the timestamps as UTC.
     #[attr(default)]
     utc: bool,
 }
 
-/// Threads and what they do.
+/// Settings for thread state metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Processlist {
-    /// Seconds for which a thread has done the same, at least.
+    /// Minimum time a thread must be in its state to be counted, in seconds.
     #[attr(default)]
     min_time: i64,
-    /// Whether they are counted by users.
+    /// Counts processes by user.
     #[attr(default = true)]
     processes_by_user: bool,
-    /// Whether they are counted by hosts.
+    /// Counts processes by host.
     #[attr(default = true)]
     processes_by_host: bool,
 }
 
-/// Sizes of tables.
+/// Settings for table size metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Tables {
-    /// Their databases, with commas between them, or `*` for all.
+    /// Comma-separated databases to collect table metrics for, or `*` for all.
     #[attr(default = "*")]
     databases: String,
 }
 
-/// Users and their limits.
+/// Settings for user limit metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct User {
-    /// Whether their privileges are shown.
+    /// Also collects user privileges.
     #[attr(default)]
     privileges: bool,
 }
 
-/// Statements and what they cost.
+/// Settings for statement digest metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Statements {
-    /// How many are shown: those that took the most time.
+    /// Maximum number of statements to expose, ordered by total time.
     #[attr(default = 250)]
     limit: i64,
-    /// Seconds since when one has run.
+    /// Exposes only statements that ran within this many seconds.
     #[attr(default = 86400)]
     time_limit: i64,
-    /// How many letters of a statement are shown.
+    /// Maximum length of the statement text, in characters.
     #[attr(default = 120)]
     text_limit: i64,
-    /// Databases whose statements are left out, beside the server's own.
+    /// Databases to exclude in addition to the system databases.
     #[attr(default)]
     exclude_schemas: Vec<String>,
 }
 
-/// Files and how they are used.
+/// Settings for file I/O metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct FileInstances {
-    /// The files that are shown, as a pattern of the server's.
+    /// MySQL regular expression that selects the files.
     #[attr(default = ".*")]
     filter: String,
-    /// What is left out of their names, at the beginning.
+    /// Prefix to remove from file names.
     #[attr(default = "/var/lib/mysql")]
     remove_prefix: String,
 }
 
-/// Memory by what it is for.
+/// Settings for memory allocation metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct MemoryEvents {
-    /// What is left out of the events' names, at the beginning.
+    /// Prefix to remove from event names.
     #[attr(default = "memory/")]
     remove_prefix: String,
 }
@@ -188,7 +189,7 @@ impl Arguments {
             names.map(move |name| {
                 (
                     list,
-                    format!("has {name:?}, which is no collector and has no effect"),
+                    format!("contains the unknown collector {name:?}, which is ignored"),
                 )
             })
         });
@@ -199,7 +200,7 @@ impl Arguments {
         Source::parse(self.data_source_name.expose()).map_err(|why| ("data_source_name", why))
     }
 
-    /// As Alloy has it, what is enabled goes before what is disabled.
+    /// As in Alloy, `enable_collectors` takes precedence over `disable_collectors`.
     fn collectors(&self) -> BTreeSet<&'static str> {
         let all = |names: &[String]| -> Vec<&'static str> {
             names.iter().filter_map(|name| named(name)).collect()
@@ -245,20 +246,20 @@ impl Arguments {
     }
 }
 
-/// For components that show the metrics of a server beside other things.
+/// Support for components that embed this exporter.
 impl Arguments {
-    /// Whether they name a server of their own.
+    /// Whether `data_source_name` is set.
     pub fn has_source(&self) -> bool {
         !self.data_source_name.expose().is_empty()
     }
 
-    /// An exporter of this server, whichever they name.
+    /// Creates an exporter for `source`, ignoring `data_source_name`.
     pub fn of(self, source: Source) -> Mysql {
         Mysql::new(self.options(source))
     }
 }
 
-/// An exporter of a server where nobody has chosen anything.
+/// Creates an exporter with the default options.
 pub fn usual(source: Source) -> Mysql {
     Mysql::new(Options {
         source,
@@ -270,7 +271,7 @@ fn named(name: &str) -> Option<&'static str> {
     collectors().find(|known| *known == name)
 }
 
-/// A MySQL server.
+/// Collects metrics from one MySQL server.
 #[derive(Debug)]
 pub struct Server {
     mysql: Mysql,
@@ -285,12 +286,12 @@ impl MetricsSource for Server {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let said = |(name, why): Wrong| format!("{name} {why}");
         let mut source = arguments.source().map_err(said)?;
-        // As in Alloy, the environment has nothing to say here.
+        // As in Alloy, the environment variable does not affect the `instance` label.
         let instance = source.instance();
         if arguments.data_source_name.expose().is_empty() {
             let name = env::var(VARIABLE).ok().filter(|name| !name.is_empty());
             let name = name.ok_or_else(|| {
-                format!("data_source_name is not set, nor is the environment variable {VARIABLE}")
+                format!("set data_source_name or the environment variable {VARIABLE}")
             })?;
             source = Source::parse(&name)
                 .map_err(|why| format!("the environment variable {VARIABLE} {why}"))?;
@@ -318,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_are_those_of_alloy() {
+    fn decodes_alloy_arguments() {
         let text = r#"
             data_source_name = "root:secret@tcp(localhost:3306)/mydb"
             enable_collectors = ["heartbeat", "mysql.user"]
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_without_its_secret() {
+    fn errors_do_not_reveal_secrets() {
         let error = decode::<Arguments>("data_source_name = \"root:secret@tcp(db)\"").unwrap_err();
         assert!(
             error.contains("has no slash before the database"),
@@ -358,7 +359,7 @@ mod tests {
         );
         let found = warnings::<Arguments>("enable_collectors = [\"users\"]");
         assert!(
-            found[0].contains("\"users\", which is no collector"),
+            found[0].contains("unknown collector \"users\""),
             "{found:?}"
         );
     }

@@ -1,4 +1,5 @@
-//! Shows the metrics of Oracle Database 12 and later: sessions, waits, tablespaces, and what own queries find.
+//! Collects session, wait and tablespace metrics and the results of custom queries from Oracle
+//! Database 12 and later.
 //!
 //! ```alloy
 //! prometheus.exporter.oracledb "shop" {
@@ -22,22 +23,23 @@
 //! }
 //! ```
 //!
-//! No Instant Client is needed. The driver is Oracle's own, and a beta; it has been run here against a stand-in only.
-//! The user needs no more than this:
+//! Oracle Instant Client is not required. The exporter uses Oracle's own Rust driver, which is in
+//! beta, and has been tested only against a mock server. The user needs only these privileges:
 //!
 //! ```sql
 //! CREATE USER corten IDENTIFIED BY "...";
 //! GRANT CREATE SESSION, SELECT_CATALOG_ROLE TO corten;
 //! ```
 //!
-//! A connection string is `[tcps://]host[:port]/service`, a descriptor, or a name in the `tnsnames.ora` of the folder
-//! `TNS_ADMIN`; `oracle://user:password@` may stand before it. Its options are `as=sysdba`, `sid`, `ssl=true`,
-//! `wallet_location` (a folder with `ewallet.pem`, which is `TNS_ADMIN` otherwise) and `wallet_password`. A server's
-//! certificate needs its name as a subject alternative name, and a public authority or one in the wallet; a wallet that also
-//! has a client's key is good for public authorities alone, which is a limit of the driver.
+//! A connection string is `[tcps://]host[:port]/service`, a connect descriptor, or an alias from
+//! `tnsnames.ora` in the `TNS_ADMIN` directory. It can start with `oracle://user:password@`. The
+//! supported options are `as=sysdba`, `sid`, `ssl=true`, `wallet_location` (a directory with
+//! `ewallet.pem`; defaults to `TNS_ADMIN`) and `wallet_password`. The server certificate must have
+//! the host as a subject alternative name, and be signed by a public CA or a CA in the wallet.
+//! Because of a driver limitation, a wallet that contains a client key works only with public CAs.
 //!
-//! Files with metrics have the form of Oracle's exporter, in TOML, or in YAML as a list `metrics`. What changes in them
-//! counts from the next scrape on. This one gives `oracledb_shop_orders`:
+//! Metrics files use the format of Oracle's exporter, either in TOML or in YAML with a `metrics`
+//! list. Changes take effect at the next scrape. This example defines `oracledb_shop_orders`:
 //!
 //! ```toml
 //! [[metric]]
@@ -49,8 +51,9 @@
 //! scrapeinterval = "5m"
 //! ```
 //!
-//! A query that fails is missing by itself, with a line in the log; a database that is down is `oracledb_up 0`. After a
-//! wrong password the next login is five minutes later, or when the arguments change.
+//! If a query fails, the error is logged and only its metrics are omitted. `oracledb_up` is 0 while
+//! a database is down. After a password is rejected, the next login attempt waits five minutes or
+//! until the arguments change.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -64,62 +67,63 @@ use syntax::Secret;
 
 use super::MetricsSource;
 
-/// How long a scraper waits that does not say so.
+/// Scrape timeout to assume if the scraper does not send one.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The part of that time which queries may take; the rest is for the way to the scraper.
+/// Fraction of the scrape timeout available to queries. The rest is for returning the response.
 const QUERIES_PART: f64 = 0.9;
 
-/// Which databases are asked, and for what.
+/// Arguments of `prometheus.exporter.oracledb`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// One database, which is called `default`, in place of blocks.
+    /// Connection string of a single database, which is named `default`. An alternative to
+    /// `database` blocks.
     #[attr(default)]
     connection_string: Secret,
-    /// Who logs in there, unless the string says so.
+    /// Username, unless `connection_string` contains one.
     #[attr(default)]
     username: String,
-    /// That user's password.
+    /// Password of the user.
     #[attr(default)]
     password: Secret,
-    /// Path of a file with metrics, in place of the usual ones.
+    /// Path to a metrics file that replaces the default metrics.
     #[attr(default)]
     default_metrics: String,
-    /// Paths of files with further metrics.
+    /// Paths to files with additional metrics.
     #[attr(default)]
     custom_metrics: Vec<String>,
-    /// Seconds that a query may take, unless it has a `querytimeout`; at most half of what is left of the scrape's
-    /// timeout.
+    /// Timeout in seconds for queries without their own `querytimeout`. Capped at half of the
+    /// remaining scrape timeout.
     #[attr(default = 5)]
     query_timeout: u32,
-    /// Connections that are kept.
-    #[attr(default = 0, unused = "a database has one, which is kept")]
+    /// Maximum number of idle connections.
+    #[attr(default = 0, unused = "a single connection per database is kept open")]
     max_idle_conns: i64,
-    /// Connections that are used.
-    #[attr(default = 10, unused = "a database has one")]
+    /// Maximum number of open connections.
+    #[attr(default = 10, unused = "a single connection per database is used")]
     max_open_conns: i64,
-    /// A database.
+    /// A database to collect metrics from.
     #[block(name = "database")]
     databases: Vec<DatabaseBlock>,
 }
 
-/// A database.
+/// A database to collect metrics from.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DatabaseBlock {
-    /// Its label `database`.
+    /// Value of the `database` label.
     #[attr]
     name: String,
-    /// Where it is.
+    /// Connection string of the database.
     #[attr]
     connection_string: Secret,
-    /// Who logs in, unless the string says so.
+    /// Username, unless `connection_string` contains one.
     #[attr(default)]
     username: String,
-    /// That user's password.
+    /// Password of the user.
     #[attr(default)]
     password: Secret,
-    /// Further labels of its metrics.
+    /// Labels to add to the database's metrics.
     #[attr(default)]
     labels: BTreeMap<String, String>,
 }
@@ -144,7 +148,7 @@ impl Arguments {
         for database in self.databases().unwrap_or_default() {
             let options = database.source.ignored().iter();
             warnings.extend(options.map(|option| {
-                let why = format!("has the option {option}, which has no effect here");
+                let why = format!("has the unsupported option {option}, which is ignored");
                 (argument, why)
             }));
         }
@@ -153,7 +157,10 @@ impl Arguments {
             ("password", self.password.expose()),
         ] {
             if has_blocks && !value.is_empty() {
-                warnings.push((name, "has no effect: each database has its own".to_owned()));
+                warnings.push((
+                    name,
+                    "has no effect with database blocks; set it in each block".to_owned(),
+                ));
             }
         }
         warnings
@@ -162,7 +169,7 @@ impl Arguments {
     fn databases(&self) -> Result<Vec<Database>, Wrong> {
         let wrong = |why: &str| Err(("connection_string", why.to_owned()));
         match (self.connection_string.expose(), &*self.databases) {
-            ("", []) => wrong("is needed where there is no block database"),
+            ("", []) => wrong("is required if there is no database block"),
             ("", blocks) => {
                 let mut names = HashSet::new();
                 let database = |block: &DatabaseBlock| {
@@ -171,7 +178,7 @@ impl Arguments {
                         return Err("needs a name that is not empty".to_owned());
                     }
                     if !names.insert(name.clone()) {
-                        return Err(format!("{name:?} is there twice"));
+                        return Err(format!("{name:?} is defined twice"));
                     }
                     let database = block.database();
                     database.map_err(|why| format!("{name:?}: connection_string {why}"))
@@ -190,7 +197,7 @@ impl Arguments {
                 let database = block.database();
                 Ok(vec![database.map_err(|why| ("connection_string", why))?])
             }
-            _ => wrong("cannot stand beside blocks database: keep one or the other"),
+            _ => wrong("and database blocks are mutually exclusive"),
         }
     }
 }
@@ -209,7 +216,7 @@ impl DatabaseBlock {
     }
 }
 
-/// The databases of a component.
+/// Collects metrics from the configured Oracle databases.
 #[derive(Debug)]
 pub struct Databases {
     instance: String,
@@ -264,10 +271,10 @@ mod tests {
     }
 
     #[test]
-    fn arguments_that_cannot_be_used_are_refused_by_name() {
+    fn rejects_invalid_arguments() {
         for (text, words) in [
-            (String::new(), "is needed"),
-            (format!("connection_string = \"db/s\"\n{BLOCK}"), "beside"),
+            (String::new(), "is required"),
+            (format!("connection_string = \"db/s\"\n{BLOCK}"), "mutually exclusive"),
             (BLOCK.repeat(2), "twice"),
             (BLOCK.replace("\"a\"", "\" \""), "needs a name"),
             (BLOCK.replace("/s", ":1"), "lacks the service"),
@@ -279,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_is_a_warning() {
+    fn warns_about_ignored_arguments() {
         let text = format!(
             "username = \"me\"\n{}",
             BLOCK.replace("/s", "/s?lob+fetch=pre")

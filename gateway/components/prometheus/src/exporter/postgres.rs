@@ -1,5 +1,5 @@
-//! Shows metrics of PostgreSQL servers, as postgres_exporter does: connections, transactions, locks, tables,
-//! replication, WAL, settings.
+//! Collects connection, transaction, lock, table, replication, WAL and settings metrics from
+//! PostgreSQL. Compatible with `postgres_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.postgres "default" {
@@ -18,17 +18,23 @@
 //! }
 //! ```
 //!
-//! The user needs no more than this:
+//! The user needs only these privileges:
 //!
 //! ```sql
 //! CREATE ROLE corten LOGIN PASSWORD '...' CONNECTION LIMIT 5;
 //! GRANT pg_monitor TO corten;
 //! ```
 //!
-//! A data source is a URL or pairs such as `host=/run/postgresql user=corten dbname=app`, with libpq's settings
-//! (`sslmode`, `sslrootcert`, `passfile`, ...) and environment. With one data source, `instance` says its host
-//! and database; with several, the component's id. Metrics of tables are those of the first data source's
-//! database: to see those of another, write another component.
+//! A data source is a URL or a list of pairs such as `host=/run/postgresql user=corten dbname=app`.
+//! libpq's parameters (`sslmode`, `sslrootcert`, `passfile` and others) and environment variables
+//! are supported. With one data source, the `instance` label is its host and database; with
+//! several, it is the component ID. Table metrics cover only the database of the first data source.
+//! Add another component for each further database.
+//!
+//! With `sslmode=prefer` (the default) or `allow`, Corten tries TLS first, and falls back to plain
+//! text if the handshake fails or `pg_hba.conf` rejects the connection. X.509 version 1
+//! certificates are accepted. For `verify-ca`, such a server certificate must be signed directly by
+//! a CA in `sslrootcert`; it cannot pass `verify-full`, because it has no subject alternative name.
 
 use std::{collections::BTreeSet, env, path::PathBuf};
 
@@ -39,67 +45,68 @@ use syntax::Secret;
 
 use super::MetricsSource;
 
-/// Has the data sources where the configuration has none, with commas between them.
+/// Environment variable with comma-separated data sources, used if `data_source_names` is empty.
 const VARIABLE: &str = "POSTGRES_EXPORTER_DATA_SOURCE_NAME";
 
-/// What is shown of which servers.
+/// Arguments of `prometheus.exporter.postgres`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// The servers: URLs, or pairs such as `host=db dbname=app`. Without any, those of the environment variable
-    /// `POSTGRES_EXPORTER_DATA_SOURCE_NAME`.
+    /// Data sources to connect to, as URLs or pairs such as `host=db dbname=app`. Defaults to the
+    /// environment variable `POSTGRES_EXPORTER_DATA_SOURCE_NAME`.
     #[attr(default)]
     data_source_names: Vec<Secret>,
-    /// Whether settings of the servers are left out.
+    /// Omits the metrics from `pg_settings`.
     #[attr(default)]
     disable_settings_metrics: bool,
-    /// Whether there is nothing but the queries of `custom_queries_config_path`.
+    /// Runs only the queries in `custom_queries_config_path`.
     #[attr(default)]
     disable_default_metrics: bool,
-    /// File with queries of your own, in YAML, as postgres_exporter has them. It is read again when it changes.
+    /// Path to a YAML file with custom queries, in the format of `postgres_exporter`. The file is
+    /// reloaded when it changes.
     #[attr(file, default)]
     custom_queries_config_path: String,
-    /// The collectors that run, in place of the usual ones. They look at the first data source.
+    /// Collectors to run instead of the defaults. Collectors query only the first data source.
     #[attr(default)]
     enabled_collectors: Vec<String>,
-    /// The other databases of the servers, in which the queries of your own run as well.
+    /// Discovers the other databases on each server and runs the custom queries in them.
     #[block(default)]
     autodiscovery: Autodiscovery,
-    /// The collector `stat_statements`.
+    /// Configures the `stat_statements` collector.
     #[block(default)]
     stat_statements: StatStatements,
 }
 
-/// Which databases are looked for.
+/// Settings for database discovery.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Autodiscovery {
-    /// Whether any are looked for.
+    /// Enables database discovery.
     #[attr(default)]
     enabled: bool,
-    /// The only databases that are taken.
+    /// If set, only these databases are discovered.
     #[attr(default)]
     database_allowlist: Vec<String>,
-    /// Databases that are not taken; the collector `database` leaves them out, too.
+    /// Databases to exclude from discovery and from the `database` collector.
     #[attr(default)]
     database_denylist: Vec<String>,
 }
 
-/// What is shown of statements.
+/// Settings for statement metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct StatStatements {
-    /// Whether their texts are shown.
+    /// Exposes the text of each statement.
     #[attr(default)]
     include_query: bool,
-    /// How many letters of a text are shown; 0 for the usual 120.
+    /// Maximum length of the statement text, in characters. 0 means 120.
     #[attr(default)]
     query_length: u64,
-    /// How many statements are shown; 0 for the usual 100.
+    /// Maximum number of statements to expose. 0 means 100.
     #[attr(default)]
     limit: u64,
-    /// Databases whose statements are left out.
+    /// Databases whose statements are excluded.
     #[attr(default)]
     exclude_databases: Vec<String>,
-    /// Users whose statements are left out.
+    /// Users whose statements are excluded.
     #[attr(default)]
     exclude_users: Vec<String>,
 }
@@ -109,7 +116,7 @@ type Wrong = (&'static str, String);
 impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         if self.disable_default_metrics && self.custom_queries_config_path.is_empty() {
-            let why = "must be set when disable_default_metrics is true: nothing would be shown";
+            let why = "must be set when disable_default_metrics is true";
             return Err(("custom_queries_config_path", why.to_owned()));
         }
         if self.disable_default_metrics && !self.enabled_collectors.is_empty() {
@@ -123,9 +130,8 @@ impl Arguments {
     fn warnings(&self) -> Vec<Wrong> {
         let mut found = Vec::new();
         if self.autodiscovery.enabled && self.custom_queries_config_path.is_empty() {
-            let why = "finds databases for the queries of custom_queries_config_path, which is not \
-                       set; for the tables \
-                       of another database, write another component";
+            let why = "applies only to the queries of custom_queries_config_path, which is not set; \
+                 for table metrics of another database, add another component";
             found.push(("autodiscovery", why.to_owned()));
         }
         let texts = self.stat_statements != StatStatements::default();
@@ -147,7 +153,7 @@ impl Arguments {
         }
         let known = |name: &String| {
             collector(name).ok_or_else(|| {
-                let why = format!("has {name:?}, which is no collector");
+                let why = format!("contains the unknown collector {name:?}");
                 ("enabled_collectors", why)
             })
         };
@@ -167,7 +173,7 @@ impl Arguments {
         self.about(found)
     }
 
-    /// What is shown of these servers.
+    /// Builds the exporter options for `sources`.
     fn about(self, sources: Vec<Source>) -> Result<Options, Wrong> {
         let usual = Statements::default();
         let or = |value, usual| if value == 0 { usual } else { value };
@@ -192,17 +198,17 @@ impl Arguments {
     }
 }
 
-/// For components that show the metrics of a server beside other things.
+/// Support for components that embed this exporter.
 impl Arguments {
-    /// Whether they name a server of their own.
+    /// Whether `data_source_names` is set.
     pub fn has_source(&self) -> bool {
         !self.data_source_names.is_empty()
     }
 
-    /// An exporter of this server, whichever they name.
+    /// Creates an exporter for `source`, ignoring `data_source_names`.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with the arguments.
+    /// Fails if the arguments are invalid.
     pub fn of(self, source: Source, excluded_databases: &[String]) -> Result<Postgres, String> {
         let options = self.about(vec![source]);
         let mut options = options.map_err(|(name, why)| format!("{name} {why}"))?;
@@ -213,7 +219,7 @@ impl Arguments {
     }
 }
 
-/// An exporter of a server where nobody has chosen anything.
+/// Creates an exporter with the default options.
 pub fn usual(source: Source, excluded_databases: &[String]) -> Postgres {
     Postgres::new(Options {
         sources: vec![source],
@@ -227,17 +233,12 @@ pub fn usual(source: Source, excluded_databases: &[String]) -> Postgres {
 
 fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<Source>, Wrong> {
     let read = |(at, name)| {
-        Source::parse(name).map_err(|why| {
-            (
-                "data_source_names",
-                format!("has a name, number {}, that {why}", at + 1),
-            )
-        })
+        Source::parse(name).map_err(|why| ("data_source_names", format!("entry {} {why}", at + 1)))
     };
     names.enumerate().map(read).collect()
 }
 
-/// PostgreSQL servers.
+/// Collects metrics from PostgreSQL servers.
 #[derive(Debug)]
 pub struct Servers {
     postgres: Postgres,
@@ -280,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_are_those_of_alloy() {
+    fn decodes_alloy_arguments() {
         let text = r#"
             data_source_names = ["postgresql://linus:42secret@localhost:5432/app?sslmode=disable"]
             disable_settings_metrics = true
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_without_its_secret() {
+    fn errors_do_not_reveal_secrets() {
         for (text, named) in [
             (
                 "disable_default_metrics = true",
@@ -321,11 +322,11 @@ mod tests {
             ),
             (
                 "enabled_collectors = [\"lock\"]",
-                "\"lock\", which is no collector",
+                "unknown collector \"lock\"",
             ),
             (
                 "data_source_names = [\"host=db password=my secret\"]",
-                "number 1, that is neither",
+                "entry 1 is neither",
             ),
         ] {
             let error = decode::<Arguments>(text).unwrap_err();

@@ -1,4 +1,5 @@
-//! Shows what groups of processes use, as the process exporter does: processors, memory, disks, files, threads.
+//! Collects the CPU, memory, disk, file descriptor and thread usage of process groups. Compatible
+//! with `process-exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.process "default" {
@@ -26,8 +27,8 @@
 //! }
 //! ```
 //!
-//! A process is in the group of the first `matcher` that takes it. What other users' processes read and write
-//! can be seen by root alone, or with the capability `CAP_SYS_PTRACE`.
+//! A process belongs to the group of the first `matcher` that matches it. Reading the I/O of other
+//! users' processes requires root or the `CAP_SYS_PTRACE` capability.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -39,52 +40,52 @@ use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;
 
-/// What is shown of processes.
+/// Arguments of `prometheus.exporter.process`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Whether to show the memory that processes share in proportion. For that the kernel goes through all their
-    /// memory.
+    /// Collects proportional memory usage from `smaps`. This makes the kernel walk all memory of
+    /// each process.
     #[attr(default = true)]
     gather_smaps: bool,
-    /// Where the machine's `/proc` is.
+    /// Mount point of the host's procfs.
     #[attr(default = "/proc")]
     procfs_path: String,
-    /// Whether processes that nothing has matched are looked at again at each scrape. If not, they are when
-    /// their name changes.
+    /// Rechecks unmatched processes on every scrape. Otherwise they are rechecked only when their
+    /// name changes.
     #[attr(default)]
     recheck_on_scrape: bool,
-    /// Whether a group is forgotten when its last process ends. If not, its counters stay.
+    /// Removes a group when its last process exits. Otherwise its counters stay exposed.
     #[attr(default)]
     remove_empty_groups: bool,
-    /// Whether processes that nothing matches are in the group of the process that started them.
+    /// Adds unmatched processes to the group of their parent.
     #[attr(default = true)]
     track_children: bool,
-    /// Whether threads are shown, by their names.
+    /// Collects metrics per thread name.
     #[attr(default = true)]
     track_threads: bool,
-    /// Which processes are in a group.
+    /// Selects processes and assigns them to groups.
     #[block(default)]
     matcher: Vec<Group>,
 }
 
-/// A group of processes, or several. Each list that is given must match.
+/// Selects processes and assigns them to groups. A process must match every list that is set.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Group {
-    /// Patterns that must all be in the command line, whose arguments are joined by spaces. What their named groups
-    /// capture is in `.Matches`.
+    /// Regular expressions that must all match the command line, with arguments joined by spaces.
+    /// Named capture groups are available in `.Matches`.
     #[attr(default)]
     cmdline: Vec<String>,
-    /// Names in the kernel, of which one must be the process's. The kernel keeps 15 bytes.
+    /// Process names, one of which must match. The kernel truncates names to 15 bytes.
     #[attr(default)]
     comm: Vec<String>,
-    /// Programs, of which one must be the process's: with a slash the path by which it was called, otherwise the
-    /// last part of it.
+    /// Executables, one of which must match. A value with a slash is compared with the full
+    /// `argv[0]`, others with its base name.
     #[attr(default)]
     exe: Vec<String>,
-    /// The name of the group, a template of `.Comm`, `.ExeBase`, `.ExeFull`, `.Username`, `.Matches`, `.Cgroups`,
-    /// `.PID` and `.StartTime`. With the last two each process is a group.
+    /// Template for the group name. It can use `.Comm`, `.ExeBase`, `.ExeFull`, `.Username`,
+    /// `.Matches`, `.Cgroups`, `.PID` and `.StartTime`. The last two create one group per process.
     #[attr(default = "{{.ExeBase}}")]
     name: String,
 }
@@ -100,7 +101,8 @@ impl Arguments {
     }
 
     fn warnings(&self) -> Vec<Wrong> {
-        let why = "is not there, so no process is shown: give one with comm, exe or cmdline";
+        let why = "is missing, so no process is tracked: add a matcher block with comm, exe or \
+             cmdline";
         match self.matcher.is_empty() {
             true => vec![("matcher", why.to_owned())],
             false => Vec::new(),
@@ -115,7 +117,7 @@ impl Group {
 
     fn matcher(&self) -> Result<Matcher, Wrong> {
         if self.comm.is_empty() && self.exe.is_empty() && self.cmdline.is_empty() {
-            let why = "is not enough: say by comm, exe or cmdline which processes are in the group";
+            let why = "does not select any process: also set comm, exe or cmdline";
             return Err(("name", why.to_owned()));
         }
         let patterns = self.cmdline.iter().map(|source| relabel::search(source));
@@ -129,7 +131,8 @@ impl Group {
     }
 }
 
-/// What makes a group's name with a template. Where that cannot be done, the name is the program's.
+/// Compiles a group name template. If the template fails for a process, the executable name is
+/// used.
 fn namer(template: &str) -> Result<Name, String> {
     let template = match template {
         "" => "{{.ExeBase}}",
@@ -166,7 +169,7 @@ fn fields(about: &About, captured: &BTreeMap<String, String>) -> Result<Datum, S
     Datum::map(fields.map(|(name, value)| (name.to_owned(), value)))
 }
 
-/// The processes of this machine.
+/// Collects metrics of the processes on this host.
 #[derive(Debug)]
 pub struct Machine {
     processes: Arc<Processes>,
@@ -196,14 +199,14 @@ impl MetricsSource for Machine {
 
     async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
         let processes = self.processes.clone();
-        // The kernel answers when it answers.
+        // Reads from procfs can block.
         let look = tokio::task::spawn_blocking(move || {
             let mut page = Exposition::new();
             processes.collect(&mut page).map(|()| page)
         });
         *page = look
             .await
-            .map_err(|error| format!("the look at processes broke: {error}"))??;
+            .map_err(|error| format!("process collection task failed: {error}"))??;
         Ok(())
     }
 }
@@ -247,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn rejects_invalid_matchers() {
         for (block, expected) in [
             ("matcher { }", "comm, exe or cmdline"),
             (

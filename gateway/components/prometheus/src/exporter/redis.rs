@@ -1,5 +1,5 @@
-//! Shows the metrics of a Redis server, as `redis_exporter` does: clients, memory, commands, replication, and keys
-//! that are worth watching. Valkey, KeyDB, Dragonfly and Tile38 answer the same questions.
+//! Collects client, memory, command, replication and key metrics from Redis, Valkey, KeyDB,
+//! Dragonfly or Tile38. Compatible with `redis_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.redis "cache" {
@@ -18,8 +18,9 @@
 //! }
 //! ```
 //!
-//! `redis_up` is 0 while the server does not answer. Where it refuses a command, as hosted ones do with `CONFIG`,
-//! the metrics that need it are missing, and the log says so once. One connection is kept from scrape to scrape.
+//! `redis_up` is 0 while the server does not respond. If the server rejects a command, as managed
+//! services do with `CONFIG`, the error is logged once and the metrics that need it are omitted.
+//! One connection is reused across scrapes.
 
 use std::{fs, time::Duration};
 
@@ -31,108 +32,112 @@ use syntax::Secret;
 
 use super::{MetricsSource, dial::dialer, pair};
 
-/// Which server is asked, and for what.
+/// Arguments of `prometheus.exporter.redis`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Patterns of Lua by which keys are counted in groups: what the parentheses of the first one that matches
-    /// catch is the group's name.
+    /// Lua patterns that group keys for counting. The captures of the first matching pattern form
+    /// the group name.
     #[attr(default)]
     check_key_groups: Vec<String>,
-    /// How many keys are looked at at once for groups and patterns: the server does nothing else meanwhile.
+    /// Number of keys per `SCAN` for key groups and patterns. The server is blocked while it
+    /// processes a batch.
     #[attr(default = 10000)]
     check_key_groups_batch_size: i64,
-    /// Keys whose size and value are shown, or patterns for them: `db3=session:*`, where `db0` can be left out.
+    /// Keys or key patterns whose size and value to expose, such as `db3=session:*`. The database
+    /// defaults to `db0`.
     #[attr(default)]
     check_keys: Vec<String>,
-    /// The same for keys whose names have the letters of patterns.
+    /// Like `check_keys`, but the names are literal and not patterns.
     #[attr(default)]
     check_single_keys: Vec<String>,
-    /// The same for streams.
+    /// Like `check_streams`, but the names are literal and not patterns.
     #[attr(default)]
     check_single_streams: Vec<String>,
-    /// Streams that are shown with their groups and consumers, or patterns for them, as in `check_keys`.
+    /// Streams or stream patterns to expose with their consumer groups and consumers, in the format
+    /// of `check_keys`.
     #[attr(default)]
     check_streams: Vec<String>,
-    /// What the command `CONFIG` is called, if the server has it under another name. `-` is to do without it.
+    /// Name of the `CONFIG` command, if the server renames it. Set to `-` to skip the command.
     #[attr(default = "CONFIG")]
     config_command: String,
-    /// How long a connection, and each command, may take: at most four seconds, so that there is an answer for the
-    /// scrape in any case.
+    /// Timeout for connecting and for each command. Capped at four seconds, so that the scrape can
+    /// still report a failure.
     #[attr(default = "15s")]
     connection_timeout: Duration,
-    /// Patterns whose keys are counted, as in `check_keys`.
+    /// Patterns whose matching keys to count, in the format of `check_keys`.
     #[attr(default)]
     count_keys: Vec<String>,
-    /// Whether the server's clients are shown, one by one.
+    /// Exposes metrics for each connected client.
     #[attr(default)]
     export_client_list: bool,
-    /// Whether they are shown with their ports: each connection has series of its own then.
+    /// Adds the port to client metrics, which creates separate series for each connection.
     #[attr(default)]
     export_client_port: bool,
-    /// Whether the values of checked keys are shown; texts up to 2048 bytes, as backends take no longer labels.
+    /// Exposes the values of checked keys. Strings are limited to 2048 bytes, the label value limit
+    /// of common backends.
     #[attr(default = true)]
     export_key_values: bool,
-    /// Whether the memory of the machine is shown, too.
+    /// Exposes the total memory of the server's host.
     #[attr(default)]
     incl_system_metrics: bool,
-    /// Has no effect: the metrics of Corten itself are those of `prometheus.exporter.self`.
+    /// Has no effect: use `prometheus.exporter.self` for Corten's own metrics.
     #[attr(default)]
     include_exporter_metrics: bool,
-    /// Whether checked keys and streams are looked for in the whole cluster that the server is in.
+    /// Looks up checked keys and streams across the whole Redis Cluster.
     #[attr(default)]
     is_cluster: bool,
-    /// Whether the server is Tile38.
+    /// Collects Tile38 metrics.
     #[attr(default)]
     is_tile38: bool,
-    /// Groups of keys that are shown; those that take less memory are added up as `overflow`.
+    /// Maximum number of key groups to expose. The groups with the least memory are aggregated as
+    /// `overflow`.
     #[attr(default = 100)]
     max_distinct_key_groups: i64,
-    /// What the metrics' names begin with.
+    /// Prefix of the metric names.
     #[attr(default = "redis")]
     namespace: String,
-    /// Whether the time that a `PING` takes is shown.
+    /// Measures the latency of a `PING`.
     #[attr(default)]
     ping_on_connect: bool,
-    /// The server: `host:port`, `redis://user:password@host:port/database`, `rediss://` for TLS, or the socket
-    /// `unix:///path`.
+    /// Address of the server: `host:port`, `redis://user:password@host:port/database`, `rediss://`
+    /// for TLS, or `unix:///path`.
     #[attr]
     redis_addr: String,
-    /// Needs no setting: there are never others.
+    /// Has no effect: only Redis metrics are exposed.
     #[attr(default)]
     redis_metrics_only: bool,
-    /// The password, where `redis_addr` has none.
+    /// Password, unless `redis_addr` contains one.
     #[attr]
     redis_password: Option<Secret>,
-    /// Path of a file with the password, read for each connection.
+    /// Path to a file with the password. The file is read for each connection.
     #[attr(file, default)]
     redis_password_file: String,
-    /// Path of a file with a JSON object that has passwords by address: `{"redis://host:6379": "..."}`.
+    /// Path to a JSON file that maps addresses to passwords: `{"redis://host:6379": "..."}`.
     #[attr(file, default)]
     redis_password_map_file: String,
-    /// The user, where `redis_addr` has none.
+    /// Username, unless `redis_addr` contains one.
     #[attr(default)]
     redis_user: String,
-    /// Path of a script of Lua that returns names and numbers, with commas between several.
+    /// Comma-separated paths to Lua scripts that return names and values to expose.
     #[attr(default)]
     script_path: String,
-    /// Paths of several such scripts.
+    /// Paths to Lua scripts, as an alternative to `script_path`.
     #[attr(default)]
     script_paths: Vec<String>,
-    /// Whether the connection is called `redis_exporter` in the server's list of clients.
+    /// Sets the connection's client name to `redis_exporter`.
     #[attr(default = true)]
     set_client_name: bool,
-    /// Whether any server is believed to be the right one: whoever is on the way can then read and change what is
-    /// sent.
+    /// Disables verification of the server certificate. This allows man-in-the-middle attacks.
     #[attr(default)]
     skip_tls_verification: bool,
-    /// Path of a file with the authorities that may vouch for the server; the system's if none is set.
+    /// Path to the CA certificates to verify the server with. Defaults to the system's CAs.
     #[attr(file, default)]
     tls_ca_cert_file: String,
-    /// Path of the certificate that is shown to the server.
+    /// Path to the client certificate.
     #[attr(file, default)]
     tls_client_cert_file: String,
-    /// Path of the certificate's key.
+    /// Path to the private key of the client certificate.
     #[attr(file, default)]
     tls_client_key_file: String,
 }
@@ -145,7 +150,7 @@ impl Arguments {
         for (name, list) in self.keys() {
             keys(list).map_err(|why| (name, why))?;
         }
-        let both = |other: &str| format!("and {other} are both set, keep one of them");
+        let both = |other: &str| format!("and {other} are mutually exclusive");
         if !self.script_path.is_empty() && !self.script_paths.is_empty() {
             return Err(("script_path", both("script_paths")));
         }
@@ -159,7 +164,7 @@ impl Arguments {
         let mut found = Vec::new();
         let (cert, key) = (&*self.tls_client_cert_file, &*self.tls_client_key_file);
         if cert.is_empty() != key.is_empty() {
-            let why = "and tls_client_key_file have no effect without each other";
+            let why = "and tls_client_key_file have no effect unless both are set";
             found.push(("tls_client_cert_file", why.to_owned()));
         }
         for (name, list) in self.keys() {
@@ -168,7 +173,7 @@ impl Arguments {
             if keys(list).is_ok_and(|keys| keys.len() < given) {
                 found.push((
                     name,
-                    "has something without a key, which is skipped".to_owned(),
+                    "has an entry without a key, which is skipped".to_owned(),
                 ));
             }
         }
@@ -179,7 +184,7 @@ impl Arguments {
         found
     }
 
-    /// The lists of keys.
+    /// The arguments that list keys, with their names.
     fn keys(&self) -> [(&'static str, &[String]); 5] {
         [
             ("check_keys", &self.check_keys),
@@ -200,7 +205,7 @@ impl Arguments {
         }
     }
 
-    /// The scripts, with their paths.
+    /// Reads the scripts, and returns the path and source of each.
     fn scripts(&self) -> Result<Vec<(String, String)>, String> {
         let paths = self.script_paths.iter().chain([&self.script_path]);
         let paths = paths
@@ -225,7 +230,7 @@ impl Arguments {
             ..TlsConfig::default()
         });
         let password = self.password();
-        // Files are read for each connection; here it is only seen whether they can be.
+        // Fail early if a password file is unreadable. It is read again for each connection.
         account(&address, &self.redis_user, &password)?;
         Ok(Options {
             dialer: dialer(tls.as_ref())?,
@@ -265,7 +270,7 @@ fn keys(list: &[String]) -> Result<Vec<Key>, String> {
     Ok(keys?.into_iter().flatten().collect())
 }
 
-/// A server.
+/// Collects metrics from one Redis server.
 #[derive(Debug)]
 pub struct Server {
     instance: String,
@@ -302,14 +307,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_arguments_are_named() {
+    fn rejects_invalid_arguments() {
         for (text, why) in [
             ("", "redis_addr"),
             ("redis_addr = \"\"", "must name a server"),
             ("redis_addr = \"a\"\ncheck_keys = [\"x=y\"]", "check_keys"),
             (
                 "redis_addr = \"a\"\nscript_path = \"a\"\nscript_paths = [\"b\"]",
-                "keep one",
+                "mutually exclusive",
             ),
         ] {
             let error = decode::<Arguments>(text).unwrap_err();
@@ -321,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_missed_at_once() {
+    fn missing_files_fail_at_startup() {
         for (text, why) in [
             (
                 "redis_password_file = \"/nowhere/password\"",

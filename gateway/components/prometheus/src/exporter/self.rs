@@ -1,4 +1,4 @@
-//! Shows Corten's own metrics, those of `/metrics`.
+//! Exposes Corten's own metrics, the same as on `/metrics`.
 //!
 //! ```alloy
 //! prometheus.exporter.self "default" { }
@@ -25,11 +25,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Exports, host};
 
-/// There is nothing to set.
+/// This component has no arguments.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {}
 
-/// Shows the metrics of the process.
+/// The `prometheus.exporter.self` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
@@ -59,7 +59,7 @@ impl graph::Component for Component {
                     content_type: OPEN_METRICS,
                     body: text.into(),
                 });
-                ready(exhibit.map_err(|_| "metrics cannot be encoded".to_owned()))
+                ready(exhibit.map_err(|_| "failed to encode metrics".to_owned()))
             });
         stop.cancelled().await;
         Ok(())

@@ -1,4 +1,5 @@
-//! Shows what switches, printers and other devices tell by SNMP, as snmp_exporter does.
+//! Collects metrics from switches, printers and other devices over SNMP. Compatible with
+//! `snmp_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.snmp "network" {
@@ -20,12 +21,13 @@
 //! }
 //! ```
 //!
-//! A *module* says what a device is asked, an *auth* how it lets one in. Without a file there are the modules
-//! `system`, `if_mib`, `ip_mib`, `hrSystem`, `hrStorage`, `hrDevice`, `hrSWRun`, `hrSWRunPerf`, `hrSWInstalled`,
-//! `ucd_la_table`, `ucd_memory`, `ucd_system_stats`, `printer_mib` and `ups_mib`, and the auths `public_v1` and
-//! `public_v2`. Modules for the devices of many makers are in the `snmp.yml` of
-//! [snmp_exporter's releases](https://github.com/prometheus/snmp_exporter/releases): name that file in `config_file`.
-//! With `config_merge_strategy = "merge"`, a file can have auths alone:
+//! A *module* defines the objects to query, and an *auth* defines the credentials. The built-in
+//! modules are `system`, `if_mib`, `ip_mib`, `hrSystem`, `hrStorage`, `hrDevice`, `hrSWRun`,
+//! `hrSWRunPerf`, `hrSWInstalled`, `ucd_la_table`, `ucd_memory`, `ucd_system_stats`, `printer_mib`
+//! and `ups_mib`. The built-in auths are `public_v1` and `public_v2`. For vendor modules, set
+//! `config_file` to the `snmp.yml` from [snmp_exporter's
+//! releases](https://github.com/prometheus/snmp_exporter/releases). With
+//! `config_merge_strategy = "merge"`, a file can contain only auths:
 //!
 //! ```yaml
 //! auths:
@@ -39,7 +41,7 @@
 //!     priv_password: ...
 //! ```
 //!
-//! A device that takes long needs a `scrape_timeout` in `prometheus.scrape` to match.
+//! For slow devices, raise `scrape_timeout` in `prometheus.scrape`.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
@@ -51,13 +53,13 @@ use syntax::OptionalSecret;
 
 use super::MetricsSource;
 
-/// The module that is asked where none is named.
+/// The default module.
 const MODULE: &str = "if_mib";
 
-/// The credentials where none are named.
+/// The default auth.
 const AUTH: &str = "public_v2";
 
-/// Labels of `targets` that say how a device is asked, and are none of its metrics.
+/// Keys of `targets` that configure the query and do not become labels.
 const SETTINGS: [&str; 8] = [
     "name",
     "module",
@@ -69,88 +71,88 @@ const SETTINGS: [&str; 8] = [
     "target",
 ];
 
-/// Which devices are asked what.
+/// Arguments of `prometheus.exporter.snmp`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// How many modules a device is asked for at once.
+    /// Number of modules to query concurrently per device.
     #[attr(default = 1)]
     concurrency: usize,
-    /// Modules and auths, as the text of a `snmp.yml`.
+    /// Inline modules and auths, in the format of `snmp.yml`.
     #[attr(default)]
     config: Option<OptionalSecret>,
-    /// A file with modules and auths; `config_files` takes several. It is read when the component starts.
+    /// Path to a file with modules and auths. The file is read when the component starts.
     #[attr(file, default)]
     config_file: String,
-    /// Files with modules and auths. Where several have a name, the last one counts.
+    /// Paths to several files with modules and auths. If a name is defined more than once, the last
+    /// definition wins.
     #[attr(file, default)]
     config_files: Vec<String>,
-    /// Whether these take the place of the modules and auths that are there without them (`replace`), or come beside
-    /// them (`merge`).
+    /// Whether the configured modules and auths `replace` the built-in ones or `merge` with them.
     #[attr(default)]
     config_merge_strategy: Strategy,
-    /// Devices, as maps with `name`, `address` (or `__address__`), `module`, `auth`, `walk_params` and
-    /// `snmp_context`. All else in them becomes labels.
+    /// Devices to query, as maps with the keys `name`, `address` (or `__address__`), `module`,
+    /// `auth`, `walk_params` and `snmp_context`. Other keys become labels.
     #[attr(default)]
     targets: Vec<Target>,
-    /// A device.
+    /// A device to query.
     #[block(default)]
     target: Vec<Device>,
-    /// Settings for devices that name them in `walk_params`.
+    /// Named walk settings, which devices select with `walk_params`.
     #[block(default)]
     walk_param: Vec<WalkParam>,
 }
 
-/// What given modules do to those that are there without them.
+/// How configured modules and auths combine with the built-in ones.
 #[derive(syntax::Keyword, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Strategy {
-    /// They take their place.
+    /// Use only the configured ones.
     #[default]
     Replace,
-    /// They come beside them.
+    /// Add the configured ones to the built-in ones.
     Merge,
 }
 
-/// A device.
+/// A device to query.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Device {
     #[label]
     name: String,
-    /// Where it is: `host`, `host:port`, or the same behind `tcp://`.
+    /// Address of the device: `host` or `host:port`, optionally prefixed with `tcp://`.
     #[attr]
     address: String,
-    /// The credentials; `public_v2` if there are none.
+    /// Name of the auth to use. Defaults to `public_v2`.
     #[attr(default)]
     auth: String,
-    /// Labels that all its metrics get.
+    /// Labels to add to the device's metrics.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// What it is asked, separated by commas; `if_mib` if there is nothing.
+    /// Comma-separated modules to query. Defaults to `if_mib`.
     #[attr(default)]
     module: String,
-    /// A context in place of the one that the credentials have.
+    /// Overrides the SNMP context of the auth.
     #[attr(default)]
     snmp_context: String,
-    /// The label of a `walk_param`.
+    /// Label of the `walk_param` block to use.
     #[attr(default)]
     walk_params: String,
 }
 
-/// Settings for some devices. What is not set is as the module has it.
+/// Named walk settings. Unset arguments keep the module's values.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct WalkParam {
     #[label]
     name: String,
-    /// How many objects a device is asked for at once; 25 in most modules.
+    /// Number of objects to request per GETBULK. Most modules use 25.
     #[attr]
     max_repetitions: Option<u32>,
-    /// How often a question is asked again; 3 in most modules.
+    /// Number of retries per request. Most modules use 3.
     #[attr]
     retries: Option<u32>,
-    /// How long an answer may take; `5s` in most modules.
+    /// Timeout for each request. Most modules use `5s`.
     #[attr]
     timeout: Option<Duration>,
-    /// Whether answers may come from another address than the one that was asked.
+    /// Accepts responses from an address other than the one queried.
     #[attr(default)]
     use_unconnected_udp_socket: bool,
 }
@@ -166,13 +168,10 @@ impl Arguments {
         ];
         let mut given = given.into_iter().filter(|(_, is_given)| *is_given);
         if let (Some((first, _)), Some((second, _))) = (given.next(), given.next()) {
-            return Err((
-                second,
-                format!("cannot be there beside {first}: give one of them"),
-            ));
+            return Err((second, format!("and {first} are mutually exclusive")));
         }
         if !self.targets.is_empty() && !self.target.is_empty() {
-            let why = "cannot be there beside blocks of the name target: give one of them";
+            let why = "and target blocks are mutually exclusive";
             return Err(("targets", why.to_owned()));
         }
         for target in &self.targets {
@@ -184,14 +183,15 @@ impl Arguments {
                     .iter()
                     .all(|name| target.get(name).unwrap_or_default().is_empty())
                 {
-                    return Err(("targets", format!("has one without {missing}")));
+                    return Err(("targets", format!("has an entry without {missing}")));
                 }
             }
         }
         Ok(())
     }
 
-    /// Modules and auths that no device can be asked by. What is in files is not looked at here.
+    /// Warns about devices with an unknown module, auth or walk settings. Configuration files are
+    /// not checked here.
     fn warnings(&self) -> Vec<Wrong> {
         let has_files = !self.config_file.is_empty() || !self.config_files.is_empty();
         let Some(snmp) = self.config().ok().filter(|_| !has_files) else {
@@ -208,12 +208,12 @@ impl Arguments {
             };
             let settings = self.settings(&device.walk_params).map(drop);
             let why = settings.and_then(|()| snmp.check(&request)).err()?;
-            Some((list, format!("{:?} cannot be asked: {why}", device.name)))
+            Some((list, format!("{:?} cannot be queried: {why}", device.name)))
         });
         checked.collect()
     }
 
-    /// What the devices are given by.
+    /// Name of the argument that lists the devices.
     fn list(&self) -> &'static str {
         match self.target.is_empty() {
             true => "targets",
@@ -221,7 +221,7 @@ impl Arguments {
         }
     }
 
-    /// The devices, in whichever way they are given.
+    /// Returns the devices from either `target` blocks or `targets`.
     fn devices(&self) -> Vec<Device> {
         if !self.target.is_empty() {
             return self.target.clone();
@@ -247,15 +247,15 @@ impl Arguments {
         devices.collect()
     }
 
-    /// The settings of this name; the usual ones for no name.
+    /// Looks up walk settings. An empty name selects the defaults.
     fn settings(&self, name: &str) -> Result<Settings, String> {
         if name.is_empty() {
             return Ok(Settings::default());
         }
         let found = self.walk_param.iter().find(|it| it.name == name);
-        let found = found.ok_or_else(|| format!("there is no walk_param {name:?}"))?;
+        let found = found.ok_or_else(|| format!("unknown walk_param {name:?}"))?;
         Ok(Settings {
-            // As in Alloy, 0 is not set.
+            // As in Alloy, 0 means unset.
             max_repetitions: found.max_repetitions.filter(|number| *number > 0),
             retries: found.retries,
             timeout: found.timeout.filter(|timeout| !timeout.is_zero()),
@@ -263,7 +263,7 @@ impl Arguments {
         })
     }
 
-    /// Modules and auths that are given, together with those that are there.
+    /// Loads the configured modules and auths, and applies the merge strategy.
     fn config(&self) -> Result<Config, String> {
         let mut given = Config::default();
         if let Some(text) = &self.config {
@@ -290,7 +290,7 @@ fn compile(source: &str) -> Result<Regex, String> {
     relabel::search(source).map_err(|error| error.to_string())
 }
 
-/// Devices that are asked when a scraper wants to know.
+/// Queries an SNMP device for each scrape.
 #[derive(Debug)]
 pub struct Network {
     arguments: Arguments,
@@ -300,18 +300,18 @@ pub struct Network {
 }
 
 impl Network {
-    /// What a scraper asks for.
+    /// Builds a request from the scrape's URL parameters.
     fn request(&self, query: &Query) -> Result<Request, String> {
         let parameter = |name: &str| {
             let mut values = query.all(name).filter(|value| !value.is_empty());
             match (values.next(), values.next()) {
-                (_, Some(_)) => Err(format!("the parameter {name} must be there once")),
+                (_, Some(_)) => Err(format!("the {name} parameter must be specified only once")),
                 (value, None) => Ok(value.unwrap_or_default().to_owned()),
             }
         };
         let target = parameter("target")?;
         if target.is_empty() {
-            return Err("the parameter target must say which device is asked".to_owned());
+            return Err("the target parameter is required".to_owned());
         }
         let device = self.devices.iter().find(|device| device.name == target);
         let context = parameter("snmp_context")?;
@@ -325,7 +325,7 @@ impl Network {
     }
 }
 
-/// The names of modules in a list.
+/// Splits a comma-separated list of modules.
 fn modules(list: &str) -> Vec<String> {
     let names = list.split(',').map(str::trim);
     let names: Vec<String> = names
@@ -372,7 +372,7 @@ impl MetricsSource for Network {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()));
             let parameters = device.parameters().into_iter();
             let parameters = parameters.map(|(name, value)| (format!("__param_{name}"), value));
-            // Of two labels with one name the last counts.
+            // If two labels have the same name, the last one wins.
             let labels = labels.chain(own).chain(parameters);
             Target::new(labels.chain([("job".to_owned(), job)]))
         });
@@ -386,7 +386,7 @@ impl MetricsSource for Network {
 }
 
 impl Device {
-    /// By which parameters a scraper asks for it.
+    /// The URL parameters that select this device in a scrape.
     fn parameters(&self) -> Vec<(String, String)> {
         let parameters = [
             ("target", &self.address),
@@ -412,7 +412,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn devices_are_given_in_two_ways() {
+    fn target_blocks_and_list_are_equivalent() {
         let blocks = r#"
             target "switch" {
                 address = "10.0.0.1"
@@ -439,9 +439,9 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn rejects_invalid_arguments() {
         for (text, expected) in [
-            (r#"config = "a: b" config_file = "c""#, "give one of them"),
+            (r#"config = "a: b" config_file = "c""#, "mutually exclusive"),
             (r#"targets = [{ address = "a" }]"#, "without a name"),
             (r#"targets = [{ name = "a" }]"#, "without an address"),
             (r#"config_merge_strategy = "both""#, "merge"),
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_module_that_is_not_there_is_named_with_where_it_is() {
+    fn warns_about_unknown_module_auth_and_walk_param() {
         let target = |more| format!("target \"a\" {{\n address = \"10.0.0.1\"\n {more}\n }}");
         assert!(warnings::<Arguments>(&target("")).is_empty());
         for (more, expected) in [
@@ -462,7 +462,7 @@ mod tests {
                 "https://github.com/prometheus/snmp_exporter/releases",
             ),
             (r#"auth = "mine""#, "public_v2"),
-            (r#"walk_params = "slow""#, "there is no walk_param \"slow\""),
+            (r#"walk_params = "slow""#, "unknown walk_param \"slow\""),
         ] {
             let found = warnings::<Arguments>(&target(more)).join("\n");
             assert!(found.contains(expected), "{found}");

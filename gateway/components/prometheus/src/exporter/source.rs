@@ -1,5 +1,5 @@
-//! What every exporter does around the metrics that it finds: a path for scrapers, one look for all that
-//! ask at the same time, and its health.
+//! The component shared by exporters. It serves the metrics endpoint, merges concurrent scrapes
+//! into one collection, and reports health.
 
 use std::{
     collections::HashMap,
@@ -24,44 +24,46 @@ use tokio_util::sync::CancellationToken;
 
 use super::Exports;
 
-/// A system whose metrics are shown: what is left for a `prometheus.exporter.*` to say.
+/// The part of a `prometheus.exporter.*` component that is specific to the monitored system.
 pub trait MetricsSource: Sized + Send + Sync + 'static {
-    /// What stands in its block.
+    /// The component's arguments.
     type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
 
-    /// What the targets' label `job` says behind `integrations/`: as in Alloy, by which dashboards go.
+    /// Suffix of the `job` label after `integrations/`. It matches Alloy's, which dashboards rely
+    /// on.
     const JOB: &'static str;
 
-    /// Makes it from its arguments, without effects.
+    /// Creates the source without side effects.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with the arguments and what to do.
+    /// Fails if the arguments are invalid.
     fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, String>;
 
-    /// What the targets' label `instance` says: this machine's name where it is that which is measured.
+    /// Value of the `instance` label. Defaults to the host name.
     fn instance(&self) -> String {
         super::host()
     }
 
-    /// What scrapers are given: several for those who ask others, each with its `__param_target`.
+    /// The targets to export. Multi-target exporters return several, each with its own
+    /// `__param_target`.
     fn targets(&self, own: Target) -> Vec<Target> {
         vec![own]
     }
 
-    /// What it does beside that, for as long as the component runs: who is sent metrics listens here. Dropped at the
-    /// end, so each await must be one at which it can end.
+    /// Background work for the lifetime of the component, such as listening for pushed metrics.
+    /// Must be cancel-safe.
     ///
     /// # Errors
-    /// Why it cannot go on; the engine starts it again after a pause.
+    /// The engine restarts the component after a backoff.
     fn run(&self, _: &ComponentContext) -> impl Future<Output = Result<(), String>> + Send {
         std::future::pending()
     }
 
-    /// Looks, and writes what it finds. Dropped when nobody waits for it any longer, so each await must
-    /// be one at which it can end.
+    /// Collects metrics into `page`. Must be cancel-safe: it is dropped when no scraper is waiting
+    /// for it.
     ///
     /// # Errors
-    /// If there is nothing to show at all; where a part fails, the rest is shown with a metric that says so.
+    /// Fails only if nothing could be collected. A partial failure is reported in a metric instead.
     fn collect(
         &self,
         query: &Query,
@@ -69,7 +71,7 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// The component for a source.
+/// The exporter component for a [`MetricsSource`].
 pub struct Exporter<S> {
     ctx: ComponentContext,
     shared: Arc<Looks<S>>,
@@ -80,12 +82,12 @@ type Look = Shared<Looking>;
 
 struct Looks<S> {
     source: S,
-    /// Looks under way, by what was asked for: who asks for the same meanwhile gets the same answer.
+    /// Collections in progress, by query. Concurrent scrapes with the same query share the result.
     under_way: Mutex<HashMap<Query, WeakShared<Looking>>>,
     last: Mutex<Option<Last>>,
 }
 
-/// How the last look went.
+/// Outcome of the last collection.
 #[derive(Clone, Debug)]
 struct Last {
     at: SystemTime,
@@ -139,11 +141,11 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
 }
 
 impl<S: MetricsSource> Looks<S> {
-    /// The look under way for this query, or a new one.
+    /// Joins the collection in progress for this query, or starts one.
     fn look(self: &Arc<Self>, query: &Query, ctx: &ComponentContext) -> Look {
         let under_way = self.under_way.lock();
         let mut under_way = under_way.unwrap_or_else(PoisonError::into_inner);
-        // What nobody waits for any longer is gone.
+        // Remove collections that have finished or were cancelled.
         under_way.retain(|_, look| look.upgrade().is_some_and(|look| look.peek().is_none()));
         if let Some(look) = under_way.get(query).and_then(WeakShared::upgrade) {
             return look;
@@ -168,7 +170,7 @@ impl<S: MetricsSource> Looks<S> {
         let error = result.as_ref().err().cloned();
         ctx.report(match &error {
             Some(error) => Health::unhealthy(error.clone()),
-            None => Health::healthy("answers scrapes"),
+            None => Health::healthy("serving metrics"),
         });
         let last = Last {
             at,

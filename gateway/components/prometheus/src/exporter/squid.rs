@@ -1,4 +1,5 @@
-//! Shows the metrics of the proxy Squid, as `squid-exporter` does: requests, traffic, its cache and how fast it is.
+//! Collects request, traffic, cache and service time metrics from the Squid proxy. Compatible with
+//! `squid-exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.squid "proxy" {
@@ -17,14 +18,15 @@
 //! }
 //! ```
 //!
-//! Squid has to let this machine ask its cache manager, which its usual configuration does for `localhost`:
+//! Squid must allow this host to access its cache manager. The default configuration allows
+//! `localhost`:
 //!
 //! ```text
 //! http_access allow localhost manager
 //! http_access deny manager
 //! ```
 //!
-//! `squid_up` is 0 while the proxy does not answer, or refuses to.
+//! `squid_up` is 0 while the proxy does not respond or denies access.
 
 use std::time::Duration;
 
@@ -36,23 +38,23 @@ use syntax::Secret;
 
 use super::{MetricsSource, web::web};
 
-/// How long the proxy may take: less than a scrape, which is to say that it does not answer.
+/// Shorter than the default scrape timeout, so that the scrape can still report `squid_up 0`.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Bytes of a report, of which the longest has a few thousand.
+/// Maximum response size. The largest report has a few kilobytes.
 const ANSWER_BYTES: usize = 1 << 20;
 
-/// Which proxy is asked.
+/// Arguments of `prometheus.exporter.squid`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The proxy, `host:port`.
+    /// Address of the proxy, as `host:port`.
     #[attr]
     address: String,
-    /// The name for the cache manager, if Squid has `cachemgr_passwd`.
+    /// Username for the cache manager, if Squid sets `cachemgr_passwd`.
     #[attr(default)]
     username: String,
-    /// The password that goes with it.
+    /// Password for the cache manager.
     #[attr(default)]
     password: Secret,
 }
@@ -64,7 +66,10 @@ impl Arguments {
         match (is_place, url) {
             (true, Ok(_)) => Ok(()),
             _ => {
-                let why = format!("{:?} is not host:port, as localhost:3128 is", self.address);
+                let why = format!(
+                    "{:?} is not host:port, such as localhost:3128",
+                    self.address
+                );
                 Err(("address", why))
             }
         }
@@ -83,7 +88,7 @@ impl Arguments {
     }
 }
 
-/// A proxy.
+/// Collects metrics from one Squid proxy.
 #[derive(Debug)]
 pub struct Proxy {
     address: String,

@@ -1,4 +1,4 @@
-//! Shows metrics that stand in the configuration, in Prometheus's text format.
+//! Exposes fixed metrics that are defined in the configuration.
 //!
 //! ```alloy
 //! prometheus.exporter.static "site" {
@@ -29,11 +29,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::Exports;
 
-/// The metrics.
+/// Arguments of `prometheus.exporter.static`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Metrics in Prometheus's text format.
+    /// Metrics to expose, in the Prometheus text format.
     #[attr(default)]
     text: String,
 }
@@ -56,7 +56,7 @@ impl Arguments {
     }
 }
 
-/// Shows a text that does not change.
+/// The `prometheus.exporter.static` component.
 #[derive(Debug)]
 pub struct Component {
     text: Bytes,

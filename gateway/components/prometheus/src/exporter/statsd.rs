@@ -1,4 +1,5 @@
-//! Takes metrics that others send by StatsD, and shows them as `statsd_exporter` does.
+//! Receives StatsD metrics and exposes them as Prometheus metrics. Compatible with
+//! `statsd_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.statsd "applications" {
@@ -18,8 +19,9 @@
 //! }
 //! ```
 //!
-//! Tags of DogStatsD, InfluxDB, Librato and SignalFX become labels. The mapping file is that of `statsd_exporter`.
-//! What was counted is in memory only: it begins anew when the process or this component does.
+//! DogStatsD, InfluxDB, Librato and SignalFX tags become labels. The mapping file has the format of
+//! `statsd_exporter`. Values are kept only in memory, and reset when the process or the component
+//! restarts.
 
 mod receive;
 
@@ -32,60 +34,60 @@ use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;
 
-/// Where to listen, and what is made of what comes.
+/// Arguments of `prometheus.exporter.statsd`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How many names it is remembered for what the mapping file says of them.
+    /// Maximum number of metric names in the mapping cache.
     #[attr(default = 1000)]
     cache_size: i64,
-    /// `lru` or `random`. Has no effect: all are forgotten together when there are too many.
+    /// `lru` or `random`. Has no effect: the whole cache is cleared when it is full.
     #[attr(default = "lru")]
     cache_type: String,
-    /// Has no effect: events count at once.
+    /// Has no effect: events are applied immediately.
     #[attr(default = "200ms")]
     event_flush_interval: Duration,
-    /// Has no effect, as `event_flush_interval`.
+    /// Has no effect: events are applied immediately.
     #[attr(default = 1000)]
     event_flush_threshold: i64,
-    /// Has no effect, as `event_flush_interval`.
+    /// Has no effect: events are applied immediately.
     #[attr(default = 10000)]
     event_queue_size: i64,
-    /// Where connections are taken, `host:port`; nowhere if it is empty.
+    /// TCP address to listen on, as `host:port`. An empty string disables TCP.
     #[attr(default = ":9125")]
     listen_tcp: String,
-    /// Where datagrams are taken, `host:port`; nowhere if it is empty.
+    /// UDP address to listen on, as `host:port`. An empty string disables UDP.
     #[attr(default = ":9125")]
     listen_udp: String,
-    /// Path of a socket for datagrams.
+    /// Path of a Unix datagram socket to listen on.
     #[attr(default)]
     listen_unixgram: String,
-    /// Path of a file that says which names become which metrics. What changes in it counts at once.
+    /// Path to a file that maps StatsD names to Prometheus metrics. The file is reloaded when it
+    /// changes.
     #[attr(file, default)]
     mapping_config_path: String,
-    /// Whether the tags of `name:1|c|#tag:value` become labels.
+    /// Parses DogStatsD tags: `name:1|c|#tag:value`.
     #[attr(default = true)]
     parse_dogstatsd_tags: bool,
-    /// Whether the tags of `name,tag=value:1|c` become labels.
+    /// Parses InfluxDB tags: `name,tag=value:1|c`.
     #[attr(default = true)]
     parse_influxdb_tags: bool,
-    /// Whether the tags of `name#tag=value:1|c` become labels.
+    /// Parses Librato tags: `name#tag=value:1|c`.
     #[attr(default = true)]
     parse_librato_tags: bool,
-    /// Whether the tags of `name[tag=value]:1|c` become labels.
+    /// Parses SignalFX tags: `name[tag=value]:1|c`.
     #[attr(default = true)]
     parse_signalfx_tags: bool,
-    /// Bytes of datagrams that the kernel holds while they wait, as far as it allows them. When it is 0, these are
-    /// 1 MiB.
+    /// Size of the UDP receive buffer in bytes, up to the kernel's limit. 0 means 1 MiB.
     #[attr(default)]
     read_buffer: i64,
-    /// Another server of StatsD, `host:port`, that gets all lines, too.
+    /// Address of another StatsD server to relay all lines to, as `host:port`.
     #[attr(default)]
     relay_addr: String,
-    /// Bytes of a datagram for that server, at most.
+    /// Maximum size of a relayed UDP packet, in bytes.
     #[attr(default = 1400)]
     relay_packet_length: i64,
-    /// Permissions of the socket at `listen_unixgram`, as `chmod` takes them.
+    /// Permissions of the `listen_unixgram` socket, in octal.
     #[attr(default = "755")]
     unix_socket_mode: String,
 }
@@ -101,18 +103,18 @@ impl Arguments {
         ];
         for (name, place) in places {
             if !place.is_empty() && !has_port(place) {
-                return Err((name, format!("{place:?} is not host:port, as :9125 is")));
+                return Err((name, format!("{place:?} is not host:port, such as :9125")));
             }
         }
         if [&self.listen_udp, &self.listen_tcp, &self.listen_unixgram]
             .into_iter()
             .all(String::is_empty)
         {
-            let why = "is empty, as are listen_tcp and listen_unixgram: set one of them";
+            let why = "must be set if listen_tcp and listen_unixgram are empty";
             return Err(("listen_udp", why.to_owned()));
         }
         if self.listen_unixgram.starts_with('@') {
-            let why = "is an abstract socket, which cannot be listened on: name a path";
+            let why = "must be a file path: abstract sockets are not supported";
             return Err(("listen_unixgram", why.to_owned()));
         }
         if !["lru", "random"].contains(&&*self.cache_type) {
@@ -121,7 +123,10 @@ impl Arguments {
         match self.mode() {
             Some(_) => Ok(()),
             None => {
-                let why = format!("{:?} is no mode, as 755 is", self.unix_socket_mode);
+                let why = format!(
+                    "{:?} is not an octal mode, such as 755",
+                    self.unix_socket_mode
+                );
                 Err(("unix_socket_mode", why))
             }
         }
@@ -132,7 +137,7 @@ impl Arguments {
         mode.filter(|mode| *mode <= 0o7777)
     }
 
-    /// What the mapping file says; nothing if there is none.
+    /// Reads the mapping file. Returns an empty string if none is configured.
     fn mapping_text(&self) -> Result<String, String> {
         match &*self.mapping_config_path {
             "" => Ok(String::new()),
@@ -143,19 +148,19 @@ impl Arguments {
 
     fn mappings(&self, text: &str) -> Result<Mappings, String> {
         let path = &self.mapping_config_path;
-        Mappings::parse(text).map_err(|why| format!("in the mapping file {path}, {why}"))
+        Mappings::parse(text).map_err(|why| format!("invalid mapping file {path}: {why}"))
     }
 }
 
-/// How often it is looked whether the mapping file has changed, where the system does not tell.
+/// Interval for polling the mapping file, in case a file system notification is missed.
 const MAPPINGS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A server of StatsD.
+/// A StatsD server.
 #[derive(Debug)]
 pub struct Server {
     arguments: Arguments,
     id: Arc<str>,
-    /// What the mapping file said.
+    /// Contents of the mapping file at startup.
     mapping_text: String,
     statsd: Arc<Statsd>,
 }
@@ -183,7 +188,7 @@ impl MetricsSource for Server {
         })
     }
 
-    /// The component's id, as Alloy has it: what is measured is not this machine.
+    /// The component ID, as in Alloy, because the metrics do not describe this host.
     fn instance(&self) -> String {
         self.id.to_string()
     }
@@ -202,7 +207,7 @@ impl MetricsSource for Server {
 }
 
 impl Server {
-    /// Takes over what changes in the mapping file. A mistake in it is said once, and changes nothing.
+    /// Reloads the mapping file when it changes. An invalid file is logged once and ignored.
     async fn follow_mappings(&self) {
         let path = Path::new(&self.arguments.mapping_config_path);
         if path.as_os_str().is_empty() {
@@ -221,7 +226,7 @@ impl Server {
                 Ok(mappings) => self.statsd.map(mappings),
                 Err(why) => {
                     let component = &*self.id;
-                    tracing::warn!(component, "the mappings stay as they were: {why}");
+                    tracing::warn!(component, "keeping the previous mappings: {why}");
                 }
             }
             known = found;

@@ -1,5 +1,5 @@
-//! Shows the metrics of the machine, as the node exporter does: processors, memory, disks, file systems,
-//! networks, sensors.
+//! Collects CPU, memory, disk, file system, network and sensor metrics from the host. Compatible
+//! with `node_exporter`.
 //!
 //! ```alloy
 //! prometheus.exporter.unix "default" { }
@@ -16,9 +16,9 @@
 //! }
 //! ```
 //!
-//! In a container, mount the machine's file systems and say where they are: `procfs_path = "/host/proc"`,
-//! `sysfs_path = "/host/sys"`, `rootfs_path = "/host/root"`. Metrics of networks are those of the network that
-//! the container is in.
+//! In a container, mount the host's file systems and set their paths: `procfs_path = "/host/proc"`,
+//! `sysfs_path = "/host/sys"`, `rootfs_path = "/host/root"`. Network metrics describe the
+//! container's network namespace.
 
 use std::{collections::BTreeSet, env, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -33,13 +33,13 @@ use regex::Regex;
 
 use super::{MetricsSource, dial::dialer};
 
-/// Collectors that the node exporter has for other operating systems. They are passed by with a warning.
+/// node_exporter collectors for other operating systems. They are skipped with a warning.
 const MISSING: &[&str] = &["boottime", "devstat", "exec", "netisr", "thermal"];
 
-/// Where supervisord answers unless the block or the environment says otherwise.
+/// Default URL of supervisord.
 const SUPERVISORD_URL: &str = "http://localhost:9001/RPC2";
 
-/// Labels that a backend of `ipvs` can have.
+/// Valid values of `ipvs.backend_labels`.
 const BACKEND_LABELS: [&str; 6] = [
     "local_address",
     "local_port",
@@ -49,383 +49,389 @@ const BACKEND_LABELS: [&str; 6] = [
     "local_mark",
 ];
 
-/// What is shown of the machine.
+/// Arguments of `prometheus.exporter.unix`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Collectors that do not run, whatever the other lists say.
+    /// Collectors to disable. Takes precedence over the other lists.
     #[attr(default)]
     disable_collectors: Vec<String>,
-    /// Collectors that run beside the usual ones, or beside those of `set_collectors`.
+    /// Collectors to enable in addition to the defaults or to `set_collectors`.
     #[attr(default)]
     enable_collectors: Vec<String>,
-    /// Has no effect: the metrics of Corten itself are those of `prometheus.exporter.self`.
+    /// Has no effect: use `prometheus.exporter.self` for Corten's own metrics.
     #[attr(default)]
     include_exporter_metrics: bool,
-    /// Where the machine's `/proc` is.
+    /// Mount point of the host's procfs.
     #[attr(default = "/proc")]
     procfs_path: String,
-    /// Where the machine's `/` is.
+    /// Mount point of the host's root file system.
     #[attr(default = "/")]
     rootfs_path: String,
-    /// The collectors that run in place of the usual ones.
+    /// Collectors to run instead of the defaults.
     #[attr(default)]
     set_collectors: Vec<String>,
-    /// Where the machine's `/sys` is.
+    /// Mount point of the host's sysfs.
     #[attr(default = "/sys")]
     sysfs_path: String,
-    /// Where udev keeps what it knows of devices.
+    /// Path to the udev database.
     #[attr(default = "/run/udev/data")]
     udev_data_path: String,
-    /// The collector `arp`.
+    /// Configures the `arp` collector.
     #[block(default)]
     arp: Arp,
-    /// The collector `bcache`.
+    /// Configures the `bcache` collector.
     #[block(default)]
     bcache: Bcache,
-    /// The collector `cpu`.
+    /// Configures the `cpu` collector.
     #[block(default)]
     cpu: Cpu,
-    /// The collector `diskstats`.
+    /// Configures the `diskstats` collector.
     #[block(default)]
     disk: Disk,
-    /// The collector `ethtool`.
+    /// Configures the `ethtool` collector.
     #[block(default)]
     ethtool: Ethtool,
-    /// The collector `filesystem`.
+    /// Configures the `filesystem` collector.
     #[block(default)]
     filesystem: Filesystem,
-    /// The collector `hwmon`.
+    /// Configures the `hwmon` collector.
     #[block(default)]
     hwmon: Hwmon,
-    /// The collector `ipvs`.
+    /// Configures the `ipvs` collector.
     #[block(default)]
     ipvs: Ipvs,
-    /// The collector `netclass`.
+    /// Configures the `netclass` collector.
     #[block(default)]
     netclass: Netclass,
-    /// The collector `netdev`.
+    /// Configures the `netdev` collector.
     #[block(default)]
     netdev: Netdev,
-    /// The collector `netstat`.
+    /// Configures the `netstat` collector.
     #[block(default)]
     netstat: Netstat,
-    /// The collector `ntp`.
+    /// Configures the `ntp` collector.
     #[block(default)]
     ntp: Ntp,
-    /// The collector `perf`.
+    /// Configures the `perf` collector.
     #[block(default)]
     perf: Perf,
-    /// The collector `powersupplyclass`.
+    /// Configures the `powersupplyclass` collector.
     #[block(default)]
     powersupply: Powersupply,
-    /// The collector `runit`.
+    /// Configures the `runit` collector.
     #[block(default)]
     runit: Runit,
-    /// The collector `supervisord`.
+    /// Configures the `supervisord` collector.
     #[block(default)]
     supervisord: Supervisord,
-    /// The collector `sysctl`.
+    /// Configures the `sysctl` collector.
     #[block(default)]
     sysctl: Sysctl,
-    /// The collector `systemd`.
+    /// Configures the `systemd` collector.
     #[block(default)]
     systemd: Systemd,
-    /// The collector `tapestats`.
+    /// Configures the `tapestats` collector.
     #[block(default)]
     tapestats: Tapestats,
-    /// The collector `textfile`.
+    /// Configures the `textfile` collector.
     #[block(default)]
     textfile: Textfile,
-    /// The collector `vmstat`.
+    /// Configures the `vmstat` collector.
     #[block(default)]
     vmstat: Vmstat,
 }
 
-/// Neighbours in the network.
+/// Settings for ARP table metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Arp {
-    /// Devices that are left out.
+    /// Regular expression for devices to exclude.
     #[attr(default)]
     device_exclude: String,
-    /// The only devices that are shown.
+    /// Regular expression for devices to include.
     #[attr(default)]
     device_include: String,
-    /// Has no effect: neighbours are read from `/proc/net/arp`, which names the same ones.
+    /// Has no effect: entries are read from `/proc/net/arp`, which gives the same result.
     #[attr(default)]
     netlink: bool,
 }
 
-/// Disks with a faster one in front of them.
+/// Settings for bcache metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Bcache {
-    /// Whether to show what is expensive to find out.
+    /// Collects priority statistics, which are expensive to read.
     #[attr(default)]
     priority_stats: bool,
 }
 
-/// Processors.
+/// Settings for CPU metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Cpu {
-    /// Known faults that are shown, where `info` is set.
+    /// Regular expression for CPU bugs to expose. Implies `info`.
     #[attr(default)]
     bugs_include: String,
-    /// Flags that are shown, where `info` is set.
+    /// Regular expression for CPU flags to expose. Implies `info`.
     #[attr(default)]
     flags_include: String,
-    /// Whether to show the time of virtual machines.
+    /// Collects the CPU time spent in virtual machine guests.
     #[attr(default)]
     guest: bool,
-    /// Whether to show what the processors are.
+    /// Exposes `node_cpu_info` with the model of each CPU.
     #[attr(default)]
     info: bool,
 }
 
-/// Disks.
+/// Settings for disk I/O metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Disk {
-    /// Devices that are left out.
+    /// Regular expression for devices to exclude.
     #[attr(default = r"^(z?ram|loop|fd|(h|s|v|xv)d[a-z]|nvme\d+n\d+p)\d+$")]
     device_exclude: String,
-    /// The only devices that are shown; `device_exclude` has no effect then.
+    /// Regular expression for devices to include. If set, `device_exclude` is ignored.
     #[attr(default)]
     device_include: String,
 }
 
-/// Link modes of network cards, and their drivers and statistics, which the program `ethtool` is asked for.
+/// Settings for network card link modes, drivers and statistics. Drivers and statistics need the
+/// `ethtool` binary.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Ethtool {
-    /// Devices that are left out.
+    /// Regular expression for devices to exclude.
     #[attr(default)]
     device_exclude: String,
-    /// The only devices that are shown.
+    /// Regular expression for devices to include.
     #[attr(default)]
     device_include: String,
-    /// Statistics that are shown.
+    /// Regular expression for statistics to include.
     #[attr(default = ".*")]
     metrics_include: String,
 }
 
-/// File systems.
+/// Settings for file system metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Filesystem {
-    /// Types that are left out.
+    /// Regular expression for file system types to exclude.
     #[attr(
         default = "^(autofs|binfmt_misc|bpf|cgroup2?|configfs|debugfs|devpts|devtmpfs|fusectl|hugetlbfs|iso9660|mqueue|nsfs|overlay|proc|procfs|pstore|rpc_pipefs|securityfs|selinuxfs|squashfs|sysfs|tracefs)$"
     )]
     fs_types_exclude: String,
-    /// Mount points that are left out.
+    /// Regular expression for mount points to exclude.
     #[attr(default = "^/(dev|proc|run/credentials/.+|sys|var/lib/docker/.+)($|/)")]
     mount_points_exclude: String,
-    /// How long a file system may take to answer. One that takes longer is shown as an error, and left alone
-    /// until it has answered.
+    /// Timeout for querying a mount. A mount that exceeds it is reported as an error, and is
+    /// skipped until the pending call returns.
     #[attr(default = "5s")]
     mount_timeout: Duration,
 }
 
-/// Sensors.
+/// Settings for hardware sensor metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Hwmon {
-    /// Chips that are left out.
+    /// Regular expression for chips to exclude.
     #[attr(default)]
     chip_exclude: String,
-    /// The only chips that are shown.
+    /// Regular expression for chips to include.
     #[attr(default)]
     chip_include: String,
 }
 
-/// Virtual servers of the kernel.
+/// Settings for IP Virtual Server metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Ipvs {
-    /// Labels of backends; those that have the same ones are added up.
+    /// Labels of the backend metrics. Backends with equal values for these labels are summed.
     #[attr(default = ["local_address", "local_port", "remote_address", "remote_port", "proto", "local_mark"])]
     backend_labels: Vec<String>,
 }
 
-/// Properties of network devices.
+/// Settings for network device properties.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Netclass {
-    /// Whether a speed below zero, which stands for an unknown one, is left out.
+    /// Omits the speed of devices that report a negative (unknown) value.
     #[attr(default)]
     ignore_invalid_speed_device: bool,
-    /// Devices that are left out.
+    /// Regular expression for devices to exclude.
     #[attr(default = "^$")]
     ignored_devices: String,
 }
 
-/// Counts of network devices.
+/// Settings for network device counters.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Netdev {
-    /// Has no effect: addresses of devices are not shown.
+    /// Exposes `node_network_address_info` for each IP address. The device filters do not apply to
+    /// it.
     #[attr(default)]
     address_info: bool,
-    /// Devices that are left out.
+    /// Regular expression for devices to exclude.
     #[attr(default)]
     device_exclude: String,
-    /// The only devices that are shown.
+    /// Regular expression for devices to include.
     #[attr(default)]
     device_include: String,
 }
 
-/// Counts of network protocols.
+/// Settings for network protocol counters.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Netstat {
-    /// Counts that are shown.
+    /// Regular expression for fields to include.
     #[attr(
         default = "^(.*_(InErrors|InErrs)|Ip_Forwarding|Ip(6|Ext)_(InOctets|OutOctets)|Icmp6?_(InMsgs|OutMsgs)|TcpExt_(Listen.*|Syncookies.*|TCPSynRetrans|TCPTimeouts|TCPOFOQueue|TCPRcvQDrop)|Tcp_(ActiveOpens|InSegs|OutSegs|OutRsts|PassiveOpens|RetransSegs|CurrEstab)|Udp6?_(InDatagrams|OutDatagrams|NoPorts|RcvbufErrors|SndbufErrors))$"
     )]
     fields: String,
 }
 
-/// The machine's NTP server.
+/// Settings for querying the host's NTP server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Ntp {
-    /// Hops of a request.
+    /// IP time to live of the request.
     #[attr(default = 1)]
     ip_ttl: i64,
-    /// How far the clocks may be apart.
+    /// Maximum tolerated offset between the local clock and the server.
     #[attr(default = "1ms")]
     local_offset_tolerance: Duration,
-    /// How far away the clock's own source may be.
+    /// Maximum tolerated root distance of the server.
     #[attr(default = "3466080us")]
     max_distance: Duration,
-    /// The protocol's version: 2, 3 or 4.
+    /// NTP version: 2, 3 or 4.
     #[attr(default = 4)]
     protocol_version: i64,
-    /// Who is asked: a loopback address, unless `server_is_local` is set.
+    /// Server to query. Must be a loopback address unless `server_is_local` is `true`.
     #[attr(default = "127.0.0.1")]
     server: String,
-    /// Whether the server is no public one.
+    /// Confirms that `server` is not a public NTP server.
     #[attr(default)]
     server_is_local: bool,
 }
 
-/// Counters of the processors, which need `CAP_PERFMON`, or `kernel.perf_event_paranoid` at 0.
+/// Settings for CPU performance counters. They require `CAP_PERFMON` or
+/// `kernel.perf_event_paranoid=0`.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Perf {
-    /// The only events of caches that are counted: `LLReadMiss`, `DataTLBWriteHit`.
+    /// Cache events to count, such as `LLReadMiss` or `DataTLBWriteHit`. Defaults to all.
     #[attr(default)]
     cache_profilers: Vec<String>,
-    /// The only processors on which they are counted: `0,4-7`, or `0-15:2` for every second one.
+    /// CPUs to count events on, such as `0,4-7`, or `0-15:2` for every second CPU. Defaults to all.
     #[attr(default)]
     cpus: String,
-    /// Whether caches are left out.
+    /// Disables cache events.
     #[attr(default)]
     disable_cache_profilers: bool,
-    /// Whether the hardware is left out.
+    /// Disables hardware events.
     #[attr(default)]
     disable_hardware_profilers: bool,
-    /// Whether the kernel is left out.
+    /// Disables software events.
     #[attr(default)]
     disable_software_profilers: bool,
-    /// The only events of the hardware that are counted: `CpuCycles`, `BranchMisses`.
+    /// Hardware events to count, such as `CpuCycles` or `BranchMisses`. Defaults to all.
     #[attr(default)]
     hardware_profilers: Vec<String>,
-    /// The only events of the kernel that are counted: `PageFault`, `ContextSwitch`.
+    /// Software events to count, such as `PageFault` or `ContextSwitch`. Defaults to all.
     #[attr(default)]
     software_profilers: Vec<String>,
-    /// Tracepoints that are counted: `sched:sched_process_exec`.
+    /// Tracepoints to count, such as `sched:sched_process_exec`.
     #[attr(default)]
     tracepoint: Vec<String>,
 }
 
-/// Batteries and mains.
+/// Settings for battery and power supply metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Powersupply {
-    /// Supplies that are left out.
+    /// Regular expression for power supplies to exclude.
     #[attr(default = "^$")]
     ignored_supplies: String,
 }
 
-/// Services of runit.
+/// Settings for runit service metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Runit {
-    /// Where they are.
+    /// Path to the service directory.
     #[attr(default = "/etc/service")]
     service_dir: String,
 }
 
-/// Services of supervisord.
+/// Settings for supervisord process metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Supervisord {
-    /// Where it answers, over HTTP or at `unix:///run/supervisor.sock`. Without it, what the environment variable
-    /// `SUPERVISORD_URL` says, or `http://localhost:9001/RPC2`.
+    /// URL of the XML-RPC endpoint, over HTTP or as `unix:///run/supervisor.sock`. Defaults to the
+    /// environment variable `SUPERVISORD_URL`, or else `http://localhost:9001/RPC2`.
     #[attr]
     url: Option<String>,
 }
 
-/// Settings of the kernel.
+/// Settings for kernel parameter metrics.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Sysctl {
-    /// Settings that are numbers: `vm.swappiness`, or `fs.file-nr:total,current,max` with a name for each of several.
+    /// Numeric parameters to expose, such as `vm.swappiness`. Name multiple values as in
+    /// `fs.file-nr:total,current,max`.
     #[attr(default)]
     include: Vec<String>,
-    /// Settings that are texts.
+    /// String parameters to expose as info metrics.
     #[attr(default)]
     include_info: Vec<String>,
 }
 
-/// Units of systemd, which `systemctl` is asked for.
+/// Settings for systemd unit metrics. They are read over the system D-Bus: in a container, mount
+/// `/var/run/dbus/system_bus_socket` or set `DBUS_SYSTEM_BUS_ADDRESS`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Systemd {
-    /// Whether to show how often services were started again.
+    /// Collects the number of restarts of each service.
     #[attr(default)]
     enable_restarts: bool,
-    /// Whether to show when units became active.
+    /// Collects the time each unit became active.
     #[attr(default)]
     start_time: bool,
-    /// Whether to show how many tasks units have.
+    /// Collects the current and maximum number of tasks of each service.
     #[attr(default)]
     task_metrics: bool,
-    /// Units that are left out.
+    /// Regular expression for units to exclude. It must match the whole name.
     #[attr(default = r".+\.(automount|device|mount|scope|slice)")]
     unit_exclude: String,
-    /// The only units that are shown.
+    /// Regular expression for units to include. It must match the whole name.
     #[attr(default = ".+")]
     unit_include: String,
 }
 
-/// Tapes.
+/// Settings for tape device metrics.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Tapestats {
-    /// Devices that are left out.
+    /// Regular expression for devices to exclude.
     #[attr(default = "^$")]
     ignored_devices: String,
 }
 
-/// Metrics in files.
+/// Settings for reading metrics from files.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Textfile {
-    /// The folder with files named `*.prom`; several are separated by commas.
+    /// Comma-separated directories to read `*.prom` files from. Any part of a path can be a glob,
+    /// as in `/srv/*/metrics`. If a series occurs more than once, the first occurrence is used.
     #[attr(default)]
     directory: String,
 }
 
-/// Counts of the kernel's memory.
+/// Settings for virtual memory counters.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Vmstat {
-    /// Counts that are shown.
+    /// Regular expression for fields to include.
     #[attr(default = "^(oom_kill|pgpg|pswp|pg.*fault).*")]
     fields: String,
 }
 
 type Wrong = (&'static str, String);
 
-/// The collectors that are to run.
+/// The enabled collectors.
 struct Chosen<'w> {
     collectors: BTreeSet<&'static str>,
     warnings: &'w mut Vec<Wrong>,
 }
 
 impl Chosen<'_> {
-    /// What the block of a collector says, if that is chosen. One whose block is wrong is left out with a warning,
-    /// and not refused: configurations with such blocks have to keep running.
+    /// Reads a collector's block if the collector is enabled. For backward compatibility, an
+    /// invalid block disables the collector with a warning instead of failing the configuration.
     fn usable<T>(&mut self, name: &str, read: impl FnOnce() -> Result<T, Wrong>) -> Option<T> {
         match self.collectors.contains(name).then(read)? {
             Ok(options) => Some(options),
             Err((block, why)) => {
                 self.collectors.remove(name);
-                let why = format!("cannot be used, so its collector does not run: {why}");
+                let why = format!("is invalid, so its collector is disabled: {why}");
                 self.warnings.push((block, why));
                 None
             }
@@ -434,7 +440,7 @@ impl Chosen<'_> {
 }
 
 impl Ethtool {
-    /// Those of devices and of statistics.
+    /// Returns the device filter and the statistics filter.
     fn filters(&self) -> Result<(Filter, Filter), Wrong> {
         let devices = filter("ethtool", &self.device_exclude, &self.device_include)?;
         Ok((devices, filter("ethtool", "", &self.metrics_include)?))
@@ -444,20 +450,21 @@ impl Ethtool {
 impl Ntp {
     fn options(&self) -> Result<NtpOptions, Wrong> {
         let wrong = |why: &str| ("ntp", why.to_owned());
-        // Public servers are not there to be asked at each scrape.
+        // Public NTP servers must not be queried on every scrape.
         let address = self.server.parse::<IpAddr>();
         if !self.server_is_local && !address.is_ok_and(|address| address.is_loopback()) {
             return Err(wrong(
-                "server has to be a loopback address, unless server_is_local is set",
+                "server must be a loopback address unless server_is_local is set",
             ));
         }
         let Ok(version @ 2..=4) = u8::try_from(self.protocol_version) else {
-            return Err(wrong("protocol_version has to be 2, 3 or 4"));
+            return Err(wrong("protocol_version must be 2, 3 or 4"));
         };
         Ok(NtpOptions {
             server: self.server.clone(),
             version,
-            ttl: u8::try_from(self.ip_ttl).map_err(|_| wrong("ip_ttl has to be from 0 to 255"))?,
+            ttl: u8::try_from(self.ip_ttl)
+                .map_err(|_| wrong("ip_ttl must be between 0 and 255"))?,
             max_distance: self.max_distance,
             offset_tolerance: self.local_offset_tolerance,
         })
@@ -469,7 +476,10 @@ impl Perf {
         let Some(cpus) = PerfOptions::parse_cpus(&self.cpus) else {
             return Err((
                 "perf",
-                format!("cpus {:?} is no list such as 0,4-7", self.cpus),
+                format!(
+                    "invalid cpus {:?}: expected a list such as 0,4-7",
+                    self.cpus
+                ),
             ));
         };
         let mut tracepoints = BTreeSet::new();
@@ -477,7 +487,7 @@ impl Perf {
             let Some((subsystem, event)) = tracepoint.split_once(':') else {
                 return Err((
                     "perf",
-                    format!("tracepoint {tracepoint:?} is not subsystem:event"),
+                    format!("invalid tracepoint {tracepoint:?}: expected subsystem:event"),
                 ));
             };
             tracepoints.insert((subsystem.to_owned(), event.to_owned()));
@@ -522,17 +532,17 @@ impl Arguments {
             if !missing.is_empty() {
                 found.push((
                     list,
-                    format!("has collectors that are not there: {}", missing.join(", ")),
+                    format!(
+                        "contains collectors that are not available on Linux: {}",
+                        missing.join(", ")
+                    ),
                 ));
             }
         }
         let perf = self.options(&mut found).unwrap_or_default().perf;
         let unknown = perf.unknown_profilers().join(", ");
         if !unknown.is_empty() {
-            found.push((
-                "perf",
-                format!("has profilers that are not there: {unknown}"),
-            ));
+            found.push(("perf", format!("contains unknown profilers: {unknown}")));
         }
         if self.include_exporter_metrics {
             let why = "has no effect: use prometheus.exporter.self for the metrics of this process";
@@ -541,9 +551,10 @@ impl Arguments {
         found
     }
 
-    /// Collectors that are left out for what their blocks say are added to `warnings`.
+    /// Builds the options. Adds a warning for each collector that is disabled because of an invalid
+    /// block.
     fn options(&self, warnings: &mut Vec<Wrong>) -> Result<Options, Wrong> {
-        // As Alloy has it, what is included counts alone.
+        // As in Alloy, `device_include` overrides `device_exclude`.
         let disks = match self.disk.device_include.is_empty() {
             true => filter("disk", &self.disk.device_exclude, "")?,
             false => filter("disk", "", &self.disk.device_include)?,
@@ -557,7 +568,7 @@ impl Arguments {
             .find(|label| !BACKEND_LABELS.contains(&&***label))
         {
             let why = format!(
-                "{label:?} is no label of a backend; there are {}",
+                "unknown backend label {label:?}: expected one of {}",
                 BACKEND_LABELS.join(", ")
             );
             return Err(("ipvs", why));
@@ -582,7 +593,7 @@ impl Arguments {
             arp: exclusive("arp", &self.arp.device_exclude, &self.arp.device_include)?,
             bcache_priority_stats: self.bcache.priority_stats,
             cpu_guest: self.cpu.guest,
-            // Who asks for flags wants to see them.
+            // Flags and bugs imply `info`.
             cpu_info: self.cpu.info
                 || !self.cpu.flags_include.is_empty()
                 || !self.cpu.bugs_include.is_empty(),
@@ -603,6 +614,7 @@ impl Arguments {
                 &self.netdev.device_exclude,
                 &self.netdev.device_include,
             )?,
+            netdev_address_info: self.netdev.address_info,
             netstat_fields: shown("netstat", &self.netstat.fields)?,
             ntp: ntp.unwrap_or_default(),
             perf: perf.unwrap_or_default(),
@@ -630,7 +642,7 @@ impl Arguments {
         })
     }
 
-    /// The collectors that run: the usual ones or those set, with the enabled ones, without the disabled ones.
+    /// Applies `set_collectors`, `enable_collectors` and `disable_collectors` to the defaults.
     fn collectors(&self) -> Result<BTreeSet<&'static str>, Wrong> {
         let mut chosen: BTreeSet<&'static str> = match self.set_collectors.is_empty() {
             true => default_collectors().collect(),
@@ -644,14 +656,14 @@ impl Arguments {
     }
 }
 
-/// The collectors of these names that are there.
+/// Resolves collector names, skipping those for other operating systems.
 fn named(list: &'static str, names: &[String]) -> Result<BTreeSet<&'static str>, Wrong> {
     let mut found = BTreeSet::new();
     for name in names {
         match collectors().find(|known| known == name) {
             Some(known) => drop(found.insert(known)),
             None if MISSING.contains(&&**name) => {}
-            None => return Err((list, format!("there is no collector {name:?}"))),
+            None => return Err((list, format!("unknown collector {name:?}"))),
         }
     }
     Ok(found)
@@ -672,15 +684,18 @@ fn filter(block: &'static str, exclude: &str, include: &str) -> Result<Filter, W
     })
 }
 
-/// A filter that Alloy lets have one of the two.
+/// Builds a filter for a block where Alloy allows only one of exclude and include.
 fn exclusive(block: &'static str, exclude: &str, include: &str) -> Result<Filter, Wrong> {
     if !exclude.is_empty() && !include.is_empty() {
-        return Err((block, "can exclude or include, and not both".to_owned()));
+        return Err((
+            block,
+            "cannot set both the exclude and the include filter".to_owned(),
+        ));
     }
     filter(block, exclude, include)
 }
 
-/// A filter whose patterns match whole names.
+/// Builds a filter whose regular expressions are anchored.
 fn whole(block: &'static str, exclude: &str, include: &str) -> Result<Filter, Wrong> {
     let anchored = |pattern: &str| match pattern {
         "" => String::new(),
@@ -689,7 +704,7 @@ fn whole(block: &'static str, exclude: &str, include: &str) -> Result<Filter, Wr
     filter(block, &anchored(exclude), &anchored(include))
 }
 
-/// The machine.
+/// Collects metrics of this host.
 #[derive(Debug)]
 pub struct Machine {
     unix: Arc<Unix>,
@@ -710,7 +725,7 @@ impl MetricsSource for Machine {
 
     async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
         let unix = self.unix.clone();
-        // The kernel answers when it answers.
+        // Reads from procfs and sysfs can block.
         let look = tokio::task::spawn_blocking(move || {
             let mut page = Exposition::new();
             unix.collect(&mut page);
@@ -718,7 +733,7 @@ impl MetricsSource for Machine {
         });
         *page = look
             .await
-            .map_err(|error| format!("a collector broke: {error}"))?;
+            .map_err(|error| format!("collector task failed: {error}"))?;
         Ok(())
     }
 }
@@ -734,7 +749,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_that_cannot_be_used_costs_only_its_collector() {
+    fn invalid_block_disables_only_its_collector() {
         for (name, attribute, words) in [
             ("ntp", r#"server = "ntp.example""#, "server_is_local"),
             ("ntp", "protocol_version = 5", "protocol_version"),

@@ -1,4 +1,4 @@
-//! Questions over HTTP for those parts of the crate `exporters` that ask servers.
+//! Sends HTTP requests on behalf of the `collectors` crate.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use collectors::web::Web;
 use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use http::{Request, Uri};
 
-/// Asks the server at `url`, and gives each answer `limit` and `bytes_max`.
+/// Creates a client for the server at `url`. Each request has the timeout `limit` and a maximum
+/// response size of `bytes_max`.
 ///
 /// # Errors
 /// As [`HttpClient::new`].
@@ -24,14 +25,14 @@ pub(super) fn web(
         let client = client.clone();
         let url = format!("{base}{}", request.uri());
         Box::pin(async move {
-            let uri = url.parse().map_err(|_| format!("{url:?} is no URL"))?;
+            let uri = url.parse().map_err(|_| format!("invalid URL {url:?}"))?;
             *request.uri_mut() = uri;
             client.send_whole(request, limit, bytes_max).await
         })
     }))
 }
 
-/// What `instance` says of a server with this URL.
+/// Value of the `instance` label for a server URL.
 pub(super) fn instance(url: &Uri) -> String {
     let place = url.authority();
     place.map_or_else(String::new, |place| place.as_str().to_owned())

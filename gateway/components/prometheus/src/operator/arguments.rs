@@ -1,4 +1,4 @@
-//! What all components for the resources of Prometheus's operator are told.
+//! Arguments shared by the `prometheus.operator.*` components.
 
 use std::time::Duration;
 
@@ -11,80 +11,80 @@ use common::{
 use super::classes::{self, ScrapeClass};
 use crate::{MetricsReceiver, scrape};
 
-/// Which resources count, and how targets are asked of which they say nothing else.
+/// Selects the Prometheus Operator resources to use, and sets scrape defaults.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the series.
+    /// Receivers to forward the scraped series to.
     #[attr]
     pub(super) forward_to: Vec<MetricsReceiver>,
-    /// How long the resources, and what they select, may take to be listed for the first time. After that the
-    /// component is unhealthy, scrapes what it knows, and goes on trying.
+    /// Timeout for the initial listing of resources and the objects they select. After it, the
+    /// component reports itself unhealthy, scrapes the targets it knows, and keeps retrying.
     #[attr(default = "1m")]
     pub(super) informer_sync_timeout: Duration,
-    /// The namespaces whose resources count; all, if none is named.
+    /// Namespaces to watch for resources. If empty, all namespaces are watched.
     #[attr(default)]
     pub(super) namespaces: Vec<String>,
-    /// How the API server is reached.
+    /// Configures the connection to the Kubernetes API server.
     #[block(default)]
     pub(super) client: ServerArguments,
-    /// Whether targets are shared out in the cluster of Corten's nodes.
+    /// Distributes targets across the nodes of the Corten cluster.
     #[block]
     pub(super) clustering: Option<Clustering>,
-    /// What is done to the labels of each target before the resource's own rules.
+    /// Relabel rules to apply to each target before the resource's own rules.
     #[block(name = "rule")]
     pub(super) rules: Vec<RuleBlock>,
-    /// How targets are asked.
+    /// Default scrape settings.
     #[block(default)]
     pub(super) scrape: ScrapeBlock,
-    /// Settings that resources can name.
+    /// Named settings that resources can select with `scrapeClass`.
     #[block(name = "scrape_class")]
     pub(super) classes: Vec<ScrapeClass>,
-    /// The resources that count.
+    /// Label selector for the resources to use.
     #[block(default)]
     pub(super) selector: SelectorBlock,
 }
 
-/// How targets are asked, where their resources do not say it.
+/// Default scrape settings, for resources that do not override them.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct ScrapeBlock {
-    /// Whether classic histograms become native ones with custom buckets, which only remote write 2.0
-    /// can send.
+    /// Converts classic histograms to native histograms with custom buckets. Sending them requires
+    /// remote write 2.0.
     #[attr(default = false)]
     convert_classic_histograms_to_nhcb: bool,
-    /// Samples that an answer may have if the resource has no `sampleLimit`; 0 is no bound.
+    /// Maximum number of samples per scrape if the resource has no `sampleLimit`. 0 means no limit.
     #[attr(default = 0)]
     pub(super) default_sample_limit: u64,
-    /// How often a target is asked if the resource does not say it.
+    /// Scrape interval if the resource sets none.
     #[attr(default = "1m")]
     pub(super) default_scrape_interval: Duration,
-    /// How long a target may take to answer if the resource does not say it: at most its interval.
+    /// Scrape timeout if the resource sets none. Capped at the scrape interval.
     #[attr(default = "10s")]
     pub(super) default_scrape_timeout: Duration,
-    /// Whether series get their family's type and unit as the labels `__type__` and `__unit__`.
+    /// Adds the metric's type and unit as the labels `__type__` and `__unit__`.
     #[attr(default = false)]
     enable_type_and_unit_labels: bool,
-    /// Whether descriptions of families are handed on, with each scrape.
+    /// Forwards metric metadata (HELP, type and unit) with each scrape.
     #[attr(default = false)]
     honor_metadata: bool,
-    /// Buckets that a native histogram may have; one with more is made coarser, and if that does not
-    /// help, the scrape fails. 0 is no bound.
+    /// Maximum number of buckets in a native histogram. The resolution is reduced to fit; if that
+    /// is not enough, the scrape fails. 0 means no limit.
     #[attr(default = 0)]
     native_histogram_bucket_limit: u64,
-    /// By what factor the buckets of a native histogram must grow at least; one with finer buckets is
-    /// made coarser. 0 is no bound.
+    /// Minimum growth factor between native histogram buckets. Finer histograms have their
+    /// resolution reduced. 0 means no limit.
     #[attr(default = 0.0)]
     native_histogram_min_bucket_factor: f64,
-    /// Whether the classic series of native histograms are taken too, and of those that
-    /// `convert_classic_histograms_to_nhcb` makes native.
+    /// Also keeps the classic series of native histograms, and of histograms converted by
+    /// `convert_classic_histograms_to_nhcb`.
     #[attr(default = false)]
     scrape_classic_histograms: bool,
-    /// Whether native histograms are taken, which only protobuf has.
+    /// Scrapes native histograms, which requires the protobuf format.
     #[attr(default = false)]
     scrape_native_histograms: bool,
-    /// Whether a zero is written at the time at which a series began to count, if that was since this
-    /// component asks.
+    /// Inserts a zero sample at a series' start timestamp, if the series started after this
+    /// component did.
     #[attr(default = false)]
     start_timestamp_zero_ingestion: bool,
 }
@@ -96,7 +96,7 @@ impl ScrapeBlock {
             ("default_scrape_timeout", self.default_scrape_timeout),
         ] {
             if value.is_zero() {
-                return Err((name, "must be above zero".to_owned()));
+                return Err((name, "must be greater than 0".to_owned()));
             }
         }
         Ok(())
@@ -108,7 +108,7 @@ impl Arguments {
         classes::check(&self.classes).map_err(|why| ("scrape_class", why))
     }
 
-    /// How targets are asked of which a resource says nothing.
+    /// The default scrape arguments for a job.
     pub(super) fn scrape(&self) -> scrape::Arguments {
         let block = &self.scrape;
         scrape::Arguments {
@@ -129,20 +129,20 @@ impl Arguments {
     }
 }
 
-/// The same for components that look for objects of one kind only.
+/// Arguments of the operator components that have a fixed discovery role.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(warnings = Self::warnings)]
 pub struct OneRole {
     #[squash]
     pub(super) common: Arguments,
-    /// Has no effect: only `prometheus.operator.servicemonitors` has a choice.
+    /// Has no effect: only `prometheus.operator.servicemonitors` supports more than one role.
     #[attr(default)]
     kubernetes_role: String,
 }
 
 impl OneRole {
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
-        let why = "has no effect here: only prometheus.operator.servicemonitors has a choice";
+        let why = "has no effect here: it applies only to prometheus.operator.servicemonitors";
         let is_set = !self.kubernetes_role.is_empty();
         is_set
             .then_some(("kubernetes_role", why))

@@ -1,4 +1,4 @@
-//! Settings that resources name in place of writing them themselves, as those of an administrator.
+//! Scrape classes: shared settings that an administrator defines and resources select by name.
 
 use common::blocks::{
     http_client::{Authorization, HttpClientArguments, TlsConfig},
@@ -7,38 +7,39 @@ use common::blocks::{
 
 use super::http::Http;
 
-/// Settings for the resources that name them in `scrapeClass`. What a resource says itself counts before them.
+/// Settings for resources that select this class with `scrapeClass`. A resource's own settings take
+/// precedence.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct ScrapeClass {
-    /// What resources call it.
+    /// Name of the class.
     #[attr]
     name: String,
-    /// Whether it is also for resources that name none. At most one class can be.
+    /// Applies the class to resources that select none. At most one class can be the default.
     #[attr(default = false)]
     default: bool,
-    /// Which metadata targets get.
+    /// Metadata to attach to targets.
     #[block]
     attach_metadata: Option<AttachMetadata>,
-    /// An `Authorization` header, where the resource has no credentials.
+    /// `Authorization` header to send if the resource has no credentials.
     #[block]
     authorization: Option<Authorization>,
-    /// What is done to the labels of each series, behind the resource's own rules.
+    /// Relabel rules to apply to each series, after the resource's own rules.
     #[block(name = "metric_relabel_rule")]
     pub(super) series_rules: Vec<RuleBlock>,
-    /// What is done to the labels of each target, before the resource's own rules.
+    /// Relabel rules to apply to each target, before the resource's own rules.
     #[block(name = "relabel_rule")]
     pub(super) rules: Vec<RuleBlock>,
-    /// Whom to trust, and which certificate to show, where the resource does not say it. Files of this machine may
-    /// be named here.
+    /// TLS settings to use if the resource has none. Unlike a resource, they can refer to local
+    /// files.
     #[block]
     tls_config: Option<TlsConfig>,
 }
 
-/// Which metadata targets get, where the resource does not say it.
+/// Metadata to attach to targets, unless the resource overrides it.
 #[derive(syntax::Arguments, Clone, Copy, Debug, PartialEq)]
 struct AttachMetadata {
-    /// Whether that of their nodes.
+    /// Attaches the metadata of each target's node.
     #[attr(default = false)]
     node: bool,
 }
@@ -51,12 +52,12 @@ impl ScrapeClass {
         }
     }
 
-    /// Whether targets get metadata of their nodes.
+    /// Whether to attach node metadata to targets.
     pub(super) fn has_nodes(&self) -> bool {
         self.attach_metadata.is_some_and(|it| it.node)
     }
 
-    /// Adds what a resource does not say of requests.
+    /// Fills in the HTTP client settings that the resource leaves unset.
     pub(super) fn complete(&self, client: &mut HttpClientArguments, said: &Http) {
         if !said.has_tls() {
             client.tls_config.clone_from(&self.tls_config);
@@ -67,27 +68,27 @@ impl ScrapeClass {
     }
 }
 
-/// Looks whether the classes of a component can be told apart.
+/// Validates a component's classes.
 ///
 /// # Errors
-/// What is wrong with them.
+/// Fails on a duplicate name or on more than one default.
 pub(super) fn check(classes: &[ScrapeClass]) -> Result<(), String> {
     for (at, class) in classes.iter().enumerate() {
         let before = &classes[..at];
         if before.iter().any(|other| other.name == class.name) {
-            return Err(format!("is there twice with the name {:?}", class.name));
+            return Err(format!("has the duplicate name {:?}", class.name));
         }
         if class.default && before.iter().any(|other| other.default) {
-            return Err("can be the default only once".to_owned());
+            return Err("can set default = true only once".to_owned());
         }
     }
     Ok(())
 }
 
-/// The class of a resource, if it has one.
+/// Returns the class that applies to a resource, if any.
 ///
 /// # Errors
-/// If it names one that is not there.
+/// Fails if the resource names an undefined class.
 pub(super) fn find<'a>(
     classes: &'a [ScrapeClass],
     spec: &serde_json::Value,
@@ -98,7 +99,8 @@ pub(super) fn find<'a>(
             let class = classes.iter().find(|class| class.name == name);
             class.map(Some).ok_or_else(|| {
                 format!(
-                    "scrapeClass is {name:?}, and the component has no scrape_class of that name"
+                    "unknown scrapeClass {name:?}: the component has no scrape_class block \
+                     with that name"
                 )
             })
         }

@@ -1,7 +1,7 @@
-//! The objects of a cluster that can be targets, as far as some job looks for them.
+//! Watches the Kubernetes objects that scrape jobs need.
 //!
-//! All jobs share the watches: in a large cluster each is many connections and much memory, and hundreds of
-//! resources look at the same namespaces.
+//! All jobs share the watches, because they are expensive in a large cluster and hundreds of
+//! resources select from the same namespaces.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,36 +29,36 @@ use tokio::task::JoinSet;
 
 use super::job::Objects;
 
-/// Stands for all namespaces.
+/// Namespace name that means all namespaces.
 const EVERYWHERE: &str = "";
 
-/// Where targets are looked for in more namespaces than these, all are watched at once, if that is allowed: hundreds of
-/// watches cost the server and us more than what else one of them tells.
+/// Above this many namespaces, a single cluster-wide watch is used if RBAC allows it. It costs less
+/// than hundreds of namespaced watches.
 const NAMESPACES_MAX: usize = 30;
 
-/// How the cluster is watched.
+/// The API server connection and the status shared by all watches.
 #[derive(Clone)]
 pub(super) struct Eyes {
     pub(super) connection: Arc<Connection>,
     pub(super) board: Arc<WatchStatus>,
 }
 
-/// The objects of one kind, in the namespaces where somebody wants them.
+/// The watches for one kind of object, by namespace.
 pub(super) struct Hub<K: Kept> {
     selector: Selector,
     places: BTreeMap<String, Place<K>>,
-    /// Whether not all namespaces may be seen.
+    /// Whether a cluster-wide watch was forbidden.
     is_confined: bool,
 }
 
 struct Place<K: Kept> {
     seen: Seen<K>,
-    /// Ends with it.
+    /// Aborted on drop.
     _tasks: JoinSet<()>,
 }
 
 impl<K: Kept> Place<K> {
-    /// Whether its objects have been listed.
+    /// Whether the initial listing succeeded.
     fn is_known(&self) -> bool {
         self.seen.is_settled() && !self.seen.is_refused()
     }
@@ -79,12 +79,12 @@ impl<K: Kept> Hub<K> {
         }
     }
 
-    /// Whether everything has been listed, as far as it may be seen.
+    /// Whether each initial listing has finished or was forbidden.
     pub(super) fn is_settled(&self) -> bool {
         self.places.values().all(|place| place.seen.is_settled())
     }
 
-    /// What is known now.
+    /// A snapshot of the objects.
     pub(super) fn objects(&self) -> watch::Objects<K> {
         let mut objects = watch::Objects::new();
         for place in self.places.values() {
@@ -106,7 +106,7 @@ impl<K: Kept> Hub<K> {
         }
     }
 
-    /// Lets go of places. What was wrong there does not matter any more.
+    /// Stops the watches that are no longer needed, and clears their errors.
     fn retain(&mut self, eyes: &Eyes, is_wanted: impl Fn(&str) -> bool) {
         self.places.retain(|namespace, _| {
             let stays = is_wanted(namespace);
@@ -124,8 +124,8 @@ where
     K: Kept,
     K::Object: Resource<Scope = NamespaceResourceScope>,
 {
-    /// Watches these namespaces from now on. One that is no longer wanted stays until the others are known: it
-    /// may have become a part of them.
+    /// Sets the namespaces to watch. Old watches stay until the new ones have synced, because a new
+    /// one may cover the same objects.
     pub(super) fn want(&mut self, eyes: &Eyes, namespaces: &BTreeSet<&str>) {
         let all = self.places.get(EVERYWHERE);
         let knows_all = all.is_some_and(Place::is_known) && namespaces.contains(EVERYWHERE);
@@ -149,7 +149,7 @@ where
         }
     }
 
-    /// The same, but others may be watched with them: who asks looks only at what is in these.
+    /// Like [`Self::want`], but may watch all namespaces instead. The caller filters by namespace.
     fn want_at_least(&mut self, eyes: &Eyes, namespaces: &BTreeSet<&str>) {
         let all = self.places.get(EVERYWHERE);
         self.is_confined |= all.is_some_and(|all| all.seen.is_refused());
@@ -160,7 +160,7 @@ where
     }
 }
 
-/// The objects that jobs look for.
+/// The watches for all kinds of objects that can become targets.
 #[derive(Default)]
 pub(super) struct Cluster {
     nodes: Hub<Node>,
@@ -172,7 +172,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Watches what these sources need from now on.
+    /// Updates the watches to cover `sources`.
     pub(super) fn want<'a>(
         &mut self,
         eyes: &Eyes,
@@ -205,7 +205,7 @@ impl Cluster {
         }
     }
 
-    /// Whether everything has been listed, as far as it may be seen.
+    /// Whether each initial listing has finished or was forbidden.
     pub(super) fn is_settled(&self) -> bool {
         self.nodes.is_settled()
             && self.pods.is_settled()
@@ -215,9 +215,9 @@ impl Cluster {
             && self.ingresses.is_settled()
     }
 
-    /// What is known now.
+    /// A snapshot of all watched objects.
     pub(super) fn world(&self) -> World {
-        // Without them targets are as if nobody had asked for nodes.
+        // If nodes cannot be listed, targets are built without node metadata.
         let knows_nodes = self.nodes.places.values().any(Place::is_known);
         World {
             nodes: knows_nodes.then(|| self.nodes.objects()),

@@ -1,4 +1,5 @@
-//! The component: it follows the resources of a kind and what they select, and scrapes that.
+//! The generic operator component, which watches resources of one kind and scrapes the targets they
+//! select.
 
 use std::{
     collections::BTreeSet,
@@ -41,17 +42,18 @@ use super::{
 };
 use crate::scrape::{Job, Kept};
 
-/// The shortest and the longest pause after targets were made. In between, the pause grows with what it costs.
+/// Minimum and maximum delay between target updates. The delay scales with the duration of the last
+/// update.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// A pause is this many times as long as what was done before it.
+/// The delay is this multiple of the duration of the last update.
 const PAUSE_FACTOR: u32 = 100;
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Scrapes what resources of one kind say.
+/// Scrapes the targets defined by resources of kind `M`.
 #[derive(Debug)]
 pub struct Operator<M: Monitor> {
     arguments: M::Arguments,
@@ -67,7 +69,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
 
     fn build(arguments: M::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let common = M::common(&arguments);
-        // Its files are read once more when it runs.
+        // Fail early on invalid client settings. Their files are read again in `run`.
         common.client.access()?;
         let label = common.selector.selector()?.to_string();
         Ok(Self {
@@ -116,7 +118,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
             let tier = self.ctx.services().tier();
             tier.open_door(self.ctx.id(), letterbox)
         });
-        // Which asks nobody: it ends and counts for all.
+        // This job never scrapes. It writes staleness markers and counts targets for all jobs.
         let client = HttpClient::new(&HttpClientArguments::default())?;
         let job = Job::new(&common.scrape(), client, Rules::default(), &self.ctx, &kept);
         let scraping = schedule::follow(
@@ -135,7 +137,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
     }
 }
 
-/// Follows resources, and what they select and refer to.
+/// Watches resources and the objects they select or reference, and computes the scrape plan.
 struct Follower<'a, M: Monitor> {
     operator: &'a Operator<M>,
     kept: &'a Kept,
@@ -165,7 +167,8 @@ impl<'a, M: Monitor> Follower<'a, M> {
         }
     }
 
-    /// The first plan, once everything has been listed: before that it would end series that go on.
+    /// Returns the first plan after the initial sync. An earlier plan would mark live series as
+    /// stale.
     async fn first(&mut self) -> Plan<Job> {
         let limit = M::common(&self.operator.arguments).informer_sync_timeout;
         let deadline = Instant::now() + limit;
@@ -184,7 +187,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
         }
     }
 
-    /// Makes a plan after each change, for ever.
+    /// Publishes a new plan after each change.
     async fn follow(&mut self, plans: watch::Sender<Plan<Job>>) {
         let mut pause = PAUSES.0;
         loop {
@@ -204,7 +207,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
         }
     }
 
-    /// Looks at the resources, and watches what they need.
+    /// Rebuilds jobs from the resources, and updates the watches they need.
     fn look(&mut self) {
         let arguments = &self.operator.arguments;
         let namespaces = &M::common(arguments).namespaces;
@@ -235,7 +238,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             && self.lists.is_settled()
     }
 
-    /// What is to be scraped, as far as it is known.
+    /// Computes the targets to scrape from the current state.
     fn plan(&mut self) -> Plan<Job> {
         let mut world = self.cluster.world();
         let jobs = self.made.jobs().map(|job| {
@@ -252,7 +255,8 @@ impl<'a, M: Monitor> Follower<'a, M> {
             }
         }
         let reports = self.made.reports(&faults);
-        // All nodes that share the targets have the same resources: one of them speaks of each.
+        // All cluster nodes see the same resources, so only a resource's owner on the ring reports
+        // events for it.
         let clustering = M::common(&self.operator.arguments).clustering.as_ref();
         let share = Share::new(ctx, clustering);
         let refused = self.made.refusals(&reports).filter(|refusal| {
@@ -264,7 +268,9 @@ impl<'a, M: Monitor> Follower<'a, M> {
         let mut wrong = reports.iter().filter_map(|report| report.problem(M::KIND));
         ctx.report(match problem.or_else(|| wrong.next()) {
             Some(problem) => Health::unhealthy(problem),
-            None if !self.is_settled() => Health::unhealthy("the API server has not answered yet"),
+            None if !self.is_settled() => {
+                Health::unhealthy("waiting for the initial response from the API server")
+            }
             None => {
                 let (resources, targets) = (reports.len(), plan.len());
                 Health::healthy(format!("{resources} resources have {targets} targets"))

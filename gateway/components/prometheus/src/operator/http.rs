@@ -1,4 +1,4 @@
-//! How a resource says that something is asked over HTTP, in the arguments of our own client.
+//! Converts the HTTP settings of a resource to HTTP client arguments.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use common::{
 use serde::Deserialize;
 use syntax::Secret;
 
-/// The fields of an endpoint, a prober, or a list of targets.
+/// HTTP settings of an endpoint, a prober or a service discovery configuration.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Http {
@@ -77,11 +77,11 @@ struct TlsFields {
 }
 
 impl Http {
-    /// The arguments of a client. Who writes a resource may not be allowed to read the files of this machine:
-    /// `files` says whether that counts.
+    /// Builds the client arguments. `files` allows references to local files, which the author of a
+    /// resource may not be entitled to read.
     ///
     /// # Errors
-    /// If they contradict each other, name a file, or something that they refer to is missing.
+    /// Fails on conflicting settings, a disallowed file, or a missing Secret or ConfigMap.
     pub(super) fn client(
         &self,
         reader: &Reader<'_>,
@@ -93,7 +93,7 @@ impl Http {
                  {instead} instead"
             ));
         }
-        // Without a name it refers to nothing: some tools write the field empty.
+        // Some tools write this field with an empty name, which means unset.
         let token = self.bearer_token_secret.as_ref();
         let token = token.filter(|key| !key.name.is_empty() && self.bearer_token_file.is_empty());
         let authorization = self.authorization.as_ref();
@@ -126,12 +126,12 @@ impl Http {
         Ok(arguments)
     }
 
-    /// Whether it says whom to trust.
+    /// Whether the resource has TLS settings.
     pub(super) fn has_tls(&self) -> bool {
         self.tls_config.is_some()
     }
 
-    /// The first field that names a file of this machine, and what to write instead.
+    /// Returns the first field that refers to a local file, and the field to use instead.
     fn file(&self) -> Option<(&'static str, &'static str)> {
         let tls = self.tls_config.as_ref();
         let of_tls = |file: fn(&TlsFields) -> &String| tls.map_or("", |tls| file(tls).as_str());

@@ -1,4 +1,4 @@
-//! Scrape jobs: what a resource says of its targets, ready to be used.
+//! Builds scrape jobs from resources.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -22,49 +22,49 @@ use super::{
 };
 use crate::scrape::{self, Protocol};
 
-/// Targets that are found and asked in one way.
+/// A set of targets with common discovery and scrape settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ScrapeJob {
     pub(super) name: Arc<str>,
-    /// How they are asked; their list is empty.
+    /// Scrape settings. Their `targets` list is empty.
     pub(super) scrape: scrape::Arguments,
     pub(super) source: Source,
-    /// What becomes of the labels of what is found.
+    /// Relabel rules for discovered targets.
     pub(super) rules: Rules,
-    /// What becomes of the series of a target.
+    /// Relabel rules for scraped series.
     pub(super) series_rules: Rules,
 }
 
 impl ScrapeJob {
-    /// Whether targets are asked as in another job, and the same becomes of their series.
+    /// Whether both jobs have the same scrape settings and series rules.
     pub(super) fn asks_as(&self, other: &Self) -> bool {
         self.scrape == other.scrape && self.series_rules == other.series_rules
     }
 }
 
-/// How targets are found.
+/// Where a job's targets come from.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Source {
     Objects(Objects),
-    /// They stand in the resource.
+    /// Targets listed in the resource.
     Static(Vec<Target>),
-    /// They are looked for elsewhere.
+    /// Targets from a service discovery mechanism.
     List(Box<List>),
 }
 
-/// Objects of the cluster.
+/// Selects Kubernetes objects as targets.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Objects {
     pub(super) role: Role,
-    /// Where they are; everywhere, if there is none.
+    /// Namespaces to search. Empty means all.
     pub(super) namespaces: Vec<String>,
-    /// Which of them can be targets at all: the rules look at the rest.
+    /// Prefilter on object labels. The relabel rules make the final decision.
     pub(super) selection: Selection,
-    /// Whether nodes are attached.
+    /// Whether to attach node metadata.
     pub(super) has_nodes: bool,
 }
 
-/// Where a resource looks for objects: in its own namespace, unless it says otherwise.
+/// Namespaces to search for objects. Defaults to the resource's own.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct NamespaceSelector {
@@ -82,14 +82,14 @@ impl NamespaceSelector {
     }
 }
 
-/// What can be said of the metadata that targets get.
+/// The `attachMetadata` field.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct AttachMetadata {
     pub(super) node: bool,
 }
 
-/// What all kinds of resources can say of a scrape, beside how it is asked.
+/// Scrape limits and protocols, common to all resource kinds.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Limits {
@@ -102,7 +102,7 @@ pub(super) struct Limits {
     target_limit: Option<u64>,
 }
 
-/// What endpoints can say of a scrape.
+/// Scrape settings of an endpoint.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Exchange {
@@ -121,13 +121,13 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// Whether it says where on a target metrics are.
+    /// Whether a metrics path is set.
     pub(super) fn has_path(&self) -> bool {
         self.path.as_ref().is_some_and(|path| !path.is_empty())
     }
 }
 
-/// Targets at these addresses, all with the same labels.
+/// Builds a target for each address, all with the same labels.
 pub(super) fn targets(addresses: &[String], labels: &BTreeMap<String, String>) -> Vec<Target> {
     let labels = labels.iter();
     let labels: Vec<_> = labels.map(|(name, value)| (&**name, &**value)).collect();
@@ -138,19 +138,19 @@ pub(super) fn targets(addresses: &[String], labels: &BTreeMap<String, String>) -
     addresses.iter().map(target).collect()
 }
 
-/// What makes jobs of one resource.
+/// Context for building the jobs of one resource.
 pub struct Maker<'a> {
     pub(super) arguments: &'a Arguments,
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
     pub(super) reader: Reader<'a>,
-    /// Whether resources may name files of this machine.
+    /// Whether the resource may refer to local files.
     pub(super) files: bool,
     class: Option<&'a ScrapeClass>,
 }
 
 impl<'a> Maker<'a> {
-    /// One for a resource of that namespace and name.
+    /// Creates the context for the resource with this namespace and name.
     pub(super) fn new<M: Monitor>(
         arguments: &'a M::Arguments,
         (namespace, name): (&'a str, &'a str),
@@ -166,7 +166,7 @@ impl<'a> Maker<'a> {
         }
     }
 
-    /// The jobs that the resource is, and what is wrong with others that it should be.
+    /// Returns the resource's valid jobs, and an error message for each invalid one.
     pub(super) fn jobs<M: Monitor>(
         &mut self,
         arguments: &M::Arguments,
@@ -179,7 +179,7 @@ impl<'a> Maker<'a> {
         M::jobs(arguments, spec, self)
     }
 
-    /// Adds the resource's own rules for targets, behind those of its class.
+    /// Appends the target rules of the scrape class, then those of the resource.
     pub(super) fn relabel(
         &self,
         rules: &mut RuleList,
@@ -190,7 +190,7 @@ impl<'a> Maker<'a> {
         rules.extend(field, own)
     }
 
-    /// The resource's own rules for series, and behind them those of its class.
+    /// Returns the series rules of the resource, followed by those of its scrape class.
     pub(super) fn series_rules(&self, own: &[Relabeling]) -> Result<Rules, String> {
         let mut rules = RuleList::default();
         rules.extend("metricRelabelings", own)?;
@@ -198,7 +198,7 @@ impl<'a> Maker<'a> {
         Ok(rules.done())
     }
 
-    /// Whether targets get metadata of their nodes.
+    /// Whether to attach node metadata to targets.
     pub(super) fn has_nodes(&self, own: Option<AttachMetadata>) -> bool {
         match own {
             Some(own) => own.node,
@@ -206,12 +206,12 @@ impl<'a> Maker<'a> {
         }
     }
 
-    /// The rules that each target meets first.
+    /// The rules that every job starts with.
     pub(super) fn rules(&self) -> Result<RuleList, String> {
         RuleList::begin(&self.arguments.rules)
     }
 
-    /// The name of the resource's job with that number, as Prometheus's operator writes it.
+    /// Formats a job name as the Prometheus Operator does.
     pub(super) fn job_name(&self, kind: &str, number: &str) -> Arc<str> {
         let Self {
             namespace, name, ..
@@ -220,10 +220,10 @@ impl<'a> Maker<'a> {
         format!("{kind}/{namespace}/{name}{slash}{number}").into()
     }
 
-    /// How the targets of an endpoint are asked.
+    /// Builds the scrape arguments for an endpoint.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if a setting is invalid.
     pub(super) fn scrape(
         &self,
         exchange: &Exchange,
@@ -245,7 +245,7 @@ impl<'a> Maker<'a> {
             scrape.metrics_path = path;
         }
         if let Some(scheme) = given(&exchange.scheme) {
-            // Some resources have it in upper case.
+            // Some resources use uppercase.
             scrape.scheme = scheme.to_lowercase();
         }
         scrape.params = exchange.params.clone();
@@ -282,14 +282,14 @@ impl Limits {
                 protocol.map_err(|why| format!("scrapeProtocols has {name:?}, which {why}"))
             });
             scrape.scrape_protocols = protocols.collect::<Result<_, _>>()?;
-            // Only one of them has native histograms, and the resource's list counts.
+            // Native histograms need protobuf, and the resource's list takes precedence.
             scrape.scrape_native_histograms &= scrape.scrape_protocols.contains(&Protocol::Proto);
         }
         Ok(())
     }
 }
 
-/// A duration of a field.
+/// Parses a duration field.
 pub(super) fn time(field: &str, text: &str) -> Result<Duration, String> {
     duration::parse(text).map_err(|why| format!("{field}: {why}"))
 }

@@ -1,4 +1,4 @@
-//! Lists of targets that resources name, looked at again and again.
+//! Runs the service discovery configurations of `ScrapeConfig` resources.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,26 +11,26 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Where targets are listed.
+/// A service discovery configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum List {
-    /// At a web server.
+    /// `httpSDConfigs`.
     Http(http::Arguments),
-    /// In files.
+    /// `fileSDConfigs`.
     Files(file::Arguments),
-    /// In a cluster, which may be another one.
+    /// `kubernetesSDConfigs`, possibly for another cluster.
     Cluster(kubernetes::Arguments),
-    /// In a Consul.
+    /// `consulSDConfigs`.
     Consul(consul::Arguments),
-    /// In DNS.
+    /// `dnsSDConfigs`.
     Names(dns::Arguments),
-    /// Among the machines of EC2.
+    /// `ec2SDConfigs`.
     Ec2(ec2::Arguments),
-    /// Among those of Lightsail.
+    /// `lightSailSDConfigs`.
     Lightsail(lightsail::Arguments),
 }
 
-/// The lists that somebody wants.
+/// The running discovery tasks.
 pub(super) struct Lists {
     board: Arc<WatchStatus>,
     followed: Vec<Followed>,
@@ -39,11 +39,11 @@ pub(super) struct Lists {
 struct Followed {
     list: List,
     last: Arc<Mutex<Last>>,
-    /// Ends with it.
+    /// Aborted on drop.
     _task: JoinSet<()>,
 }
 
-/// What a list said last. The last good targets stay while nothing is heard.
+/// The latest discovery result. The last good targets are kept while refreshes fail.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Last {
     pub(super) targets: Option<Vec<Target>>,
@@ -56,7 +56,7 @@ impl Lists {
         Self { board, followed }
     }
 
-    /// Follows these lists from now on.
+    /// Starts and stops discovery tasks to match `wanted`.
     pub(super) fn want(&mut self, wanted: &[&List]) {
         self.followed
             .retain(|followed| wanted.contains(&&followed.list));
@@ -79,7 +79,7 @@ impl Lists {
         }
     }
 
-    /// Whether each has said something.
+    /// Whether every task has returned targets or an error.
     pub(super) fn is_settled(&self) -> bool {
         self.followed.iter().all(|followed| {
             let last = followed.last();
@@ -87,7 +87,7 @@ impl Lists {
         })
     }
 
-    /// What a list said last.
+    /// The latest result for `list`.
     pub(super) fn last(&self, list: &List) -> Last {
         self.find(list).map(Followed::last).unwrap_or_default()
     }
@@ -105,7 +105,7 @@ impl Followed {
     }
 }
 
-/// Notes what a list says.
+/// Stores discovery results and signals changes.
 struct Said {
     last: Arc<Mutex<Last>>,
     board: Arc<WatchStatus>,
@@ -165,7 +165,8 @@ async fn follow(list: List, said: Said) {
     said.failed(ended);
 }
 
-/// Asks somebody again and again. Why that is not possible.
+/// Polls a discovery source indefinitely. Returns only if the source cannot be created, with the
+/// reason.
 async fn ask<S: TargetSource>(arguments: S::Arguments, said: &Said) -> String {
     let source = match S::new(arguments) {
         Ok(source) => source,

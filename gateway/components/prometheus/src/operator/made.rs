@@ -1,5 +1,5 @@
-//! The jobs of all resources, made again only where something has changed: in a large cluster something else
-//! changes all the time.
+//! Caches the jobs of each resource. Only changed resources are rebuilt, because a large cluster
+//! changes constantly.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -24,10 +24,10 @@ use super::{
     plan::Faults,
 };
 
-/// What is done when a resource is refused, as Prometheus's operator calls it.
+/// The event action that the Prometheus Operator uses for a rejected resource.
 const ACTION: &str = "SelectingConfigurationResources";
 
-/// What became of each resource, by its place.
+/// The jobs and status of each resource, keyed by namespace and name.
 pub(super) struct Made<M>(BTreeMap<String, One<M>>);
 
 struct One<M> {
@@ -37,14 +37,15 @@ struct One<M> {
     report: Report,
 }
 
-/// What became of a resource, for people.
+/// The status of a resource, for logs, health and debug information.
 #[derive(Clone, Debug)]
 pub(super) struct Report {
     namespace: String,
     name: String,
     at: SystemTime,
     problems: Vec<String>,
-    /// Whether something that it refers to was still being read: no reason for a line in the log.
+    /// Whether a referenced Secret or ConfigMap was still loading. Errors are not logged in that
+    /// case.
     is_early: bool,
 }
 
@@ -55,7 +56,7 @@ impl<M> Default for Made<M> {
 }
 
 impl<M: Monitor> Made<M> {
-    /// Makes jobs of the resources that there are now.
+    /// Updates the cache to match `resources`.
     pub(super) fn update(
         &mut self,
         resources: &Objects<Custom<M>>,
@@ -79,7 +80,7 @@ impl<M: Monitor> Made<M> {
             }
             let made = make(resource, arguments, &|reference| references.find(reference));
             let made = match last {
-                // While something that it refers to is being read it stays as it was.
+                // Keep the previous jobs while a reference is loading.
                 Some(last) if made.is_early() => One {
                     jobs: last.jobs.clone(),
                     ..made
@@ -93,17 +94,17 @@ impl<M: Monitor> Made<M> {
         references.retain(|reference| read.contains(reference));
     }
 
-    /// Whether everything that resources refer to has been read.
+    /// Whether all references have been loaded.
     pub(super) fn is_settled(&self) -> bool {
         !self.0.values().any(One::is_early)
     }
 
-    /// All jobs, in the order of their resources.
+    /// All jobs, ordered by resource.
     pub(super) fn jobs(&self) -> impl Iterator<Item = &Arc<ScrapeJob>> + Clone {
         self.0.values().flat_map(|one| &one.jobs)
     }
 
-    /// What became of each resource, with what is wrong with its jobs.
+    /// Returns the status of each resource, including the errors of its jobs.
     pub(super) fn reports(&self, faults: &Faults) -> Vec<Report> {
         let report = |one: &One<M>| {
             let mut report = one.report.clone();
@@ -114,7 +115,8 @@ impl<M: Monitor> Made<M> {
         self.0.values().map(report).collect()
     }
 
-    /// The resources with which something is wrong, as these reports of all of them say it.
+    /// Returns a rejection for each resource with errors. `reports` is the result of
+    /// [`Self::reports`].
     pub(super) fn refusals(&self, reports: &[Report]) -> impl Iterator<Item = Refusal> {
         let all = self.0.values().zip(reports);
         let wrong = all.filter(|(_, report)| !report.problems.is_empty() && !report.is_early);
@@ -123,7 +125,7 @@ impl<M: Monitor> Made<M> {
 }
 
 impl<M> One<M> {
-    /// Whether something was not known yet when it was made.
+    /// Whether a reference was still loading when this was built.
     fn is_early(&self) -> bool {
         self.report.is_early
     }
@@ -155,7 +157,7 @@ fn make<M: Monitor>(
 }
 
 impl Report {
-    /// Says in the log what is wrong and was not before.
+    /// Logs the errors that are not in `before`.
     pub(super) fn log(&self, before: &[Self], kind: &str, component: &str) {
         if self.problems.is_empty() || self.is_early {
             return;
@@ -173,7 +175,7 @@ impl Report {
         }
     }
 
-    /// What is wrong with the resource, if something is.
+    /// The resource's first error, if any.
     pub(super) fn problem(&self, kind: &str) -> Option<String> {
         let problem = self.problems.first()?;
         Some(format!(
@@ -182,7 +184,7 @@ impl Report {
         ))
     }
 
-    /// A `crds` block, as Alloy shows it.
+    /// Builds a `crds` block of debug information, as in Alloy.
     pub(super) fn show(&self) -> Object {
         let mut shown = Object::default();
         shown.insert("namespace", Value::from(&*self.namespace));

@@ -1,7 +1,8 @@
-//! Scrape what the resources of Prometheus's operator say: a component for each kind of them.
+//! Components that scrape targets defined by Prometheus Operator resources, one per resource kind.
 //!
-//! Each kind says only how a resource becomes scrape jobs (`job`); all else is the same. The component follows
-//! the resources and what they select (`cluster`), makes jobs of them (`made`), and targets of these (`plan`).
+//! Each kind defines only how a resource becomes scrape jobs (`job`). The shared component watches
+//! the resources and the objects they select (`cluster`), builds jobs (`job_cache`), and resolves
+//! their targets (`plan`).
 
 mod arguments;
 mod classes;

@@ -1,4 +1,4 @@
-//! A kind of resource that says what is scraped: how the API server calls it, and how jobs are made of it.
+//! The trait that each Prometheus Operator resource kind implements.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
@@ -12,27 +12,27 @@ use super::{
     job::{Maker, ScrapeJob},
 };
 
-/// A kind of resource. All else is the same for all kinds.
+/// A kind of resource that defines scrape jobs.
 pub trait Monitor: Clone + fmt::Debug + Send + Sync + 'static {
-    /// What stands in the component's block.
+    /// The component's arguments.
     type Arguments: syntax::Arguments + Clone + fmt::Debug + PartialEq + Send + Sync + 'static;
 
-    /// Its name.
+    /// The resource's `kind`.
     const KIND: &'static str;
-    /// Its name in paths.
+    /// The plural name used in API paths.
     const PLURAL: &'static str;
-    /// The version of its form.
+    /// The API version.
     const VERSION: &'static str = "v1";
 
-    /// The arguments that all kinds have.
+    /// The arguments common to all kinds.
     fn common(arguments: &Self::Arguments) -> &Arguments;
 
-    /// Whether resources may name files of this machine.
+    /// Whether resources may refer to local files.
     fn may_name_files(_: &Self::Arguments) -> bool {
         false
     }
 
-    /// The jobs that a resource with this `spec` is, and what is wrong with others that it should be.
+    /// Returns the valid jobs of `spec`, and an error message for each invalid one.
     fn jobs(
         arguments: &Self::Arguments,
         spec: &serde_json::Value,
@@ -40,8 +40,8 @@ pub trait Monitor: Clone + fmt::Debug + Send + Sync + 'static {
     ) -> (Vec<ScrapeJob>, Vec<String>);
 }
 
-/// A resource of one kind. What it says is read later: so one that cannot be read does not cost the list that
-/// it is in.
+/// A resource of kind `M`. Its spec is parsed later, so that one invalid resource does not fail the
+/// whole list.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(bound = "")]
 pub(super) struct Custom<M> {
@@ -81,7 +81,7 @@ impl<M: Monitor> Resource for Custom<M> {
     }
 }
 
-/// A port of a container, by its name or number.
+/// A container port, by name or number.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Port {
@@ -98,7 +98,7 @@ impl fmt::Display for Port {
     }
 }
 
-/// Jobs of which none counts if one is wrong.
+/// Treats one invalid job as invalidating all jobs of the resource.
 pub(super) fn whole(jobs: Result<Vec<ScrapeJob>, String>) -> (Vec<ScrapeJob>, Vec<String>) {
     match jobs {
         Ok(jobs) => (jobs, Vec::new()),

@@ -1,4 +1,4 @@
-//! From jobs and what is known of a cluster to targets, each with what asks it.
+//! Resolves jobs and discovered objects to targets, and pairs each target with its scraper.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::scrape::{Job, Kept, resolve_one};
 
-/// What stands in the names of labels that are labels and annotations of Kubernetes objects.
+/// Substrings that identify meta labels made from Kubernetes labels and annotations.
 const MARKS: [&str; 4] = [
     "_annotation_",
     "_annotationpresent_",
@@ -32,18 +32,18 @@ fn is_meta(name: &str) -> bool {
     name.starts_with("__meta_kubernetes_")
 }
 
-/// Whether a plan is the one before.
+/// Whether two plans have the same targets and scrapers.
 pub(super) fn is_same(last: &Plan<Job>, next: &Plan<Job>) -> bool {
     let mut pairs = last.iter().zip(next);
     last.len() == next.len()
         && pairs.all(|(last, next)| last.0 == next.0 && Arc::ptr_eq(&last.1, &next.1))
 }
 
-/// What asks the targets of jobs, kept as long as a job stays as it is.
+/// The scraper of each job, reused while the job is unchanged.
 #[derive(Default)]
 pub(super) struct Askers {
     known: HashMap<Arc<str>, Asker>,
-    /// Most jobs ask in the same way, and a client has authorities and connections of its own.
+    /// Clients are shared between jobs, because each has its own CA store and connection pool.
     clients: Vec<(HttpClientArguments, HttpClient)>,
 }
 
@@ -53,16 +53,16 @@ struct Asker {
     work: Arc<Job>,
 }
 
-/// What is wrong with a job, by its name.
+/// Error messages by job name.
 pub(super) type Faults = BTreeMap<Arc<str>, String>;
 
-/// The targets of jobs, before their rules.
+/// Returns a job's targets before relabeling.
 pub(super) fn find(world: &mut World, job: &ScrapeJob, lists: &Lists) -> Vec<Target> {
     match &job.source {
         Source::Static(targets) => targets.clone(),
         Source::List(list) => lists.last(list).targets.unwrap_or_default(),
         Source::Objects(objects) => {
-            // Attached are they only where it is asked for.
+            // Attach node metadata only to jobs that request it.
             let hidden = match objects.has_nodes {
                 true => None,
                 false => world.nodes.take(),
@@ -82,7 +82,7 @@ fn look(world: &World, objects: &Objects) -> Vec<Target> {
     })
 }
 
-/// What becomes of a target, if the rules keep it.
+/// Relabels and resolves a target. Returns `None` if the rules drop it.
 pub(super) fn resolve(
     job: &ScrapeJob,
     target: &Target,
@@ -113,8 +113,7 @@ pub(super) fn resolve(
     if !job.rules.apply(set, scratch) {
         return None;
     }
-    // Labels and annotations of objects are most of it, some change all the time, and nobody asks for them behind
-    // the rules.
+    // Object labels and annotations are large, change often, and are not needed after relabeling.
     set.retain(|name, _| {
         !MARKS
             .iter()
@@ -128,7 +127,7 @@ pub(super) fn resolve(
 }
 
 impl Askers {
-    /// Makes the plan for these jobs with what each has found, and says what is wrong with jobs.
+    /// Builds the plan from jobs and their discovered targets, and collects the errors of each job.
     pub(super) fn plan(
         &mut self,
         jobs: impl Iterator<Item = (Arc<ScrapeJob>, Vec<Target>)>,
@@ -153,7 +152,7 @@ impl Askers {
             let is_over = limit > 0 && targets.len() as u64 > limit;
             if is_over {
                 let why = format!(
-                    "there are {} targets and targetLimit is {limit}: none is asked",
+                    "{} targets exceed targetLimit {limit}, so none is scraped",
                     targets.len()
                 );
                 faults.insert(job.name.clone(), why);
@@ -166,7 +165,7 @@ impl Askers {
                 }
             };
             for target in targets.into_values() {
-                // Two resources that say the same of one place are one: its samples would come twice.
+                // Scrape identical targets of two resources only once, to avoid duplicate samples.
                 let same = Resolved {
                     job: None,
                     ..target.clone()

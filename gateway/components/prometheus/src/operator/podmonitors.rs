@@ -1,7 +1,7 @@
-//! Scrapes the pods that `PodMonitor` resources of a Kubernetes cluster select.
+//! Scrapes the pods selected by `PodMonitor` resources in a Kubernetes cluster.
 //!
-//! The resources are those of Prometheus's operator, which need not run itself: only its custom resource
-//! definitions must be there.
+//! The Prometheus Operator's custom resource definitions must be installed. The operator itself is
+//! not needed.
 //!
 //! ```alloy
 //! prometheus.operator.podmonitors "default" {
@@ -29,10 +29,10 @@ use super::{
     selection::Selection,
 };
 
-/// The component.
+/// The `prometheus.operator.podmonitors` component.
 pub type Component = Operator<PodMonitor>;
 
-/// Says which pods are scraped, and how.
+/// The `PodMonitor` resource kind.
 #[derive(Clone, Debug)]
 pub struct PodMonitor;
 
@@ -119,7 +119,7 @@ impl Spec {
             let label = sanitize(&self.job_label);
             rules.copy_some(&format!("__meta_kubernetes_pod_label_{label}"), "job")?;
         }
-        // A number does not count here, as for Prometheus's operator.
+        // As in the Prometheus Operator, `portNumber` does not set the `endpoint` label.
         if let Some(port) = named.map(Port::Name).as_ref().or(target_port) {
             rules.set("endpoint", &port.to_string())?;
         }

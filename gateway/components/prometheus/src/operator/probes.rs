@@ -1,7 +1,8 @@
-//! Has a prober, blackbox exporter say, look at what `Probe` resources of a Kubernetes cluster name.
+//! Scrapes a prober, such as the blackbox exporter, for the targets of `Probe` resources in a
+//! Kubernetes cluster.
 //!
-//! The resources are those of Prometheus's operator, which need not run itself: only its custom resource
-//! definitions must be there.
+//! The Prometheus Operator's custom resource definitions must be installed. The operator itself is
+//! not needed.
 //!
 //! ```alloy
 //! prometheus.operator.probes "default" {
@@ -32,10 +33,10 @@ use super::{
     selection::Selection,
 };
 
-/// The component.
+/// The `prometheus.operator.probes` component.
 pub type Component = Operator<Probe>;
 
-/// Says what is looked at, and by whom.
+/// The `Probe` resource kind.
 #[derive(Clone, Debug)]
 pub struct Probe;
 
@@ -106,7 +107,7 @@ impl Monitor for Probe {
         spec: &serde_json::Value,
         maker: &Maker<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
-        // Half of what is said of requests stands with the prober.
+        // Some HTTP settings are under `prober`, so merge them into the top level.
         let mut spec = spec.clone();
         let prober = spec["prober"].as_object().cloned();
         if let (Some(all), Some(prober)) = (spec.as_object_mut(), prober) {
@@ -119,7 +120,7 @@ impl Monitor for Probe {
 impl Spec {
     fn job(&self, maker: &Maker<'_>) -> Result<ScrapeJob, String> {
         if self.prober.url.is_empty() {
-            return Err("prober has no url".to_owned());
+            return Err("prober.url is required".to_owned());
         }
         let mut scrape = maker.scrape(&self.exchange, &self.limits)?;
         if !self.exchange.has_path() {
@@ -139,7 +140,7 @@ impl Spec {
         let source = match (&self.targets.static_config, &self.targets.ingress) {
             (Some(listed), _) => self.listed(listed, maker, &mut rules)?,
             (None, Some(ingress)) => self.ingresses(ingress, maker, &mut rules)?,
-            (None, None) => return Err("targets has neither staticConfig nor ingress".to_owned()),
+            (None, None) => return Err("targets must have staticConfig or ingress".to_owned()),
         };
         Ok(ScrapeJob {
             name: maker.job_name("probe", ""),

@@ -1,23 +1,20 @@
-//! Rules that say what becomes of the labels of a target, in the order in which they count.
+//! Builds the ordered list of relabel rules for a job.
 
 use common::{blocks::rule::RuleBlock, kubernetes::Relabeling};
 use engine::relabel::{Action, Rule, Rules, Settings};
 
 use super::monitor::Port;
 
-/// A pattern for a value that is there.
+/// Matches any non-empty value.
 pub(super) const ANYTHING: &str = "(.+)";
 
-/// Rules in the making.
+/// A list of relabel rules under construction. Methods fail if the rule they add is invalid.
 #[derive(Debug, Default)]
 pub(super) struct RuleList(Vec<Rule>);
 
 impl RuleList {
-    /// The rules of a component, and what all jobs have: the name of the job under another label, for rules
-    /// behind those that change it.
-    ///
-    /// # Errors
-    /// The first that cannot be used.
+    /// Starts a list with the component's rules, and saves the job name in
+    /// `__tmp_prometheus_job_name` for later rules.
     pub(super) fn begin(blocks: &[RuleBlock]) -> Result<Self, String> {
         let mut rules = Self::default();
         rules.add_blocks(blocks)?;
@@ -25,7 +22,7 @@ impl RuleList {
         Ok(rules)
     }
 
-    /// Adds the rules of a component's blocks.
+    /// Appends the rules of `rule` blocks.
     pub(super) fn add_blocks(&mut self, blocks: &[RuleBlock]) -> Result<(), String> {
         for block in blocks {
             let rule = block.compile();
@@ -34,25 +31,24 @@ impl RuleList {
         Ok(())
     }
 
-    /// # Errors
-    /// If it cannot be used, here and below.
+    /// Appends a rule.
     pub(super) fn add(&mut self, settings: Settings) -> Result<(), String> {
         let rule = Rule::new(settings).map_err(|error| error.to_string())?;
         self.0.push(rule);
         Ok(())
     }
 
-    /// Writes what a label has to another one, an empty value too.
+    /// Copies a label, even if it is empty.
     pub(super) fn copy(&mut self, from: &str, to: &str) -> Result<(), String> {
         self.replace(&[from], "(.*)", to)
     }
 
-    /// Writes what a label has to another one, if it has something.
+    /// Copies a label unless it is empty.
     pub(super) fn copy_some(&mut self, from: &str, to: &str) -> Result<(), String> {
         self.replace(&[from], ANYTHING, to)
     }
 
-    /// Writes what a pattern finds in labels to another one.
+    /// Sets `to` to the first capture group of `regex`, matched against the `from` labels.
     pub(super) fn replace(&mut self, from: &[&str], regex: &str, to: &str) -> Result<(), String> {
         self.add(Settings {
             source_labels: from.iter().map(|name| (*name).to_owned()).collect(),
@@ -62,12 +58,12 @@ impl RuleList {
         })
     }
 
-    /// Keeps targets of which a label matches a pattern.
+    /// Keeps targets whose `label` matches `regex`.
     pub(super) fn keep(&mut self, label: &str, regex: &str) -> Result<(), String> {
         self.filter(Action::Keep, label, regex)
     }
 
-    /// Keeps targets that are at a port of a container.
+    /// Keeps targets on a container port.
     pub(super) fn keep_port(&mut self, port: &Port) -> Result<(), String> {
         match port {
             Port::Name(name) if name.is_empty() => Ok(()),
@@ -80,7 +76,7 @@ impl RuleList {
         }
     }
 
-    /// Drops the targets of pods that have ended.
+    /// Drops the targets of terminated pods.
     pub(super) fn drop_ended_pods(&mut self) -> Result<(), String> {
         let label = "__meta_kubernetes_pod_phase";
         self.filter(Action::Drop, label, "(Failed|Succeeded)")
@@ -95,7 +91,7 @@ impl RuleList {
         })
     }
 
-    /// Writes a text to a label.
+    /// Sets a label to a fixed value.
     pub(super) fn set(&mut self, label: &str, text: &str) -> Result<(), String> {
         self.add(Settings {
             target_label: label.to_owned(),
@@ -104,7 +100,7 @@ impl RuleList {
         })
     }
 
-    /// Adds the rules of a field.
+    /// Appends the rules of a resource field.
     pub(super) fn extend(&mut self, field: &str, rules: &[Relabeling]) -> Result<(), String> {
         for (at, rule) in rules.iter().enumerate() {
             let rule = rule.compile();

@@ -1,10 +1,13 @@
-//! Scrapes the targets that `ScrapeConfig` resources of a Kubernetes cluster name, wherever they are.
+//! Scrapes the targets defined by `ScrapeConfig` resources in a Kubernetes cluster. The targets can
+//! be outside the cluster.
 //!
-//! Targets stand in the resource (`staticConfigs`), are asked for (`httpSDConfigs`, `consulSDConfigs`,
-//! `dnsSDConfigs`, `ec2SDConfigs`, `lightSailSDConfigs`), stand in files of the machine that Corten runs on
-//! (`fileSDConfigs`), or are objects of a cluster (`kubernetesSDConfigs`): of the one that the resource is in,
-//! unless `apiServer` names another. The resources are those of Prometheus's operator, which need not run itself:
-//! only its custom resource definitions must be there.
+//! Supported are `staticConfigs`, `httpSDConfigs`, `consulSDConfigs`, `dnsSDConfigs`,
+//! `ec2SDConfigs`, `lightSailSDConfigs`, `fileSDConfigs` and `kubernetesSDConfigs`. Files are read
+//! on the host that Corten runs on. Kubernetes discovery uses the resource's own cluster unless
+//! `apiServer` is set.
+//!
+//! The Prometheus Operator's custom resource definitions must be installed. The operator itself is
+//! not needed.
 //!
 //! ```alloy
 //! prometheus.operator.scrapeconfigs "default" {
@@ -38,14 +41,14 @@ use super::{
     services::{Consul, Ec2, Lightsail, Names, Search, interval},
 };
 
-/// How often a list of targets is asked for, and how often files are read, if the resource does not say it.
+/// Default refresh intervals of HTTP and file discovery.
 const ASK_INTERVAL: Duration = Duration::from_secs(30);
 const READ_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The component.
+/// The `prometheus.operator.scrapeconfigs` component.
 pub type Component = Operator<ScrapeConfig>;
 
-/// Says what is scraped, and how.
+/// The `ScrapeConfig` resource kind.
 #[derive(Clone, Debug)]
 pub struct ScrapeConfig;
 
@@ -83,7 +86,7 @@ struct Static {
     targets: Vec<String>,
 }
 
-/// Files with lists of targets.
+/// An entry of `fileSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Files {
@@ -91,7 +94,7 @@ struct Files {
     refresh_interval: Option<String>,
 }
 
-/// A web server that has a list of targets.
+/// An entry of `httpSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Server {
@@ -142,7 +145,7 @@ impl Monitor for ScrapeConfig {
     }
 }
 
-/// What each element of a field is, with its kind and place.
+/// Converts each entry of a field to a source, along with its kind, field name and index.
 fn searches(
     kind: &'static str,
     field: &'static str,
@@ -154,7 +157,7 @@ fn searches(
     all.map(source).collect()
 }
 
-/// The ways to find targets that there are.
+/// The supported service discovery fields.
 const KNOWN: [&str; 7] = [
     "consulSDConfigs",
     "dnsSDConfigs",
@@ -165,7 +168,7 @@ const KNOWN: [&str; 7] = [
     "lightSailSDConfigs",
 ];
 
-/// What is said of ways to find targets that there are not here.
+/// Returns an error message for each unsupported service discovery field.
 fn unknown(spec: &serde_json::Value) -> Vec<String> {
     let fields = spec.as_object().into_iter().flatten();
     let others = fields.filter(|(name, value)| {

@@ -1,4 +1,4 @@
-//! How a resource says which objects of a cluster are targets, in the arguments of our own discovery.
+//! Converts `kubernetesSDConfigs` to discovery arguments.
 
 use common::{
     discovery::kubernetes::{self, Role, SelectorArguments},
@@ -15,7 +15,7 @@ use super::{
     services::Search,
 };
 
-/// Which objects become targets.
+/// An entry of `kubernetesSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct ClusterSearch {
@@ -28,7 +28,7 @@ pub(super) struct ClusterSearch {
     http: Http,
 }
 
-/// Where they are; everywhere, if it says nothing.
+/// Namespaces to search. Defaults to all.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Namespaces {
@@ -36,7 +36,7 @@ struct Namespaces {
     own_namespace: bool,
 }
 
-/// Which objects of a kind are looked at.
+/// Label and field selectors for one kind of object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Selector {
@@ -63,7 +63,7 @@ impl Search for ClusterSearch {
             own_namespace,
         } = &self.namespaces;
         if server.is_none() && selectors.is_empty() && !own_namespace {
-            // What is seen of the cluster anyway will do.
+            // The shared watches are sufficient.
             return Ok(Source::Objects(Objects {
                 role,
                 namespaces: names.clone(),
@@ -91,12 +91,12 @@ impl Search for ClusterSearch {
 }
 
 impl ClusterSearch {
-    /// The API server, if it is another one than that of the resource.
+    /// Returns the API server settings if the entry targets another cluster.
     fn server(&self, maker: &Maker<'_>) -> Result<Option<ServerArguments>, String> {
         let client = self.http.client(&maker.reader, maker.files)?;
         match self.api_server.as_deref().unwrap_or_default() {
             "" if client != Http::default().client(&maker.reader, maker.files)? => {
-                Err("says how the API server is asked, which needs apiServer".to_owned())
+                Err("HTTP client settings need apiServer".to_owned())
             }
             "" => Ok(None),
             _ if self.namespaces.own_namespace => {
@@ -113,7 +113,7 @@ impl Selector {
         if !of.needs().contains(&role) {
             let (role, of) = (role.as_str(), of.as_str());
             return Err(format!(
-                "selectors: the role {of:?} looks at no objects of {role:?}"
+                "selectors: the role {of:?} does not support selectors for {role:?}"
             ));
         }
         Ok(SelectorArguments {
@@ -124,7 +124,7 @@ impl Selector {
     }
 }
 
-/// A role, which resources write with capital letters.
+/// Parses a role, which resources capitalize.
 fn role(text: &str) -> Result<Role, String> {
     let role = Role::from_value(&Value::from(text.to_lowercase()));
     role.map_err(|why| format!("role {why}"))

@@ -1,5 +1,5 @@
-//! Which objects a resource selects, in two forms: as rules, which decide, and as a look at the objects' own
-//! labels, which spares making targets of all others.
+//! Converts a label selector to relabel rules, which decide, and to a prefilter on object labels,
+//! which avoids building targets that would be dropped.
 
 use common::discovery::kubernetes::Marks;
 use engine::{
@@ -10,24 +10,24 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::rules::RuleList;
 
-/// What the labels of an object must be.
+/// Conditions on the labels of an object.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Selection(Vec<Condition>);
 
 #[derive(Clone, Debug, PartialEq)]
 struct Condition {
     label: String,
-    /// What its value is; any, if there is none.
+    /// Pattern for the value. `None` matches any value.
     value: Option<Pattern>,
-    /// Whether that is wanted, or unwanted.
+    /// Whether a match selects or excludes the object.
     is_wanted: bool,
 }
 
 impl Selection {
-    /// What a selector says, and its rules for targets that are made of objects of a kind, `service` say.
+    /// Parses a selector, and appends its relabel rules for objects of `kind`, such as `service`.
     ///
     /// # Errors
-    /// If it says nothing that can be understood.
+    /// Fails on an unknown operator or an invalid value.
     pub(super) fn new(
         selector: &LabelSelector,
         kind: &str,
@@ -38,7 +38,7 @@ impl Selection {
             let name = sanitize(label);
             let mut source_labels = vec![format!("__meta_kubernetes_{kind}_labelpresent_{name}")];
             let mut regex = "true".to_owned();
-            // Values are patterns, as they are for Prometheus's operator.
+            // As in the Prometheus Operator, values are regular expressions.
             let values = values.map(|values| format!("({})", values.join("|")));
             if let Some(values) = &values {
                 source_labels.insert(0, format!("__meta_kubernetes_{kind}_label_{name}"));
@@ -75,7 +75,7 @@ impl Selection {
                 "DoesNotExist" => add(label, None, false)?,
                 other => {
                     return Err(format!(
-                        "selector has the operator {other:?}, which should be In, NotIn, Exists or \
+                        "invalid selector operator {other:?}: expected In, NotIn, Exists or \
                          DoesNotExist"
                     ));
                 }

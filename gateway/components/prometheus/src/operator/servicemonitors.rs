@@ -1,7 +1,8 @@
-//! Scrapes what is behind the services that `ServiceMonitor` resources of a Kubernetes cluster select.
+//! Scrapes the endpoints of the services selected by `ServiceMonitor` resources in a Kubernetes
+//! cluster.
 //!
-//! The resources are those of Prometheus's operator, which need not run itself: only its custom resource
-//! definitions must be there.
+//! The Prometheus Operator's custom resource definitions must be installed. The operator itself is
+//! not needed.
 //!
 //! ```alloy
 //! prometheus.operator.servicemonitors "default" {
@@ -29,20 +30,20 @@ use super::{
     selection::Selection,
 };
 
-/// The component.
+/// The `prometheus.operator.servicemonitors` component.
 pub type Component = Operator<ServiceMonitor>;
 
-/// Which resources count, and where services have their endpoints.
+/// Arguments of `prometheus.operator.servicemonitors`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     #[squash]
     common: arguments::Arguments,
-    /// Whether resources may name files of this machine, for tokens and certificates. Who may write resources
-    /// can then send the content of files that Corten can read to any server.
+    /// Allows resources to refer to local files for tokens and certificates. Any user who can
+    /// create a resource can then send files that Corten can read to any server.
     #[attr(default = false)]
     allow_arbitrary_file_access: bool,
-    /// What becomes a target: `endpoints`, or `endpointslice`, which Kubernetes has in its place.
+    /// Kubernetes role to discover targets with: `endpoints`, or its successor `endpointslice`.
     #[attr(default = Role::Endpoints)]
     kubernetes_role: Role,
 }
@@ -59,7 +60,7 @@ impl Arguments {
     }
 }
 
-/// Says which services are scraped, and how.
+/// The `ServiceMonitor` resource kind.
 #[derive(Clone, Debug)]
 pub struct ServiceMonitor;
 

@@ -1,4 +1,5 @@
-//! How a resource says which services know targets, in the arguments of our own discovery.
+//! Converts the Consul, DNS and AWS service discovery settings of a resource to discovery
+//! arguments.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,21 +15,21 @@ use super::{
     lists::List,
 };
 
-/// How often a service is asked if the resource does not say it.
+/// Default refresh intervals.
 const CONSUL_INTERVAL: Duration = Duration::from_secs(30);
 const DNS_INTERVAL: Duration = Duration::from_secs(30);
 const AWS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A way to find targets.
+/// An entry of a service discovery field.
 pub(super) trait Search {
-    /// How they are found.
+    /// Converts the entry to a target source.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the entry is invalid.
     fn source(&self, maker: &Maker<'_>) -> Result<Source, String>;
 }
 
-/// What a field says of a time.
+/// Parses `refreshInterval`.
 pub(super) fn interval(text: &Option<String>, default: Duration) -> Result<Duration, String> {
     let text = text.as_deref();
     text.map_or(Ok(default), |text| time("refreshInterval", text))
@@ -39,7 +40,7 @@ fn checked(list: List, found: Result<(), (&'static str, String)>) -> Result<Sour
     Ok(Source::List(Box::new(list)))
 }
 
-/// Instances of the services of a Consul.
+/// An entry of `consulSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Consul {
@@ -67,9 +68,13 @@ impl Search for Consul {
             (
                 "filter",
                 &self.filter,
-                "drop what is not wanted in relabelings",
+                "drop unwanted targets in relabelings",
             ),
-            ("pathPrefix", &self.path_prefix, "let a proxy add it"),
+            (
+                "pathPrefix",
+                &self.path_prefix,
+                "add the prefix in a reverse proxy",
+            ),
         ] {
             if field.is_some() {
                 return Err(format!("{name} is not supported: {instead}"));
@@ -99,7 +104,7 @@ impl Search for Consul {
     }
 }
 
-/// Names in DNS.
+/// An entry of `dnsSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Names {
@@ -123,7 +128,7 @@ impl Search for Names {
     }
 }
 
-/// Machines of Amazon Web Services.
+/// Fields common to EC2 and Lightsail.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Machines {
@@ -160,7 +165,7 @@ impl Machines {
     }
 }
 
-/// Instances of EC2.
+/// An entry of `ec2SDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Ec2 {
@@ -190,7 +195,7 @@ impl Search for Ec2 {
     }
 }
 
-/// Instances of Lightsail.
+/// An entry of `lightSailSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Lightsail {

@@ -1,4 +1,4 @@
-//! Resources in, scrape jobs out: as Alloy makes them of the same resources.
+//! Checks that resources produce the same scrape jobs as in Alloy.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,11 +28,11 @@ use super::{
 };
 use crate::scrape::{self, Protocol};
 
-/// What each job begins with, where the component has this rule.
+/// A component-level rule, and the rules that each job then starts with.
 const RULE: &str = "rule {\n target_label = \"__meta_foo\"\n replacement = \"bar\"\n}";
 const BEGIN: [&str; 2] = ["= bar > __meta_foo", "job > __tmp_prometheus_job_name"];
 
-/// There is one secret, `login`, with a password, and one config map with an authority.
+/// Resolves references. Only `login` exists, with a user and a password.
 fn find(reference: &Reference) -> Known {
     let texts = match reference.name.as_str() {
         "login" => Ok([("user", "me"), ("password", "hidden")]),
@@ -47,7 +47,7 @@ fn find(reference: &Reference) -> Known {
     Some(Arc::new(texts.map(secrets)))
 }
 
-/// What becomes of the resource `shop/web`.
+/// Builds the jobs of the resource `shop/web`.
 fn jobs<M: Monitor>(arguments: &str, spec: Json) -> (Vec<ScrapeJob>, Vec<String>) {
     let arguments = format!("forward_to = []\n{RULE}\n{arguments}");
     let arguments: M::Arguments = decode(&arguments).unwrap();
@@ -63,8 +63,8 @@ fn job<M: Monitor>(spec: Json) -> ScrapeJob {
     jobs.remove(0)
 }
 
-/// Rules of lines: `keep a;b ~ regex`, `a > target`, `a;b ~ regex > target`, `a ~ regex = text > target`,
-/// `= text > target`. An at sign stands for `__meta_kubernetes_`.
+/// Parses rules in a shorthand: `keep a;b ~ regex`, `a > target`, `a;b ~ regex > target`,
+/// `a ~ regex = text > target`, `= text > target`. An at sign expands to `__meta_kubernetes_`.
 fn rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> Rules {
     let mut rules = RuleList::default();
     for line in lines {
@@ -113,7 +113,7 @@ fn objects(role: Role, namespaces: &[&str], has_nodes: bool, found: &Source) {
 }
 
 #[test]
-fn a_service_monitor_without_more_takes_all_services_of_its_namespace() {
+fn minimal_service_monitor_selects_own_namespace() {
     let found = job::<ServiceMonitor>(json!({ "endpoints": [{}] }));
     assert_eq!(&*found.name, "serviceMonitor/shop/web/0");
     assert_eq!(found.scrape, scrape::Arguments::default());
@@ -133,7 +133,7 @@ fn a_service_monitor_without_more_takes_all_services_of_its_namespace() {
 }
 
 #[test]
-fn a_service_monitor_can_say_everything() {
+fn service_monitor_with_all_fields() {
     let spec = json!({
         "jobLabel": "app.kubernetes.io/name",
         "targetLabels": ["a", "b/c"],
@@ -222,7 +222,7 @@ fn a_service_monitor_can_say_everything() {
 }
 
 #[test]
-fn ports_are_known_by_name_and_number_and_slices_have_labels_of_their_own() {
+fn target_port_by_name_or_number_with_endpoint_slices() {
     for (port, kept) in [
         (json!("http"), "keep @pod_container_port_name ~ http"),
         (json!(4242), "keep @pod_container_port_number ~ 4242"),
@@ -248,7 +248,7 @@ fn ports_are_known_by_name_and_number_and_slices_have_labels_of_their_own() {
 }
 
 #[test]
-fn a_pod_monitor_takes_pods() {
+fn pod_monitor_selects_pods() {
     let spec = json!({
         "jobLabel": "abc",
         "podTargetLabels": ["label_a"],
@@ -314,7 +314,7 @@ fn a_pod_monitor_takes_pods() {
 }
 
 #[test]
-fn a_scrape_class_says_what_a_resource_does_not() {
+fn scrape_class_fills_unset_fields() {
     let class = |name: &str, settings: &str| {
         format!(
             "scrape_class {{\n name = \"{name}\"\n {settings}\n authorization {{\n credentials = \"{name}\"\n}}\n \
@@ -374,7 +374,7 @@ fn a_scrape_class_says_what_a_resource_does_not() {
         "{problems:?}"
     );
     for (classes, why) in [
-        (class("a", "") + &class("a", ""), "twice"),
+        (class("a", "") + &class("a", ""), "duplicate name"),
         (
             class("a", "default = true") + &class("b", "default = true"),
             "only once",
@@ -388,7 +388,7 @@ fn a_scrape_class_says_what_a_resource_does_not() {
 }
 
 #[test]
-fn a_probe_asks_a_prober_about_addresses_and_ingresses() {
+fn probe_with_static_and_ingress_targets() {
     let spec = json!({
         "prober": { "url": "blackbox:9115", "scheme": "https", "proxyUrl": "http://proxy:1" },
         "module": "http_2xx",
@@ -447,7 +447,7 @@ fn a_probe_asks_a_prober_about_addresses_and_ingresses() {
 }
 
 #[test]
-fn a_scrape_config_names_targets_and_lists_of_them() {
+fn scrape_config_with_static_and_http_discovery() {
     let spec = json!({
         "scheme": "HTTPS", "enableCompression": false, "scrapeInterval": "5s",
         "metricsPath": "/m",
@@ -485,7 +485,7 @@ fn a_scrape_config_names_targets_and_lists_of_them() {
     let scrape = &found[0].scrape;
     assert_eq!((&*scrape.scheme, &*scrape.metrics_path), ("https", "/m"));
     assert!(!scrape.enable_compression);
-    // It would be greater than the interval, and the resource does not say it.
+    // The default timeout is capped at the interval.
     assert_eq!(scrape.scrape_timeout, Duration::from_secs(5));
     let auth = scrape.client.basic_auth.as_ref().unwrap();
     assert_eq!(
@@ -496,7 +496,7 @@ fn a_scrape_config_names_targets_and_lists_of_them() {
 }
 
 #[test]
-fn a_scrape_config_names_files_and_objects_of_clusters() {
+fn scrape_config_with_file_and_kubernetes_discovery() {
     let source = |field: &str, config: Json| {
         let spec = json!({ "jobName": "mine", field: [config] });
         let (mut found, problems) = jobs::<ScrapeConfig>("", spec);
@@ -556,11 +556,11 @@ fn a_scrape_config_names_files_and_objects_of_clusters() {
         (json!({ "role": "Job" }), "kubernetesSDConfigs[0]: role"),
         (
             json!({ "role": "Pod", "selectors": [{ "role": "Node" }] }),
-            "\"pod\" looks at no objects of \"node\"",
+            "\"pod\" does not support selectors for \"node\"",
         ),
         (
             json!({ "role": "Pod", "enableHTTP2": false }),
-            "needs apiServer",
+            "need apiServer",
         ),
         (
             json!({ "role": "Pod", "apiServer": "http://a", "namespaces": { "ownNamespace": true } }),
@@ -576,7 +576,7 @@ fn a_scrape_config_names_files_and_objects_of_clusters() {
 }
 
 #[test]
-fn a_scrape_config_names_services_that_know_targets() {
+fn scrape_config_with_consul_dns_and_aws_discovery() {
     let key = |key: &str| json!({ "name": "login", "key": key });
     let source = |field: &str, config: Json| {
         let (mut found, problems) = jobs::<ScrapeConfig>("", json!({ field: [config] }));
@@ -644,7 +644,7 @@ fn a_scrape_config_names_services_that_know_targets() {
 }
 
 #[test]
-fn what_is_wrong_costs_the_whole_monitor_and_is_named() {
+fn invalid_endpoint_rejects_whole_monitor() {
     let file = "uses tlsConfig.caFile, which is disallowed because allow_arbitrary_file_access is \
                 false; use tlsConfig.ca instead";
     let secret = json!({ "name": "gone", "key": "token" });
@@ -684,7 +684,7 @@ fn what_is_wrong_costs_the_whole_monitor_and_is_named() {
 }
 
 #[test]
-fn defaults_are_the_components() {
+fn defaults_come_from_scrape_block() {
     let block = "scrape {\n default_scrape_interval = \"1h\"\n default_scrape_timeout = \"42s\"\n \
                  default_sample_limit = 7\n scrape_native_histograms = true\n}";
     let (found, _) = jobs::<PodMonitor>(block, json!({ "podMetricsEndpoints": [{}] }));
@@ -698,7 +698,7 @@ fn defaults_are_the_components() {
 }
 
 #[test]
-fn a_selector_looks_at_labels_before_targets_are_made() {
+fn selector_prefilters_by_object_labels() {
     let (found, _) = jobs::<PodMonitor>(
         "",
         json!({
@@ -732,7 +732,7 @@ fn a_selector_looks_at_labels_before_targets_are_made() {
 }
 
 #[test]
-fn a_target_has_the_labels_that_the_job_gives_it() {
+fn target_gets_job_labels() {
     let spec = json!({
         "prober": { "url": "blackbox:9115" }, "module": "tcp",
         "targets": { "staticConfig": {

@@ -1,11 +1,10 @@
-//! The series that a target had: raw bytes as it writes them, and the encoded labels that they became.
+//! The series cache of a target, which maps the raw bytes of each series to its encoded labels.
 //!
-//! Both lie behind each other in one buffer, and an index finds them by a hash of the raw bytes. Most
-//! lookups need not even that: each series remembers which one followed it, and expositions keep their
-//! order.
+//! Both are stored back to back in one buffer, with a hash index on the raw bytes. Most lookups
+//! skip the index: expositions keep their order, so each entry records its successor.
 //!
-//! Between two answers nobody reads the texts, and those of one target are much alike: they are packed then,
-//! to less than a tenth. The index is kept only for a target whose answers need it.
+//! Between scrapes the buffer is unused and highly repetitive, so it is compressed, to less than a
+//! tenth of its size. The index is kept only for targets whose series order changes.
 
 use std::{
     collections::HashMap,
@@ -17,82 +16,83 @@ use hashbrown::HashTable;
 
 use super::legacy::Live;
 
-/// Bytes of one target's texts: offsets into them have 32 bits.
+/// Maximum size of the buffer, which has 32-bit offsets.
 const TEXT_BYTES_MAX: usize = u32::MAX as usize;
 
-/// No series.
+/// Sentinel for no entry.
 const NONE: u32 = u32::MAX;
 
-/// The number of no scrape.
+/// Sentinel scrape number for a series that was never seen.
 pub(super) const NEVER: u32 = u32::MAX;
 
-/// Text that is not worth packing.
+/// Smaller buffers are not compressed.
 const PACKED_MIN: usize = 16 << 10;
 
-/// The part of the text that may be new before all of it is packed again: an eighth.
+/// The buffer is recompressed when it has grown by more than 1/8.
 const NEW: usize = 8;
 
-/// Series that are gone which do not yet make a new buffer worth its while.
+/// Minimum number of stale entries that justifies compaction.
 const GONE_MIN: usize = 64;
 
-/// The series of one target.
+/// The series cache of one target.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    /// What is behind the packed part, while it rests.
+    /// The buffer. While compressed, it holds only the tail that follows the compressed prefix.
     text: Vec<u8>,
-    /// The beginning of the text. It stays until that changes, so that it is packed once.
+    /// The compressed prefix of the buffer. It is kept while the prefix is unchanged, to avoid
+    /// recompressing.
     packed: Vec<u8>,
-    /// How much text that is.
+    /// Uncompressed length of that prefix.
     packed_text: usize,
     is_resting: bool,
     entries: Vec<Entry>,
-    /// Of all entries, or of none.
+    /// Covers either all entries or none.
     index: HashTable<u32>,
-    /// Whether this answer is not the first, and whether it has needed the index.
+    /// Whether the cache was filled before this scrape, and whether this scrape has used the index.
     is_known: bool,
     has_looked_up: bool,
-    /// Seeded anew in each process: targets must not be able to make lookups slow.
+    /// Randomly seeded, so that targets cannot cause hash flooding.
     hasher: RandomState,
-    /// The series that was asked for last.
+    /// The entry that was looked up last.
     last: Option<u32>,
-    /// The one that came first in the last answer.
+    /// The first entry of the previous scrape.
     first: Option<u32>,
 }
 
-/// A series.
+/// A cached series.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
     at: u32,
     raw_len: u32,
     labels_len: u32,
-    /// The one that followed it.
+    /// The entry that followed this one in the previous scrape.
     next: u32,
-    /// The scrape in which it was seen last.
+    /// Number of the last scrape that contained the series.
     pub(super) seen: u32,
-    /// Whether its end will have to be said.
+    /// Whether the series needs a staleness marker when it disappears.
     pub(super) live: bool,
-    /// Whether its last sample had a time of its own.
+    /// Whether its last sample had an explicit timestamp.
     pub(super) stamped: bool,
     /// Whether its samples are native histograms.
     pub(super) histogram: bool,
 }
 
 impl Entry {
-    /// Whether the rules drop the series: it has no labels.
+    /// Whether relabeling drops the series, which leaves it without labels.
     pub(super) fn is_dropped(&self) -> bool {
         self.labels_len == 0
     }
 }
 
 impl Cache {
-    /// Begins a new answer.
+    /// Prepares for a new scrape.
     pub(super) fn rewind(&mut self) {
         self.wake();
         self.last = None;
         (self.is_known, self.has_looked_up) = (!self.entries.is_empty(), false);
     }
 
-    /// Packs the text: nobody asks for series before it [wakes](Self::wake).
+    /// Compresses the buffer. No lookups are allowed until [`Self::wake`].
     pub(super) fn rest(&mut self) {
         if !(self.is_known && self.has_looked_up) {
             self.index = HashTable::new();
@@ -109,7 +109,7 @@ impl Cache {
         self.is_resting = true;
     }
 
-    /// Unpacks the text.
+    /// Decompresses the buffer.
     pub(super) fn wake(&mut self) {
         if !std::mem::take(&mut self.is_resting) {
             return;
@@ -117,11 +117,12 @@ impl Cache {
         let new = std::mem::take(&mut self.text);
         self.text = vec![0; self.packed_text + new.len()];
         let (old, behind) = self.text.split_at_mut(self.packed_text);
-        lz4_flex::block::decompress_into(&self.packed, old).expect("it was packed here");
+        lz4_flex::block::decompress_into(&self.packed, old)
+            .expect("the buffer was compressed by this cache");
         behind.copy_from_slice(&new);
     }
 
-    /// The raw bytes of the series that comes next, if the answer is like the last one.
+    /// The raw bytes of the next series, assuming the order of the previous scrape.
     #[inline]
     pub(super) fn expected(&self) -> &[u8] {
         self.guess()
@@ -137,7 +138,7 @@ impl Cache {
         }
     }
 
-    /// The place of a series.
+    /// Returns the index of a series, and records its position in the order.
     #[inline]
     pub(super) fn find(&mut self, raw: &[u8]) -> Option<u32> {
         let guess = self
@@ -148,17 +149,17 @@ impl Cache {
         Some(found)
     }
 
-    /// The place of a key by the index, without regard to the order of the answers.
+    /// Looks up a key in the hash index, without affecting the recorded order.
     pub(super) fn look_up(&mut self, key: &[u8]) -> Option<u32> {
         self.complete_index();
         let is_it = |place: &u32| self.raw(&self.entries[*place as usize]) == key;
         self.index.find(self.hasher.hash_one(key), is_it).copied()
     }
 
-    /// Adds something beside the series of the answers.
+    /// Inserts a synthetic series without affecting the recorded order.
     ///
     /// # Errors
-    /// If there is more than can be.
+    /// Fails if the buffer is full.
     pub(super) fn insert_aside(&mut self, key: &[u8], labels: &[u8]) -> Result<u32, String> {
         let last = self.last;
         let first = self.first;
@@ -170,14 +171,14 @@ impl Cache {
         Ok(place)
     }
 
-    /// Adds a series that is not there.
+    /// Inserts a new series.
     ///
     /// # Errors
-    /// If there are more than can be.
+    /// Fails if the buffer is full.
     pub(super) fn insert(&mut self, raw: &[u8], labels: &[u8]) -> Result<u32, String> {
         if self.text.len() + raw.len() + labels.len() > TEXT_BYTES_MAX {
             return Err(format!(
-                "its series take more than {TEXT_BYTES_MAX} bytes of text"
+                "the target's series exceed the cache limit of {TEXT_BYTES_MAX} bytes"
             ));
         }
         self.complete_index();
@@ -216,7 +217,7 @@ impl Cache {
         self.index.insert_unique(hash, place, hash_of);
     }
 
-    /// Remembers that a series came behind the last one.
+    /// Records that a series followed the last one.
     #[inline]
     fn follow(&mut self, place: u32) {
         match self.last {
@@ -226,13 +227,13 @@ impl Cache {
         self.last = Some(place);
     }
 
-    /// A series.
+    /// The entry at an index.
     #[inline]
     pub(super) fn entry(&mut self, place: u32) -> &mut Entry {
         &mut self.entries[place as usize]
     }
 
-    /// All series.
+    /// All entries.
     pub(super) fn entries(&mut self) -> impl Iterator<Item = &mut Entry> {
         self.entries.iter_mut()
     }
@@ -244,7 +245,7 @@ impl Cache {
         &self.text[start..start + entry.labels_len as usize]
     }
 
-    /// The series whose end will have to be said.
+    /// The series that need a staleness marker when they disappear.
     pub(super) fn live(&self) -> impl Iterator<Item = Live> {
         let live = self.entries.iter().filter(|entry| entry.live);
         live.map(|entry| Live {
@@ -253,7 +254,7 @@ impl Cache {
         })
     }
 
-    /// Has the end of these series said when they are gone; returns those that are not there.
+    /// Marks `series` as active, and returns those that are not in the cache.
     pub(super) fn revive(&mut self, series: Vec<Live>) -> Vec<Live> {
         let places: HashMap<&[u8], usize> = self
             .entries
@@ -276,8 +277,8 @@ impl Cache {
         raw(&self.text, entry)
     }
 
-    /// Lets go of the series that were not seen in a scrape, once they are many. For each place the one
-    /// that its series has now, `u32::MAX` if it is gone; none if all are where they were.
+    /// Compacts the cache if many series were missing from `scrape`. Returns the new index for each
+    /// old index (`u32::MAX` if removed), or `None` if nothing moved.
     pub(super) fn forget(&mut self, scrape: u32) -> Option<Vec<u32>> {
         let gone = self
             .entries
@@ -320,8 +321,8 @@ impl Cache {
     }
 }
 
-/// Makes room for more, and for an eighth of what is there: vectors would double, and a target has for
-/// hours what it had at first.
+/// Grows a vector by at least an eighth. Doubling would waste memory, because a target's size
+/// rarely changes.
 fn make_room<T>(vector: &mut Vec<T>, more: usize) {
     if vector.capacity() - vector.len() < more {
         vector.reserve_exact(more.max(vector.len() / 8));
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn series_are_found_in_any_order_and_guessed_in_the_same() {
+    fn finds_series_in_any_order_and_predicts_the_next() {
         let mut cache = Cache::default();
         assert_eq!(cache.expected(), b"");
         let places = ["a", "b", "c"].map(|raw| insert(&mut cache, raw));
@@ -356,7 +357,7 @@ mod tests {
             let entry = *cache.entry(place);
             assert_eq!(cache.labels(&entry), format!("labels of {raw}").as_bytes());
         }
-        // A new order is learnt.
+        // The cache learns a new order.
         for _ in 0..2 {
             cache.rewind();
             for raw in ["c", "a", "b"] {
@@ -370,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn only_answers_that_differ_keep_the_index() {
+    fn index_is_kept_only_when_order_changes() {
         let mut cache = Cache::default();
         for (answer, indexed) in [
             ("ab", 0),
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_packed_between_answers() {
+    fn buffer_is_compressed_between_scrapes() {
         let mut cache = Cache::default();
         let mut known = Vec::new();
         for more in [1, 1000, 0, 10, 10, 1000] {
@@ -416,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_is_let_go_of_when_it_is_much() {
+    fn compacts_when_many_series_are_stale() {
         let mut cache = Cache::default();
         for number in 0..1000 {
             let place = insert(&mut cache, &format!("series {number}"));
@@ -438,7 +439,11 @@ mod tests {
         }
         let place = cache.find(b"series 0").unwrap();
         cache.entry(place).seen = 1;
-        assert_eq!(cache.forget(2), None, "one is not worth it");
+        assert_eq!(
+            cache.forget(2),
+            None,
+            "one stale series does not trigger compaction"
+        );
         assert_eq!(cache.entries.len(), 500);
     }
 }

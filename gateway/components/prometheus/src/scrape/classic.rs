@@ -1,26 +1,26 @@
-//! The series of classic histograms, gathered into native ones with custom buckets.
+//! Converts classic histograms to native histograms with custom buckets.
 //!
-//! They must stand behind each other, as every client library writes them: a series of another
-//! histogram, or of none, ends the one before.
+//! The series of a histogram must be consecutive, as all client libraries write them. Any other
+//! series ends the current histogram.
 
 use std::collections::HashMap;
 
 use super::collect::Encoded;
 use protos::prometheus::from_classic;
 
-/// What a series is in its histogram.
+/// The role of a series in a classic histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Part {
-    /// The observations up to this bound.
+    /// A cumulative bucket with this upper bound.
     Bucket(f64),
-    /// All of them.
+    /// The `_count` series.
     Count,
-    /// Their sum.
+    /// The `_sum` series.
     Sum,
 }
 
 impl Part {
-    /// What the series of that name is in the histogram `family`; `bound` is the value of its `le`.
+    /// Classifies the series `name` within the histogram `family`. `bound` is its `le` label.
     pub(super) fn of(name: &str, family: &str, bound: &str) -> Option<Self> {
         match name.strip_prefix(family)? {
             "_bucket" => {
@@ -34,20 +34,21 @@ impl Part {
     }
 }
 
-/// Which series belong to which histogram, and the one that is being gathered.
+/// Maps series to their histograms, and accumulates the current histogram.
 #[derive(Debug, Default)]
 pub(super) struct Classic {
-    /// By the place of a series: the place of its histogram. None for one that is no part of any.
+    /// For each series index, the index of its histogram and its role, or `None` if it belongs to
+    /// none.
     parts: HashMap<u32, Option<(u32, Part)>>,
     current: Option<Gathered>,
 }
 
-/// A histogram that is being gathered.
+/// A classic histogram that is being accumulated.
 #[derive(Debug)]
 pub(super) struct Gathered {
-    /// Its place.
+    /// Its index in the series cache.
     pub(super) place: u32,
-    /// When, if its series say so.
+    /// The explicit timestamp of its series, if any.
     pub(super) timestamp: Option<i64>,
     upto: Vec<(f64, f64)>,
     count: Option<f64>,
@@ -67,27 +68,28 @@ impl Gathered {
         }
     }
 
-    /// The encoded histogram, if its series do not contradict each other.
+    /// Encodes the native histogram. Returns `false` if its series are inconsistent.
     pub(super) fn encode(&mut self, out: &mut Vec<u8>) -> bool {
         self.upto.sort_by(|a, b| a.0.total_cmp(&b.0));
-        // Of a bound that is there twice the first counts.
+        // For a duplicate bound, the first value wins.
         self.upto.dedup_by_key(|(bound, _)| bound.to_bits());
         from_classic(&self.upto, self.count, self.sum, out)
     }
 }
 
 impl Classic {
-    /// The histogram of a series, if it was looked for before.
+    /// Returns the cached classification of a series.
     pub(super) fn part(&self, place: u32) -> Option<Option<(u32, Part)>> {
         self.parts.get(&place).copied()
     }
 
-    /// Remembers the histogram of a series.
+    /// Caches the classification of a series.
     pub(super) fn set(&mut self, place: u32, part: Option<(u32, Part)>) {
         self.parts.insert(place, part);
     }
 
-    /// Takes a series of the histogram at `place`. The one before, if that ends it.
+    /// Adds a series to the histogram at `place`. Returns the previous histogram if this starts a
+    /// new one.
     pub(super) fn add(
         &mut self,
         (place, part): (u32, Part),
@@ -110,12 +112,12 @@ impl Classic {
         ended
     }
 
-    /// Ends the histogram that is being gathered.
+    /// Finishes the current histogram.
     pub(super) fn end(&mut self) -> Option<Gathered> {
         self.current.take()
     }
 
-    /// Follows the series to new places; those without one are forgotten.
+    /// Updates indices after the series cache was compacted.
     pub(super) fn relocate(&mut self, moved: &[u32]) {
         let to = |place: u32| {
             moved
@@ -142,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn series_are_parts_by_their_names() {
+    fn classifies_series_by_suffix() {
         let table = [
             ("h_bucket", "0.5", Some(Part::Bucket(0.5))),
             ("h_bucket", "+Inf", Some(Part::Bucket(f64::INFINITY))),

@@ -1,7 +1,7 @@
-//! What becomes of an answer: samples of series that are known, labels for those that are new, the end
-//! of those that are gone, and the report on the target.
+//! Converts a parsed scrape response to samples, staleness markers and the report series such as
+//! `up`.
 //!
-//! Nothing here asks anybody or looks at a clock.
+//! This module does no I/O and does not read the clock.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -23,109 +23,109 @@ use super::{
     starts::{Starts, Waiting},
 };
 
-/// Samples that wait at most for the line that says since when they count. A metric has as many as it
-/// has buckets.
+/// Maximum number of samples buffered until their `_created` line arrives. A histogram needs one
+/// per bucket.
 const WAITING_MAX: usize = 10_000;
 
-/// The part by which an answer may be longer than the last one without a larger buffer: an eighth.
+/// The output buffer is reserved 1/8 larger than in the previous scrape.
 const GROWTH: usize = 8;
 
-/// How series of a target are read.
+/// Settings for processing the series of a target.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    /// Labels that each of its series gets.
+    /// Target labels added to each series.
     pub(super) target: Arc<[(String, String)]>,
-    /// All labels of the target, also those that begin with two underscores, sorted.
+    /// All labels of the target, including those that start with `__`, sorted.
     pub(super) discovered: Arc<[(String, String)]>,
     pub(super) honor_labels: bool,
-    /// What is done to its series, beside those of the report.
+    /// Relabel rules for scraped series. They do not apply to the report series.
     pub(super) rules: Rules,
-    /// Whether descriptions of families are handed on.
+    /// Whether to forward metric metadata.
     pub(super) honor_metadata: bool,
-    /// Whether types and units become labels.
+    /// Whether to add type and unit labels.
     pub(super) type_labels: bool,
-    /// Whether classic histograms become native ones.
+    /// Whether to convert classic histograms to native ones.
     pub(super) to_native: bool,
-    /// Whether their classic series stay too.
+    /// Whether to keep the classic series after conversion.
     pub(super) keeps_classic: bool,
-    /// Since when this component asks, in milliseconds since 1970, if zeros are written where counting
-    /// began.
+    /// Start time of the component in Unix milliseconds, if start timestamp zero ingestion is
+    /// enabled.
     pub(super) zeros_since: Option<i64>,
     pub(super) honor_timestamps: bool,
-    /// Whether the end of series with times of their own is said.
+    /// Whether series with explicit timestamps get staleness markers.
     pub(super) track_timestamps: bool,
     pub(super) limits: Limits,
     pub(super) families: Arc<Interner>,
 }
 
-/// Collects what a target says, scrape after scrape.
+/// Processes the successive scrapes of one target.
 #[derive(Debug)]
 pub(crate) struct Collector {
     settings: Settings,
     cache: Cache,
     writer: SeriesWriter,
-    /// Bytes that were handed on last: the next time it will be about as many.
+    /// Output size of the previous scrape, used to size the next buffer.
     written_bytes: usize,
-    /// The number of the scrape, from 1.
+    /// Number of the current scrape, starting at 1.
     scrape: u32,
-    /// The number of the last one that went well and showed anything.
+    /// Number of the last successful, non-empty scrape.
     good: u32,
-    /// When it was, in milliseconds since 1970.
+    /// Time of the current scrape, in Unix milliseconds.
     time: i64,
     counts: Counts,
     set: LabelSet,
     scratch: Vec<u8>,
     relabelling: Scratch,
-    /// Time and hash of the last exemplar of each series that has one: targets show them again and
-    /// again.
+    /// Timestamp and hash of each series' last exemplar. Targets repeat exemplars in every scrape.
     exemplars: HashMap<u32, (i64, u64)>,
-    /// The encoded labels of the report's series, by their names.
+    /// Encoded labels of the report series, by metric name.
     reports: HashMap<&'static str, Vec<u8>>,
     known: Known,
-    /// The target and its families, for those who are told; made anew when either changes.
+    /// Target labels and metadata attached to batches. Rebuilt when either changes.
     origin: Option<Arc<Origin>>,
     classic: Classic,
-    /// The place of the native histogram that came last.
+    /// Cache index of the most recent native histogram.
     native: Option<u32>,
     starts: Starts,
-    /// Series of the node that asked the target before, until the next answer shows which are left.
+    /// Series handed off by the target's previous owner, kept until the next scrape shows which
+    /// still exist.
     inherited: Vec<Live>,
 }
 
-/// How much was in an answer.
+/// Statistics of one scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// Bytes of the answer, as far as it was read.
+    /// Bytes of the response that were read.
     pub(super) bytes: u64,
     /// Samples that the target exposed.
     pub(super) scraped: u64,
-    /// Samples that are left after relabelling, handed on or not.
+    /// Samples left after relabeling, whether or not they are forwarded.
     pub(super) relabelled: u64,
-    /// Series that were not there in the last scrape that went well.
+    /// Series that were not in the last successful scrape.
     pub(super) added: u64,
-    /// Samples that are not handed on because they are there twice.
+    /// Samples dropped as duplicates.
     pub(super) duplicate: u64,
-    /// Samples that are not handed on because they are too far ahead.
+    /// Samples dropped because their timestamp is too far in the future.
     pub(super) ahead: u64,
-    /// Exemplars that are older than the last of their series.
+    /// Exemplars dropped as out of order.
     pub(super) old_exemplars: u64,
 }
 
-/// What is known of a scrape beside its samples.
+/// Values for the report series.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Report {
     pub(super) is_up: bool,
     pub(super) seconds: f64,
-    /// Only where more is wanted than the five usual series.
+    /// Set if `extra_metrics` is enabled.
     pub(super) extra: Option<Extra>,
 }
 
-/// What more is wanted.
+/// Values for the `extra_metrics` series.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Extra {
     pub(super) timeout_seconds: f64,
     pub(super) sample_limit: u64,
-    /// Bytes of the answer; -1 if they were too many.
+    /// Size of the response, or -1 if it exceeded the limit.
     pub(super) body_bytes: f64,
 }
 
@@ -154,21 +154,21 @@ impl Collector {
         }
     }
 
-    /// Takes the series over that another node saw last.
+    /// Takes over the active series from the target's previous owner.
     pub(super) fn inherit(&mut self, series: Vec<Live>) {
         self.inherited.extend(series);
     }
 
-    /// The series whose end will have to be said, for the node that asks the target from now on.
+    /// Returns the active series, for the target's next owner.
     pub(super) fn hand_off(&mut self) -> Vec<Live> {
         self.cache.wake();
-        // What it was left and has seen itself is one series.
+        // Deduplicate inherited series against those scraped here.
         let mut left = self.cache.revive(std::mem::take(&mut self.inherited));
         left.extend(self.cache.live());
         left
     }
 
-    /// Whether series have the same labels with other settings.
+    /// Whether `settings` produce the same series labels as the current ones.
     pub(super) fn writes_as(&self, settings: &Settings) -> bool {
         let key = |settings: &Settings| {
             (
@@ -182,10 +182,10 @@ impl Collector {
         key(&self.settings) == key(settings)
     }
 
-    /// Goes on with other settings.
+    /// Continues with new settings.
     pub(super) fn resume(mut self, settings: Settings) -> Self {
         if !settings.limits.bound_labels_as(&self.settings.limits) {
-            // The labels that are known have to be looked at anew; their series still end if they are gone.
+            // Cached labels must be validated again, but their series still need staleness markers.
             let mut collector = Self::new(settings);
             collector.inherit(self.hand_off());
             return collector;
@@ -195,7 +195,7 @@ impl Collector {
         self
     }
 
-    /// The target and what it says of its families.
+    /// The target's labels and metric metadata.
     pub(super) fn origin(&mut self) -> Arc<Origin> {
         let origin = self.origin.get_or_insert_with(|| {
             Arc::new(Origin {
@@ -221,7 +221,7 @@ impl Collector {
             .reserve(self.written_bytes + self.written_bytes / GROWTH);
     }
 
-    /// Counts bytes of the answer. How many there are so far.
+    /// Counts response bytes, and returns the total so far.
     pub(super) fn count_bytes(&mut self, bytes: usize) -> u64 {
         self.counts.bytes += bytes as u64;
         self.counts.bytes
@@ -232,10 +232,10 @@ impl Collector {
         self.cache.expected()
     }
 
-    /// Takes an entry of the answer.
+    /// Processes one parsed entry of the response.
     ///
     /// # Errors
-    /// If the answer cannot be taken: a limit, or two labels of one name.
+    /// Fails if a limit is exceeded or a series has duplicate label names.
     pub(super) fn take(&mut self, entry: &Entry<'_>) -> Result<(), Failure> {
         match entry {
             Entry::Sample(sample) => self.sample(sample),
@@ -259,7 +259,7 @@ impl Collector {
         self.counts.scraped += 1;
         let place = self.locate(sample.series)?;
         if self.settings.to_native && self.gather(place, sample)? {
-            // It is counted with its histogram.
+            // The histogram is counted once, as a whole.
             self.counts.scraped -= 1;
             return Ok(());
         }
@@ -272,7 +272,7 @@ impl Collector {
         let exemplar = exemplar.filter(|exemplar| self.is_new(place, exemplar));
         let waits = self.settings.zeros_since.is_some() && sample.start.is_none();
         if waits && self.known.kind().has_start() {
-            // The line that says since when it counts comes behind it. A counter is one line.
+            // The `_created` line follows the samples it applies to. A counter has only one sample.
             let is_alone = self.known.kind() == MetricKind::Counter;
             if is_alone || self.starts.waiting.len() >= WAITING_MAX {
                 self.release(None);
@@ -289,7 +289,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Writes the samples that wait, which count since `start`, in milliseconds since 1970.
+    /// Writes the buffered samples with the start timestamp `start`, in Unix milliseconds.
     fn release(&mut self, start: Option<i64>) {
         for waiting in std::mem::take(&mut self.starts.waiting) {
             let Waiting {
@@ -328,7 +328,7 @@ impl Collector {
         parts.finish();
     }
 
-    /// Where a zero is to be written before a sample, if it is.
+    /// Returns the timestamp of the zero sample to insert before a sample, if any.
     fn zero(&mut self, place: u32, start: Option<i64>, time: i64) -> Option<i64> {
         let (start, since) = (start?, self.settings.zeros_since?);
         self.starts
@@ -336,7 +336,7 @@ impl Collector {
             .then_some(start)
     }
 
-    /// The place of a series.
+    /// Returns the cache index of a series, inserting it if it is new.
     fn locate(&mut self, series: Series<'_>) -> Result<u32, Failure> {
         match self.cache.find(series.raw()) {
             Some(place) => Ok(place),
@@ -344,12 +344,12 @@ impl Collector {
         }
     }
 
-    /// The time of a sample; none if it is left out.
+    /// Returns the timestamp to write a sample with, or `None` to drop it.
     fn admit(&mut self, place: u32, timestamp: Option<i64>) -> Result<Option<i64>, Failure> {
         let entry = self.cache.entry(place);
         if entry.is_dropped() {
             entry.seen = self.scrape;
-            // It has no end that could be said.
+            // A dropped series needs no staleness marker.
             entry.stamped = true;
             return Ok(None);
         }
@@ -381,20 +381,20 @@ impl Collector {
         if limit > 0 && relabelled - duplicate - ahead > limit {
             return Err(Failure::over(
                 Exceeded::Samples,
-                format!("there are more samples than sample_limit = {limit}"),
+                format!("sample limit exceeded: sample_limit = {limit}"),
             ));
         }
         Ok(Some(time))
     }
 
-    /// Makes labels for a series that is new.
+    /// Encodes the labels of a new series and caches them.
     fn add(&mut self, series: Series<'_>) -> Result<u32, Failure> {
         self.read_labels(series)?;
         self.encode_labels()?;
         Ok(self.cache.insert(series.raw(), &self.scratch)?)
     }
 
-    /// Puts the labels of a series into the set.
+    /// Parses the labels of a series into `self.set`.
     fn read_labels(&mut self, series: Series<'_>) -> Result<(), Failure> {
         series.labels(&mut self.set).map_err(|problem| {
             let raw = String::from_utf8_lossy(series.raw());
@@ -402,8 +402,8 @@ impl Collector {
         })
     }
 
-    /// Encodes the labels in the set with those of the target and of the family, as the rules want them:
-    /// there are none if they drop the series.
+    /// Adds target and metadata labels to `self.set`, relabels it, and encodes it to
+    /// `self.scratch`, which stays empty if the series is dropped.
     fn encode_labels(&mut self) -> Result<(), Failure> {
         if self.settings.type_labels {
             self.known.label(&mut self.set);
@@ -438,8 +438,8 @@ impl Collector {
         })
     }
 
-    /// Whether an exemplar is later than the last one of its series; if it has no time, whether it is
-    /// another.
+    /// Whether an exemplar is newer than the series' last one or, if it has no timestamp, differs
+    /// from it.
     fn is_new(&mut self, place: u32, exemplar: &Encoded) -> bool {
         let hash = xxh64(&exemplar.labels, exemplar.value.to_bits());
         let last = self.exemplars.get(&place).copied();
@@ -458,10 +458,10 @@ impl Collector {
         is_new
     }
 
-    /// Ends a scrape that went well: says the end of the series that are gone.
+    /// Finishes a successful scrape, and writes staleness markers for the series that disappeared.
     ///
     /// # Errors
-    /// If what came last is over a limit; the scrape has failed then.
+    /// Fails if the final entries exceed a limit, which fails the scrape.
     pub(super) fn succeed(&mut self) -> Result<Counts, Failure> {
         self.end_classic()?;
         self.release(None);
@@ -476,7 +476,7 @@ impl Collector {
             self.good = scrape;
         }
         if let Some(moved) = self.cache.forget(scrape) {
-            // An exemplar that is written once more does no harm.
+            // Forgetting exemplars at worst sends one twice.
             self.exemplars.clear();
             self.classic.relocate(&moved);
             self.starts.relocate(&moved);
@@ -487,14 +487,15 @@ impl Collector {
         Ok(self.counts)
     }
 
-    /// Ends a scrape that failed: nothing of it is handed on, and every series has ended.
+    /// Finishes a failed scrape: discards its samples and marks all series stale.
     pub(super) fn fail(&mut self) -> Counts {
         self.writer.take();
         self.end(|_| true);
         self.counts
     }
 
-    /// Counts inherited series among its own. The end of those that have not been seen here is written.
+    /// Merges inherited series into the cache, and marks those that were never scraped here as
+    /// stale.
     fn settle_inheritance(&mut self) {
         let inherited = std::mem::take(&mut self.inherited);
         if inherited.is_empty() {
@@ -510,7 +511,8 @@ impl Collector {
         }
     }
 
-    /// Writes the end of the live series of which `is_gone` says so.
+    /// Writes staleness markers for the active series that `is_gone` selects by their last scrape
+    /// number.
     fn end(&mut self, is_gone: impl Fn(u32) -> bool) {
         self.settle_inheritance();
         let mut ended = Vec::new();
@@ -526,7 +528,7 @@ impl Collector {
         }
     }
 
-    /// Writes the report on a scrape.
+    /// Writes the report series, such as `up`.
     pub(super) fn report(&mut self, report: &Report, counts: &Counts) {
         let mut series = vec![
             ("up", f64::from(u8::from(report.is_up))),
@@ -548,7 +550,7 @@ impl Collector {
         }
     }
 
-    /// Ends everything: the target is gone.
+    /// Marks all series stale because the target was removed.
     pub(super) fn leave(&mut self, time: i64) -> (Vec<u8>, Written) {
         self.begin(time);
         self.end(|_| true);
@@ -560,12 +562,12 @@ impl Collector {
         self.writer.take()
     }
 
-    /// Bytes of what is to be handed on so far.
+    /// Size of the output so far, in bytes.
     pub(super) fn written_bytes(&self) -> usize {
         self.writer.len()
     }
 
-    /// What is to be handed on, as a request. It is the last that is asked of a scrape.
+    /// Takes the output as a remote write request. This is the last call of a scrape.
     pub(super) fn written(&mut self) -> (Vec<u8>, Written) {
         self.cache.rest();
         self.written_bytes = self.writer.len();
@@ -580,7 +582,7 @@ impl Collector {
             }
             self.set.set(NAME, name);
             let mut labels = Vec::new();
-            // The labels of a target are there once each.
+            // Target labels have no duplicates, so this cannot fail.
             let _ = self.set.encode(&mut labels);
             self.reports.insert(name, labels);
         }
@@ -590,7 +592,7 @@ impl Collector {
     }
 }
 
-/// Says that a series has ended.
+/// Writes a staleness marker.
 fn write_end(writer: &mut SeriesWriter, labels: &[u8], is_histogram: bool, time: i64) {
     match is_histogram {
         false => writer.sample(labels, f64::from_bits(STALE_NAN), time, None),
@@ -609,8 +611,8 @@ pub(super) struct Encoded {
     time: Option<i64>,
 }
 
-/// Adds the labels of a target to those of a series. Where both have one, the series' wins, or is
-/// called `exported_...` from now on.
+/// Adds target labels to a series. On a conflict, the series' label wins if `honor_labels` is set,
+/// and is otherwise renamed to `exported_<name>`.
 fn merge(set: &mut LabelSet, target: &[(String, String)], honor_labels: bool) {
     let mut exported: Vec<(String, String)> = Vec::new();
     for (name, value) in target {

@@ -1,4 +1,4 @@
-//! One request to a target: its answer is read as it comes, and never held as a whole.
+//! Performs one scrape request. The response is parsed as a stream and never buffered whole.
 
 use std::io::Write;
 
@@ -16,18 +16,17 @@ use super::{
     protocol::{Protocol, format, is_gzip},
 };
 
-/// Compressed bytes that are inflated at once, before what came out is counted and read: at most a
-/// thousand times as many.
+/// Compressed bytes to inflate at a time before checking limits. They expand at most 1000-fold.
 const INFLATE_BYTES: usize = 4096;
 
-/// Bytes of what a component of this process shows that are read at once: the parser copies them.
+/// Chunk size for parsing an in-process exporter's output, because the parser copies its input.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Bytes of a request that one scrape may become, whatever its arguments allow: an answer without end
-/// would become one until the time is up.
+/// Hard limit on the output of one scrape. Without it, an endless response would use memory until
+/// the timeout.
 const WRITTEN_BYTES_MAX: usize = 512 << 20;
 
-/// What is the same for every request to the targets of a component.
+/// Request settings shared by all targets of a job.
 #[derive(Debug)]
 pub(super) struct Exchange {
     pub(super) client: HttpClient,
@@ -35,22 +34,22 @@ pub(super) struct Exchange {
     pub(super) headers: HeaderMap,
     pub(super) fallback: Protocol,
     pub(super) options: Options,
-    /// Bytes that an answer may have; 0 is no bound.
+    /// Maximum response size. 0 means no limit.
     pub(super) body_bytes_max: u64,
 }
 
 impl Exchange {
-    /// Asks a target; what it says goes to the collector.
+    /// Scrapes a target and feeds the response to `collector`.
     ///
     /// # Errors
-    /// If the target does not answer, or with something that cannot be taken.
+    /// Fails if the request fails, or the response is invalid or exceeds a limit.
     pub(super) async fn ask(
         &self,
         target: &Resolved,
         collector: &mut Collector,
     ) -> Result<(), Failure> {
         let mut headers = self.headers.clone();
-        // Exporters that ask others themselves give up before they are given up.
+        // Lets multi-target exporters time out before the scrape does.
         let seconds = target.timeout.as_secs_f64().to_string();
         if let Ok(value) = HeaderValue::from_str(&seconds) {
             headers.insert(TIMEOUT_HEADER, value);
@@ -60,7 +59,7 @@ impl Exchange {
         }
         let response = self.client.get(&target.url, &headers).await?;
         if response.status() != StatusCode::OK {
-            return Err(format!("it answered {}", response.status()).into());
+            return Err(format!("server returned HTTP status {}", response.status()).into());
         }
         let text = |name| {
             let value = response.headers().get(name);
@@ -77,7 +76,8 @@ impl Exchange {
         let mut inflater = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
         let mut body = response.into_body();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| format!("the answer broke off: {error}"))?;
+            let frame =
+                frame.map_err(|error| format!("failed to read the response body: {error}"))?;
             if let Ok(data) = frame.into_data() {
                 match &mut inflater {
                     None => reader.take(&data, collector)?,
@@ -95,7 +95,7 @@ impl Exchange {
 }
 
 impl Exchange {
-    /// Reads what a component of this process shows.
+    /// Scrapes an in-process exporter.
     async fn look(
         &self,
         target: &Resolved,
@@ -104,7 +104,7 @@ impl Exchange {
     ) -> Result<(), Failure> {
         let shown = self.metrics_endpoints.look(&target.url, headers);
         let exhibit = shown
-            .ok_or_else(|| "no component shows anything there".to_owned())?
+            .ok_or_else(|| "no component serves metrics at this path".to_owned())?
             .await?;
         let mut reader = Reader {
             parser: Parser::new(format(exhibit.content_type, self.fallback)?, self.options),
@@ -119,7 +119,7 @@ impl Exchange {
 }
 
 fn broken(error: std::io::Error) -> Failure {
-    format!("its gzip is broken: {error}").into()
+    format!("invalid gzip in the response: {error}").into()
 }
 
 fn inflate(
@@ -137,7 +137,7 @@ fn inflate(
     Ok(())
 }
 
-/// An answer that is being read.
+/// Parses a response incrementally.
 struct Reader {
     parser: Parser,
     bytes_max: u64,
@@ -150,7 +150,7 @@ impl Reader {
             let limit = self.bytes_max;
             return Err(Failure::over(
                 Exceeded::Body,
-                format!("its answer is larger than body_size_limit = {limit}"),
+                format!("response is larger than body_size_limit = {limit}"),
             ));
         }
         self.parser.feed(plain);
@@ -169,7 +169,7 @@ impl Reader {
             return Err(Failure::over(
                 Exceeded::Body,
                 format!(
-                    "its series take more than {WRITTEN_BYTES_MAX} bytes: set sample_limit or \
+                    "scraped series exceed {WRITTEN_BYTES_MAX} bytes: set sample_limit or \
                      body_size_limit"
                 ),
             ));

@@ -1,10 +1,10 @@
-//! The file in which failed scrapes are written down, a line of JSON each.
+//! Logs failed scrapes to a file as JSON lines.
 
 use std::time::SystemTime;
 
 use tokio::{fs::File, io::AsyncWriteExt, sync::Mutex};
 
-/// The file of a component.
+/// The `scrape_failure_log_file` of a component.
 #[derive(Debug)]
 pub(super) struct FailureLog {
     file: Mutex<File>,
@@ -12,22 +12,22 @@ pub(super) struct FailureLog {
 }
 
 impl FailureLog {
-    /// Opens the file, behind what is there.
+    /// Opens the file for appending.
     ///
     /// # Errors
-    /// A sentence, if it cannot be written to.
+    /// Fails if the file is not writable.
     pub(super) async fn open(path: &str, job: &str) -> Result<Self, String> {
         let file = File::options().append(true).create(true).open(path).await;
         let file =
-            file.map_err(|error| format!("cannot write failed scrapes to {path}: {error}"))?;
+            file.map_err(|error| format!("failed to open scrape failure log {path}: {error}"))?;
         Ok(Self {
             file: Mutex::new(file),
             job: job.to_owned(),
         })
     }
 
-    /// Writes down that a target could not be scraped. Without room there is nothing to be done: the
-    /// reason is in the log of the process too.
+    /// Logs a failed scrape. A write error causes only a warning, because the failure is also in
+    /// the process log.
     pub(super) async fn write(&self, target: &str, message: &str) {
         let line = serde_json::json!({
             "time": humantime::format_rfc3339_millis(SystemTime::now()).to_string(),
@@ -43,7 +43,7 @@ impl FailureLog {
             failed => failed,
         };
         if let Err(error) = written {
-            tracing::warn!("cannot write down a failed scrape: {error}");
+            tracing::warn!("failed to write to the scrape failure log: {error}");
         }
     }
 }

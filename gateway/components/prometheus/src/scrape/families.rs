@@ -1,4 +1,4 @@
-//! What a target says of its families, and which of them its series belong to at the moment.
+//! Tracks the metric metadata (type, HELP and unit) that a target exposes.
 
 use std::{
     collections::HashMap,
@@ -11,12 +11,12 @@ use protos::prometheus::{
 };
 use xxhash_rust::xxh64::xxh64;
 
-/// The families that the targets of a component have, once each: replicas of a program all say the same.
+/// Deduplicates metadata across targets, because replicas of a service expose the same.
 #[derive(Debug, Default)]
 pub(super) struct Interner(Mutex<HashMap<u64, Weak<Families>>>);
 
 impl Interner {
-    /// The same families as these, which other targets may hold already.
+    /// Returns a shared instance equal to `families`.
     fn intern(&self, families: &Arc<Families>) -> Arc<Families> {
         let hashes = families
             .iter()
@@ -27,7 +27,7 @@ impl Interner {
         same.filter(|same| same == families).unwrap_or_else(|| {
             if held.len() == held.capacity() {
                 held.retain(|_, families| families.strong_count() > 0);
-                // So that it is long until the next time.
+                // Reserve headroom to amortize the cleanup.
                 let kept = held.len();
                 held.reserve(kept);
             }
@@ -37,41 +37,41 @@ impl Interner {
     }
 }
 
-/// The families of a target.
+/// The metric metadata of one target.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     all: Arc<Families>,
-    /// The family whose lines come at the moment.
+    /// The metric family that is currently being parsed.
     name: String,
     kind: MetricKind,
     unit: String,
 }
 
 impl Known {
-    /// All that are known, from now on shared with targets that have the same.
+    /// Interns and returns all metadata.
     pub(super) fn share(&mut self, interner: &Interner) -> Arc<Families> {
         self.all = interner.intern(&self.all);
         self.all.clone()
     }
 
-    /// The type that was stated last.
+    /// Type of the current family.
     pub(super) fn kind(&self) -> MetricKind {
         self.kind
     }
 
-    /// The name of the family that was stated last.
+    /// Name of the current family.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
-    /// Begins a new answer.
+    /// Prepares for a new scrape.
     pub(super) fn rewind(&mut self) {
         self.name.clear();
         self.unit.clear();
         self.kind = MetricKind::Unknown;
     }
 
-    /// Takes what an entry says of a family. Whether something is known now that was not.
+    /// Records a metadata entry. Returns whether the metadata changed.
     pub(super) fn take(&mut self, entry: &Entry<'_>) -> bool {
         match entry {
             Entry::Kind { family, kind } => {
@@ -100,7 +100,7 @@ impl Known {
         }
     }
 
-    /// From now on the lines are about this family.
+    /// Makes `family` the current family.
     fn turn_to(&mut self, family: Text<'_>) {
         let family = family.plain();
         if *self.name != *family {
@@ -111,7 +111,7 @@ impl Known {
         }
     }
 
-    /// Adds type and unit as labels, in place of those that the series has itself.
+    /// Sets the type and unit labels, overwriting those of the series.
     pub(super) fn label(&self, set: &mut LabelSet) {
         if self.kind != MetricKind::Unknown {
             set.set("__type__", self.kind.as_str());
@@ -121,7 +121,7 @@ impl Known {
         }
     }
 
-    /// Writes what all families are.
+    /// Writes the metadata of all families.
     pub(super) fn write(&self, writer: &mut SeriesWriter) {
         for (name, family) in self.all.iter() {
             writer.metadata(&Metadata {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_that_say_the_same_share_it_until_one_changes() {
+    fn equal_metadata_is_shared_until_it_changes() {
         let interner = Interner::default();
         let mut targets = [MetricKind::Counter, MetricKind::Counter, MetricKind::Gauge]
             .map(|kind| known("a", kind));
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_target_has_is_forgotten() {
+    fn unused_metadata_is_evicted() {
         let interner = Interner::default();
         for number in 0..1000 {
             known(&format!("a{number}"), MetricKind::Gauge).share(&interner);

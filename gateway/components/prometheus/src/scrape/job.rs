@@ -1,4 +1,4 @@
-//! What becomes of a target when its time has come.
+//! Scrapes a target when the scheduler calls for it, and forwards the result.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,21 +35,21 @@ use super::{
 };
 use crate::fanout;
 
-/// How long the end of the series of targets that are gone is offered.
+/// How long to retry forwarding the staleness markers of removed targets.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What instances of a component leave to the next: the collectors of its targets.
+/// Per-target collectors, which survive a reload of the component.
 pub(crate) type Pool = schedule::Pool<Collector>;
 
-/// What the component keeps from one instance to the next.
+/// State that survives a reload of the component.
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
     pub(crate) pool: Arc<Pool>,
-    /// What other nodes leave to this one.
+    /// Series state handed off by other nodes.
     pub(crate) letters: Arc<Handoffs>,
 }
 
-/// What the loops have in common.
+/// State shared by the scrape loops of a job.
 #[derive(Debug)]
 pub(crate) struct Job {
     exchange: Exchange,
@@ -60,12 +60,12 @@ pub(crate) struct Job {
     meters: Meters,
     failures: Option<FailureLog>,
     letters: Arc<Handoffs>,
-    /// Whether there are too many targets, so that none is asked.
+    /// Whether the target limit is exceeded, in which case no target is scraped.
     is_over: bool,
 }
 
 impl Job {
-    /// What asks targets as the arguments say; `rules` are for their series.
+    /// Creates a job. `rules` relabel the scraped series.
     pub(crate) fn new(
         arguments: &Arguments,
         client: HttpClient,
@@ -122,12 +122,12 @@ impl Job {
         }
     }
 
-    /// The same that writes failed scrapes down.
+    /// Sets the scrape failure log.
     pub(super) fn with_failures(self, failures: Option<FailureLog>) -> Self {
         Self { failures, ..self }
     }
 
-    /// The same where there are more targets than there may be.
+    /// Marks the job as exceeding its target limit.
     pub(crate) fn with_too_many(self) -> Self {
         self.meters.exceed_targets();
         Self {
@@ -136,7 +136,7 @@ impl Job {
         }
     }
 
-    /// Hands a request on, and offers it again for `patience`. Returns its bytes.
+    /// Forwards a request, retrying for up to `patience`. Returns its size in bytes.
     async fn deliver(
         &self,
         (body, written): (Vec<u8>, Written),
@@ -160,7 +160,7 @@ impl Job {
             Err(refusal) => {
                 let id = self.ctx.id();
                 self.meters.lost.inc_by(items);
-                tracing::error!(component = %id, items, "samples are dropped, no component accepted them: {refusal}");
+                tracing::error!(component = %id, items, "dropping samples because no downstream component accepted them: {refusal}");
             }
         }
         bytes
@@ -176,14 +176,14 @@ impl Job {
         collector.begin(time);
         let asked = async {
             match self.is_over {
-                true => Err("there are more targets than target_limit".to_owned().into()),
+                true => Err("target_limit exceeded".to_owned().into()),
                 false => self.exchange.ask(target, collector).await,
             }
         };
         let limit = target.timeout;
         let result = match timeout(limit, asked).await {
             Ok(result) => result,
-            Err(_) => Err(format!("it did not answer within {limit:?}").into()),
+            Err(_) => Err(format!("scrape timed out after {limit:?}").into()),
         };
         let result = result.and_then(|()| collector.succeed());
         let counts = match &result {
@@ -255,7 +255,7 @@ impl Work for Job {
         legacy::pack(self.ctx.id(), target, collector.hand_off()).await
     }
 
-    /// Says that the series of these have ended.
+    /// Marks all series of removed targets stale.
     async fn end(&self, gone: Vec<Collector>, stop: &CancellationToken) {
         for mut collector in gone {
             let ends = collector.leave(clock::milliseconds());

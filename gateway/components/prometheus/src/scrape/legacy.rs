@@ -1,9 +1,10 @@
-//! What the node that asked a target leaves to the one that asks it from now on: the series that were
-//! there last, so that the end of those is said that are not there any more.
+//! Hands off a target's active series to its new owner in the cluster, so that series that
+//! disappear still get a staleness marker.
 //!
-//! It comes through the cluster's peer transport, once, and waits for the target's next scrape. If it
-//! does not come, because the old node is dead or there are too many series, those that ended meanwhile
-//! end unsaid: who asks for them sees their last value for the five minutes that Prometheus looks back.
+//! The handoff is sent once over the peer transport, and is applied at the target's next scrape. If
+//! it is lost, because the old node is down or there are too many series, series that disappear in
+//! the meantime get no marker. Queries then return their last value for Prometheus's five-minute
+//! lookback.
 
 use bytes::Bytes;
 use common::share::{Handoffs, parcel};
@@ -14,14 +15,13 @@ use engine::{
 use prost::Message;
 use protos::Signal;
 
-/// Bytes of the labels of one target's series: about a hundred thousand series. Those of a larger target
-/// are not handed over.
+/// Maximum total label size of a handoff, about 100,000 series. Larger targets are not handed off.
 const BYTES_MAX: usize = 16 << 20;
 
-/// A series whose end will have to be said.
+/// A series that needs a staleness marker when it disappears.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Live {
-    /// Its labels, encoded as they are written.
+    /// Its labels, in remote write encoding.
     #[prost(bytes = "bytes", tag = "1")]
     pub(super) labels: Bytes,
     /// Whether its samples are native histograms.
@@ -35,8 +35,8 @@ struct Wire {
     series: Vec<Live>,
 }
 
-/// A target's legacy on its way: the hash of the target, and its series compressed. None if there is
-/// nothing to leave, or too much.
+/// Encodes a handoff with the target's hash and its compressed series. Returns `None` if there are
+/// no series or too many.
 pub(super) async fn pack(component: &str, target: u64, series: Vec<Live>) -> Option<PeerRequest> {
     let bytes = series.iter().map(|series| series.labels.len()).sum();
     if series.is_empty() || bytes > BYTES_MAX {
@@ -47,18 +47,18 @@ pub(super) async fn pack(component: &str, target: u64, series: Vec<Live>) -> Opt
     Some(parcel(component, Signal::Metrics, target, &packed))
 }
 
-/// What was left of a target, once.
+/// Takes the series that were handed off for a target.
 pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<Live> {
     let Some(letter) = letters.take(target) else {
         return Vec::new();
     };
     let packed = letter.text.clone();
     let read = offload(packed.len(), move || {
-        // Twice as much: there is more in it than labels.
+        // Twice the label limit allows for the encoding overhead.
         let plain = Codec::Zstd.decompress(&packed, 2 * BYTES_MAX as u64).ok()?;
         Some(Wire::decode(plain).ok()?.series)
     });
-    // What cannot be read is as if it had not come.
+    // A corrupt handoff is treated as lost.
     read.await.ok().flatten().unwrap_or_default()
 }
 
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_legacy_arrives_as_it_was_left() {
+    async fn handoff_round_trips() {
         let letters = Arc::new(Handoffs::default());
         let letterbox = HandoffInbox(letters.clone());
         let left = series(1000, 50);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn neither_nothing_nor_too_much_is_left_and_nonsense_is_no_legacy() {
+    async fn empty_oversized_and_corrupt_handoffs_are_skipped() {
         assert!(pack("c", 1, Vec::new()).await.is_none());
         assert!(pack("c", 1, series(17, BYTES_MAX / 16)).await.is_none());
         let letters = Arc::new(Handoffs::default());

@@ -1,31 +1,31 @@
-//! What a target's series may be.
+//! Validates scraped series against the configured limits.
 
 use protos::prometheus::{LabelSet, NAME, coarser, count_buckets, schema_of};
 
-/// Bytes of a name or value that a message shows.
+/// Maximum length of a name or value in an error message.
 const SHOWN_BYTES: usize = 50;
 
-/// Which names are taken.
+/// Validation scheme for metric and label names.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Validation {
-    /// Letters, digits, underscores; colons in names of metrics.
+    /// ASCII letters, digits and underscores, and colons in metric names.
     #[keyword("legacy")]
     Legacy,
-    /// Any text.
+    /// Any UTF-8 string.
     #[keyword("utf8")]
     Utf8,
 }
 
-/// Why an answer counts for nothing.
+/// The reason a scrape failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
-    /// A sentence.
+    /// The error message.
     pub(super) message: String,
-    /// The limit that it is over, if it is that.
+    /// The limit that was exceeded, if any.
     pub(super) exceeded: Option<Exceeded>,
 }
 
-/// A limit, by what is counted when it is exceeded.
+/// The kind of limit that was exceeded, which selects the counter to increment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exceeded {
     Body,
@@ -35,7 +35,7 @@ pub(super) enum Exceeded {
 }
 
 impl Failure {
-    /// An answer is over a limit.
+    /// Creates the error for an exceeded limit.
     pub(super) fn over(exceeded: Exceeded, message: String) -> Self {
         Self {
             message,
@@ -53,7 +53,7 @@ impl From<String> for Failure {
     }
 }
 
-/// Bounds; 0 is none.
+/// Scrape limits. 0 means no limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) samples: u64,
@@ -61,19 +61,19 @@ pub(super) struct Limits {
     pub(super) name_bytes: u64,
     pub(super) value_bytes: u64,
     pub(super) validation: Validation,
-    /// Buckets of a native histogram.
+    /// Maximum number of buckets in a native histogram.
     pub(super) buckets: u64,
-    /// The finest schema that a native histogram may have; a finer one is made coarser.
+    /// Maximum native histogram schema. Finer histograms have their resolution reduced.
     pub(super) schema: i32,
 }
 
-/// The finest schema that there is.
+/// The finest native histogram schema.
 pub(super) const SCHEMA_MAX: i32 = 8;
 
-/// The coarsest.
+/// The coarsest native histogram schema.
 const SCHEMA_MIN: i32 = -4;
 
-/// The finest schema whose buckets grow by this factor at least: what Prometheus picks for it.
+/// Returns the finest schema whose buckets grow by at least `factor`, as Prometheus computes it.
 pub(super) fn schema_for(factor: f64) -> i32 {
     if factor <= 1.0 {
         return SCHEMA_MAX;
@@ -83,10 +83,11 @@ pub(super) fn schema_for(factor: f64) -> i32 {
 }
 
 impl Limits {
-    /// A native histogram that keeps to them: the one given, if none is returned.
+    /// Reduces the resolution of a native histogram to fit the limits. Returns `None` if it already
+    /// fits.
     ///
     /// # Errors
-    /// If it has too many buckets, however coarse; the whole answer is refused for it.
+    /// Fails the scrape if it has too many buckets even at the lowest resolution.
     pub(super) fn fit(&self, histogram: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
         let mut fit = coarser(histogram, self.schema);
         loop {
@@ -108,7 +109,7 @@ impl Limits {
         }
     }
 
-    /// Whether they bound labels as others do.
+    /// Whether both have the same label limits and validation scheme.
     pub(super) fn bound_labels_as(&self, other: &Self) -> bool {
         let of = |limits: &Self| {
             let sizes = [limits.labels, limits.name_bytes, limits.value_bytes];
@@ -117,10 +118,10 @@ impl Limits {
         of(self) == of(other)
     }
 
-    /// Whether a series keeps to them.
+    /// Checks the labels of a series.
     ///
     /// # Errors
-    /// A sentence about the first that it breaks; the whole answer is refused for it.
+    /// Fails the scrape with the first limit that is exceeded.
     pub(super) fn check(&self, set: &LabelSet) -> Result<(), Failure> {
         self.check_labels(set)
             .map_err(|message| Failure::over(Exceeded::Labels, message))
@@ -167,7 +168,7 @@ impl Limits {
     }
 }
 
-/// Whether a label's name, or the name of a metric, is one that old Prometheus takes.
+/// Whether a label name, or the metric name in `__name__`, uses only the legacy character set.
 fn is_legacy(name: &str, value: &str) -> bool {
     let of = |text: &str, colon: bool| {
         let is_letter =
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_limit_is_named() {
+    fn errors_name_the_exceeded_limit() {
         let none = Limits {
             samples: 0,
             labels: 0,
@@ -244,9 +245,9 @@ mod tests {
         }
     }
 
-    /// What Prometheus's `pickSchema` gives.
+    /// Expected values are those of Prometheus's `pickSchema`.
     #[test]
-    fn a_factor_is_a_schema() {
+    fn bucket_factor_selects_schema() {
         for (factor, expected) in [
             (0.0, 8),
             (1.0, 8),

@@ -1,4 +1,4 @@
-//! What a component counts of its scrapes, under Prometheus's names.
+//! The scrape component's own metrics, named as in Prometheus.
 
 use common::meters;
 use engine::graph::ComponentContext;
@@ -9,13 +9,13 @@ use super::{
     limits::{Exceeded, Failure},
 };
 
-/// The counters of a component.
+/// Metrics of one scrape component.
 #[derive(Debug)]
 pub(super) struct Meters {
-    /// Alloy's name for it, and Prometheus's.
+    /// The same value under Alloy's name and under Prometheus's.
     targets: [Gauge; 2],
     pub(super) forwarded: Counter,
-    /// What nobody took in time.
+    /// Samples that no downstream component accepted in time.
     pub(super) lost: Counter,
     body_limit: Counter,
     sample_limit: Counter,
@@ -30,7 +30,7 @@ pub(super) struct Meters {
 impl Meters {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         let counter = |name, help| meters::counter(ctx, name, help);
-        let gauge = |name| meters::gauge(ctx, name, "Targets that this component asks");
+        let gauge = |name| meters::gauge(ctx, name, "Number of targets this component scrapes");
         Self {
             targets: [
                 gauge("prometheus_scrape_targets_gauge"),
@@ -39,56 +39,58 @@ impl Meters {
             forwarded: meters::forwarded(ctx),
             lost: counter(
                 "corten_scrape_dropped_samples",
-                "Samples that no component accepted before the next scrape was due",
+                "Number of samples dropped because no downstream component accepted them \
+                 before the next scrape",
             ),
             body_limit: counter(
                 "prometheus_target_scrapes_exceeded_body_size_limit",
-                "Scrapes whose answer was too large",
+                "Number of scrapes that failed because the response exceeded the size limit",
             ),
             sample_limit: counter(
                 "prometheus_target_scrapes_exceeded_sample_limit",
-                "Scrapes with too many samples",
+                "Number of scrapes that failed because they exceeded sample_limit",
             ),
             label_limits: counter(
                 "prometheus_target_scrape_pool_exceeded_label_limits",
-                "Scrapes with too many or too long labels",
+                "Number of scrapes that failed because they exceeded a label limit",
             ),
             bucket_limit: counter(
                 "prometheus_target_scrapes_exceeded_native_histogram_bucket_limit",
-                "Scrapes with a native histogram of too many buckets",
+                "Number of scrapes that failed because they exceeded \
+                 native_histogram_bucket_limit",
             ),
             target_limit: counter(
                 "prometheus_target_scrape_pool_exceeded_target_limit",
-                "How often there were more targets than allowed",
+                "Number of times the targets exceeded target_limit",
             ),
             duplicate: counter(
                 "prometheus_target_scrapes_sample_duplicate_timestamp",
-                "Samples that were there twice in one answer",
+                "Number of samples dropped as duplicates within a scrape",
             ),
             ahead: counter(
                 "prometheus_target_scrapes_sample_out_of_bounds",
-                "Samples whose time was too far ahead",
+                "Number of samples dropped because their timestamp was too far in the future",
             ),
             old_exemplars: counter(
                 "prometheus_target_scrapes_exemplar_out_of_order",
-                "Exemplars older than the last of their series",
+                "Number of exemplars dropped because they were older than the previous one",
             ),
         }
     }
 
-    /// So many targets are asked from now on.
+    /// Sets the number of targets.
     pub(super) fn targets(&self, targets: i64) {
         for gauge in &self.targets {
             gauge.set(targets);
         }
     }
 
-    /// There were too many targets.
+    /// Records that the target limit was exceeded.
     pub(super) fn exceed_targets(&self) {
         self.target_limit.inc();
     }
 
-    /// Counts what came of a scrape.
+    /// Records the outcome of a scrape.
     pub(super) fn count(&self, counts: &Counts, failure: Option<&Failure>) {
         self.duplicate.inc_by(counts.duplicate);
         self.ahead.inc_by(counts.ahead);

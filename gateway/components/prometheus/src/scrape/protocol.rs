@@ -1,33 +1,33 @@
-//! The forms in which a target can be asked to answer.
+//! Content negotiation for scrapes.
 
 use http::HeaderValue;
 use protos::prometheus::exposition::Format;
 
-/// A form, by the name that the arguments have for it.
+/// An exposition format, as named in `scrape_protocols`.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
-    /// OpenMetrics, old.
+    /// OpenMetrics 0.0.1.
     #[keyword("OpenMetricsText0.0.1")]
     OpenMetrics0,
-    /// OpenMetrics.
+    /// OpenMetrics 1.0.0.
     #[keyword("OpenMetricsText1.0.0")]
     OpenMetrics1,
-    /// Protobuf.
+    /// The Prometheus protobuf format.
     #[keyword("PrometheusProto")]
     Proto,
-    /// Text, old.
+    /// The classic Prometheus text format.
     #[keyword("PrometheusText0.0.4")]
     Text0,
-    /// Text with UTF-8 names.
+    /// The Prometheus text format with UTF-8 names.
     #[keyword("PrometheusText1.0.0")]
     Text1,
-    /// None: an answer that does not say what it is fails. Only as a fallback.
+    /// Valid only as the fallback: a response with an unknown `Content-Type` fails the scrape.
     #[keyword("")]
     Unset,
 }
 
 impl Protocol {
-    /// What is asked for by default.
+    /// The default protocols.
     pub(super) const DEFAULT: [Self; 4] = [
         Self::OpenMetrics1,
         Self::OpenMetrics0,
@@ -35,7 +35,7 @@ impl Protocol {
         Self::Text0,
     ];
 
-    /// What is asked for where native histograms are wanted.
+    /// The default protocols when native histograms are enabled.
     pub(super) const NATIVE: [Self; 5] = [
         Self::Proto,
         Self::OpenMetrics1,
@@ -67,9 +67,10 @@ impl Protocol {
     }
 }
 
-/// The `Accept` header for these forms, best first, with the escaping that is wanted for names.
+/// Builds the `Accept` header for `protocols`, in order of preference, with the given name
+/// escaping.
 pub(super) fn accept(protocols: &[Protocol], escaping: &str) -> HeaderValue {
-    // Six steps are enough for all five forms and whatever else there is.
+    // Six weights cover all five protocols and the wildcard.
     let mut weight = Protocol::NATIVE.len() + 1;
     let mut text = String::new();
     for protocol in protocols {
@@ -84,10 +85,10 @@ pub(super) fn accept(protocols: &[Protocol], escaping: &str) -> HeaderValue {
     HeaderValue::from_str(&text).unwrap_or(HeaderValue::from_static("*/*"))
 }
 
-/// The form of an answer with that `Content-Type`.
+/// Determines the format of a response from its `Content-Type`.
 ///
 /// # Errors
-/// If neither that nor the fallback says it.
+/// Fails if the type is unknown and there is no fallback.
 pub(super) fn format(content_type: &str, fallback: Protocol) -> Result<Format, String> {
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     match media_type.to_ascii_lowercase().as_str() {
@@ -95,21 +96,21 @@ pub(super) fn format(content_type: &str, fallback: Protocol) -> Result<Format, S
         "application/vnd.google.protobuf" => Ok(Format::Protobuf),
         "text/plain" => Ok(Format::Text),
         _ => fallback.format().ok_or_else(|| {
-            format!("its Content-Type is {content_type:?}, and scrape_fallback_protocol is empty")
+            format!("unknown Content-Type {content_type:?}, and scrape_fallback_protocol is empty")
         }),
     }
 }
 
-/// Whether an answer with that `Content-Encoding` is compressed. Some exporters write a charset or the type of
-/// their text there, and Prometheus reads what they write all the same.
+/// Whether a `Content-Encoding` means gzip. Like Prometheus, this ignores the charsets and media
+/// types that some exporters put there.
 ///
 /// # Errors
-/// If it is compressed in a way that nobody asked for.
+/// Fails on any other compression, which was not requested.
 pub(super) fn is_gzip(encoding: &str) -> Result<bool, String> {
     match encoding.trim().to_ascii_lowercase().as_str() {
         "gzip" | "x-gzip" => Ok(true),
         "br" | "compress" | "deflate" | "zstd" => Err(format!(
-            "it answered in {encoding:?}, which nobody asked for"
+            "unsupported Content-Encoding {encoding:?}: only gzip is accepted"
         )),
         _ => Ok(false),
     }
@@ -121,7 +122,7 @@ mod tests {
 
     /// The header that Prometheus 3 sends for the same arguments.
     #[test]
-    fn the_best_form_comes_first() {
+    fn accept_header_is_ordered_by_preference() {
         let header = accept(&Protocol::DEFAULT, "underscores");
         assert_eq!(
             header,
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_what_it_says_or_what_was_stated() {
+    fn format_follows_content_type_or_fallback() {
         for (content_type, expected) in [
             ("text/plain; version=0.0.4; charset=utf-8", Format::Text),
             (
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_compression_is_an_encoding() {
+    fn non_compression_encodings_are_ignored() {
         for (encoding, expected) in [
             ("", Ok(false)),
             ("identity", Ok(false)),

@@ -1,16 +1,16 @@
-//! Where series began to count, so that a zero can be written there once.
+//! Tracks start timestamps, so that a zero sample is inserted once for each.
 
 use std::collections::HashMap;
 
-/// The starts of a target's series, by their places.
+/// The start timestamps of a target's series, by cache index.
 #[derive(Debug, Default)]
 pub(super) struct Starts {
     known: HashMap<u32, i64>,
-    /// Samples of one family that wait for the line that says since when they count.
+    /// Samples of the current metric, buffered until its `_created` line.
     pub(super) waiting: Vec<Waiting>,
 }
 
-/// A sample that waits.
+/// A sample waiting for its start timestamp.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub(super) place: u32,
@@ -20,10 +20,10 @@ pub(super) struct Waiting {
 }
 
 impl Starts {
-    /// Whether a zero is to be written at `start` before a sample at `time`, all in milliseconds since
-    /// 1970: the series began to count anew, or began since `watched`, when this component began to
-    /// ask. What began before that was seen by somebody who has marked it already; a backend refuses a
-    /// zero that lies before what it has.
+    /// Whether to insert a zero at `start` before a sample at `time`, all in Unix milliseconds.
+    /// That is the case if the series was reset, or started after `watched`, the start of this
+    /// component. For an earlier start, a previous scraper has already written the zero, and a
+    /// backend would reject it as out of order.
     pub(super) fn begins(&mut self, place: u32, start: i64, time: i64, watched: i64) -> bool {
         if start <= 0 || start >= time {
             return false;
@@ -34,7 +34,7 @@ impl Starts {
         }
     }
 
-    /// Follows the series to new places; those without one are forgotten.
+    /// Updates indices after the series cache was compacted.
     pub(super) fn relocate(&mut self, moved: &[u32]) {
         let known = std::mem::take(&mut self.known);
         self.known = known
@@ -52,15 +52,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_is_marked_once() {
+    fn zero_is_inserted_once_per_start() {
         let mut starts = Starts::default();
-        assert!(!starts.begins(0, 50, 200, 100), "before anybody watched");
+        assert!(
+            !starts.begins(0, 50, 200, 100),
+            "started before the component"
+        );
         assert!(!starts.begins(0, 50, 300, 100));
         assert!(starts.begins(0, 250, 300, 100), "it was reset");
         assert!(!starts.begins(0, 250, 400, 100));
         assert!(starts.begins(1, 150, 200, 100));
-        assert!(!starts.begins(2, 300, 300, 100), "not before its sample");
+        assert!(
+            !starts.begins(2, 300, 300, 100),
+            "the start must precede the sample"
+        );
         starts.relocate(&[u32::MAX, 0]);
-        assert!(!starts.begins(0, 150, 500, 100), "it is the second one now");
+        assert!(
+            !starts.begins(0, 150, 500, 100),
+            "index 0 is now the second series"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Targets as `prometheus.scrape` asks them.
+//! Resolves target labels to scrape URLs and settings.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,7 +10,7 @@ use engine::discovery::Target;
 
 use super::Arguments;
 
-/// The targets of the arguments, each once, and what is wrong with others.
+/// Returns the deduplicated valid targets, and an error message for each invalid one.
 pub(super) fn resolve(arguments: &Arguments, component: &str) -> (Vec<Resolved>, Vec<String>) {
     let job = match arguments.job_name.as_str() {
         "" => component,
@@ -20,11 +20,10 @@ pub(super) fn resolve(arguments: &Arguments, component: &str) -> (Vec<Resolved>,
     sort(targets.map(|target| one(arguments, Some(job), target)))
 }
 
-/// A target that is asked as the arguments say. It gets the name of its job, if it is to have one and does
-/// not.
+/// Resolves one target. `job` is the default for its `job` label.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Fails if the target's labels are invalid.
 pub(crate) fn one(
     arguments: &Arguments,
     job: Option<&str>,
@@ -38,7 +37,7 @@ pub(crate) fn one(
             .or_else(|_| duration::parse(text))
             .ok()
             .filter(|time: &Duration| !time.is_zero())
-            .ok_or_else(|| wrong(&format!("{name} is no duration above zero"))),
+            .ok_or_else(|| wrong(&format!("{name} must be a duration greater than 0"))),
     };
     let interval = time("__scrape_interval__", arguments.scrape_interval)?;
     let timeout = time("__scrape_timeout__", arguments.scrape_timeout)?;

@@ -1,4 +1,4 @@
-//! Signs the questions to Amazon Web Services, and sends them.
+//! Signs and sends requests to AWS.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,33 +17,33 @@ use engine::net::client::{Client, USER_AGENT};
 use http::{HeaderName, HeaderValue, Request, Response, Uri, header};
 use http_body_util::Full;
 
-/// How long each answer may take.
+/// Timeout for each request.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Says what is wanted.
+/// Header that names the API operation.
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 
-/// Where questions go, and who signs them.
+/// The HTTP client, endpoints, and a signer for each role.
 struct Shared {
     client: Client,
     signers: BTreeMap<Role, Signer>,
     endpoints: Endpoints,
 }
 
-/// Where AWS is asked.
+/// Selects AWS endpoints.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoints {
-    /// The region in which roles are assumed.
+    /// Region to call STS in.
     pub(super) sts_region: String,
-    /// Whether it is asked where that complies with FIPS 140.
+    /// Whether to use FIPS 140 endpoints.
     pub(super) is_fips: bool,
 }
 
 impl Endpoints {
-    /// Questions in the names of these roles.
+    /// Creates a client that can send requests as any of `roles`.
     ///
     /// # Errors
-    /// If there is nothing to sign with, or the proxies of the environment cannot be used.
+    /// Fails if a signer cannot be created or the proxy environment variables are invalid.
     pub(super) fn aws(self, roles: &BTreeSet<Role>) -> Result<Aws, String> {
         let signers = roles.iter().map(|role| {
             let names = (&*role.arn, &*role.external_id);
@@ -65,7 +65,7 @@ impl Endpoints {
         }))
     }
 
-    /// The URL of a part of AWS, its name in signatures, and the region that is asked.
+    /// Returns the URL, the signing name and the region of an AWS API.
     fn of<'a>(
         &'a self,
         api: Api,
@@ -93,9 +93,10 @@ impl Shared {
         let (base, service, region) = self.endpoints.of(question.api, &question.region, variable);
         let url: Uri = format!("{}/", base.trim_end_matches('/'))
             .parse()
-            .map_err(|_| format!("{base} is no URL"))?;
+            .map_err(|_| format!("{base} is not a valid URL"))?;
         let signer = self.signers.get(&question.role);
-        let signer = signer.ok_or_else(|| format!("{} signs nothing", question.role.arn))?;
+        let signer =
+            signer.ok_or_else(|| format!("no credentials for role {}", question.role.arn))?;
         let now = SystemTime::now();
         let scope = Scope {
             region: region.to_owned(),
@@ -130,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_part_of_aws_has_its_place() {
+    fn resolves_endpoint_of_each_api() {
         let endpoints = Endpoints {
             sts_region: "us-east-1".to_owned(),
             is_fips: true,

@@ -1,4 +1,4 @@
-//! Takes datagrams and connections, and sends copies of what came in them.
+//! Receives StatsD lines over UDP, TCP and Unix sockets, and relays them.
 
 use std::{
     fs::{self, Permissions},
@@ -24,28 +24,28 @@ use tokio::{
 
 use super::Arguments;
 
-/// The largest datagram, and the longest line that a connection can bring.
+/// Maximum size of a packet, and of a line on a TCP connection.
 const BYTES_MAX: usize = 1 << 16;
 
-/// Connections at once. Others wait until one of them ends.
+/// Maximum number of concurrent connections. Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 1000;
 
-/// How long a line waits for others before its copy is sent.
+/// Maximum time a line is buffered before it is relayed.
 const RELAY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Who gets what comes.
+/// The destinations of received lines.
 struct Takers {
     statsd: Arc<Statsd>,
     copies: Option<Copies>,
 }
 
-/// Another server that gets all lines, too.
+/// Relays all lines to another StatsD server.
 struct Copies {
     socket: UdpSocket,
     waiting: Mutex<Relay>,
 }
 
-/// Listens wherever it is to.
+/// Runs all configured listeners.
 pub(super) async fn run(
     arguments: &Arguments,
     statsd: &Arc<Statsd>,
@@ -62,7 +62,7 @@ pub(super) async fn run(
         udp.as_ref().and_then(Listener::datagrams),
         usize::try_from(arguments.read_buffer),
     ) {
-        // As much as the system allows.
+        // Best effort: the kernel caps the size.
         let _ = SockRef::from(socket).set_recv_buffer_size(bytes);
     }
     let takers = Arc::new(Takers {
@@ -86,7 +86,7 @@ pub(super) async fn run(
     .map(drop)
 }
 
-/// Listens at a place, if there is one.
+/// Opens a listener, unless the address is empty.
 async fn open(
     ctx: &ComponentContext,
     place: &str,
@@ -108,22 +108,23 @@ impl Takers {
     }
 }
 
-// === datagrams ===
+// === UDP and Unix datagram sockets ===
 
 async fn datagrams(listener: &Listener, takers: &Takers) -> Result<(), String> {
     let Some(socket) = listener.datagrams() else {
-        return Err("it cannot be listened on for datagrams".to_owned());
+        return Err("the listener is not a UDP socket".to_owned());
     };
     let mut buffer = vec![0; BYTES_MAX];
     loop {
         let received = socket.recv_from(&mut buffer).await;
-        let (length, _) = received.map_err(|error| format!("cannot receive datagrams: {error}"))?;
+        let (length, _) =
+            received.map_err(|error| format!("failed to receive UDP packet: {error}"))?;
         takers.statsd.note(|counts| counts.udp_packets += 1.0);
         takers.take(&buffer[..length]).await;
     }
 }
 
-/// A socket in the file system, which goes with this.
+/// A Unix datagram socket whose file is removed on drop.
 struct Unixgram {
     socket: UnixDatagram,
     path: PathBuf,
@@ -133,12 +134,12 @@ impl Unixgram {
     fn bind(path: PathBuf, mode: u32) -> Result<Self, String> {
         let failed = |error: std::io::Error| {
             let advice = match error.kind() {
-                ErrorKind::AddrInUse => ": another process has it, choose another path",
+                ErrorKind::AddrInUse => "; another process is using it, choose another path",
                 _ => "",
             };
             format!("cannot listen on {}: {error}{advice}", path.display())
         };
-        // A process that was killed leaves its socket behind; nobody answers there.
+        // A killed process leaves its socket file behind, which refuses connections.
         let is_stale = UnixDatagram::unbound()
             .and_then(|socket| socket.connect(&path))
             .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
@@ -158,7 +159,8 @@ impl Unixgram {
         let mut buffer = vec![0; BYTES_MAX];
         loop {
             let received = self.socket.recv(&mut buffer).await;
-            let length = received.map_err(|error| format!("cannot receive datagrams: {error}"))?;
+            let length = received
+                .map_err(|error| format!("failed to receive from the Unix socket: {error}"))?;
             takers.statsd.note(|counts| counts.unixgram_packets += 1.0);
             takers.take(&buffer[..length]).await;
         }
@@ -171,7 +173,7 @@ impl Drop for Unixgram {
     }
 }
 
-// === connections ===
+// === TCP ===
 
 async fn connections(listener: &Listener, takers: &Arc<Takers>) -> Result<(), String> {
     let mut open = JoinSet::new();
@@ -183,7 +185,7 @@ async fn connections(listener: &Listener, takers: &Arc<Takers>) -> Result<(), St
                     let takers = takers.clone();
                     open.spawn(async move { connection(stream, &takers).await });
                 }
-                // The system has none to give at the moment.
+                // Usually out of file descriptors, so back off.
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
             },
             Some(_) = open.join_next(), if !open.is_empty() => {}
@@ -210,7 +212,7 @@ async fn connection(mut stream: Stream, takers: &Takers) {
     }
 }
 
-// === copies ===
+// === relay ===
 
 impl Copies {
     async fn open(arguments: &Arguments) -> Result<Option<Self>, String> {
@@ -220,7 +222,8 @@ impl Copies {
         }
         let failed = |error: std::io::Error| format!("cannot send to relay_addr {place}: {error}");
         let address = tokio::net::lookup_host(place).await.map_err(failed)?.next();
-        let address = address.ok_or_else(|| format!("relay_addr {place} has no address"))?;
+        let address =
+            address.ok_or_else(|| format!("relay_addr {place} did not resolve to an address"))?;
         let own = if address.is_ipv4() {
             "0.0.0.0:0"
         } else {
@@ -250,7 +253,7 @@ impl Copies {
     }
 
     async fn send(&self, datagram: &[u8]) {
-        // Who is not there gets nothing, as with all datagrams.
+        // Relaying over UDP is best effort.
         let _ = self.socket.send(datagram).await;
     }
 

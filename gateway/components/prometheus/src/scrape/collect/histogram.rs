@@ -1,4 +1,4 @@
-//! Histograms of an answer: native ones, and classic ones that become native.
+//! Handles native histograms, and classic histograms that are converted to native ones.
 
 use protos::prometheus::{
     NAME,
@@ -11,8 +11,8 @@ use super::super::{
 };
 use super::{Collector, Encoded};
 
-/// What the key of a histogram that is made of classic series begins with: no exposition has it, for it
-/// is in no UTF-8.
+/// First byte of the cache key of a converted histogram. It is invalid in UTF-8, so it cannot
+/// collide with a scraped series.
 const GATHERED: u8 = 0xfe;
 
 impl Collector {
@@ -42,7 +42,7 @@ impl Collector {
     ) -> Result<(), Failure> {
         let fit = self.settings.limits.fit(encoded)?;
         let encoded = fit.as_deref().unwrap_or(encoded);
-        // They are taken in the order of their times only.
+        // Backends accept exemplars only in timestamp order.
         exemplars.sort_by_key(|exemplar| exemplar.time);
         exemplars.retain(|exemplar| self.is_new(place, exemplar));
         let zero = self.zero(place, start, time);
@@ -62,8 +62,8 @@ impl Collector {
         Ok(())
     }
 
-    /// Takes a series as a part of a classic histogram that becomes a native one. False if it is none,
-    /// or stays besides.
+    /// Adds a sample to the classic histogram being converted. Returns `false` if it is not part of
+    /// one, or must also be written as a classic series.
     pub(super) fn gather(&mut self, place: u32, sample: &Sample<'_>) -> Result<bool, Failure> {
         use protos::prometheus::MetricKind::Histogram;
         let part = match (self.known.kind(), self.classic.part(place)) {
@@ -88,7 +88,7 @@ impl Collector {
         if !keeps {
             let entry = self.cache.entry(place);
             entry.seen = self.scrape;
-            // Its end is that of its histogram.
+            // Only the converted histogram gets a staleness marker.
             entry.stamped = true;
         }
         let ended = self
@@ -100,7 +100,7 @@ impl Collector {
         Ok(!keeps)
     }
 
-    /// The histogram that a series is a part of, and which.
+    /// Returns the histogram that a series belongs to, and its role in it.
     fn part_of(&mut self, series: Series<'_>) -> Result<Option<(u32, Part)>, Failure> {
         self.read_labels(series)?;
         let family = self.known.name();
@@ -120,7 +120,7 @@ impl Collector {
         Ok(Some((place, part)))
     }
 
-    /// Whether the target has the histogram at that place as a native one too, and has just said it.
+    /// Whether the target has just exposed the same histogram in native form.
     fn is_native(&mut self, place: u32) -> bool {
         let Some(native) = self.native else {
             return false;
@@ -129,7 +129,7 @@ impl Collector {
         self.cache.labels(&native) == self.cache.labels(&gathered)
     }
 
-    /// Writes the histogram that was being gathered.
+    /// Writes the histogram that is being converted.
     pub(super) fn end_classic(&mut self) -> Result<(), Failure> {
         match self.classic.end() {
             Some(gathered) => self.write_gathered(gathered),
@@ -140,7 +140,7 @@ impl Collector {
     fn write_gathered(&mut self, mut gathered: Gathered) -> Result<(), Failure> {
         let mut encoded = Vec::new();
         if !gathered.encode(&mut encoded) {
-            // Its series contradict each other, and nobody can say which is right.
+            // Drop a histogram with inconsistent series.
             return Ok(());
         }
         self.counts.scraped += 1;

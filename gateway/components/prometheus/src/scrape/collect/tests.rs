@@ -1,4 +1,4 @@
-//! What becomes of answers that follow one another.
+//! Tests of successive scrapes of one target.
 
 use protos::{
     otlp::Message,
@@ -41,7 +41,7 @@ fn settings() -> Settings {
     }
 }
 
-/// Reads an answer; what came of it, series by series, sorted.
+/// Processes a response, and returns the resulting series as sorted lines.
 fn scrape(
     collector: &mut Collector,
     time: i64,
@@ -121,7 +121,7 @@ fn lines(body: &[u8]) -> Vec<String> {
 }
 
 #[test]
-fn series_that_vanish_end_and_come_back() {
+fn missing_series_go_stale_and_can_return() {
     let mut collector = Collector::new(settings());
     let (_, counts, lines) = scrape(&mut collector, 1000, "a 1\nb 2\n");
     assert_eq!(lines, ["a 1@1000", "b 2@1000"]);
@@ -130,14 +130,14 @@ fn series_that_vanish_end_and_come_back() {
     assert_eq!(lines, ["a stale@2000", "b 3@2000"]);
     assert_eq!((counts.scraped, counts.added), (1, 0));
     let (_, _, lines) = scrape(&mut collector, 3000, "b 3\n");
-    assert_eq!(lines, ["b 3@3000"], "an end is said once");
+    assert_eq!(lines, ["b 3@3000"], "a staleness marker is written once");
     let (_, counts, lines) = scrape(&mut collector, 4000, "c 1\nb 3\na 5\n");
     assert_eq!(lines, ["a 5@4000", "b 3@4000", "c 1@4000"]);
     assert_eq!(counts.added, 2);
 }
 
 #[test]
-fn rules_change_and_drop_series_but_not_the_report() {
+fn relabeling_skips_report_series() {
     use engine::relabel::{Action, Rule};
 
     let rule = |action, source: &str, regex: &str, target: &str| {
@@ -174,7 +174,7 @@ fn rules_change_and_drop_series_but_not_the_report() {
 }
 
 #[test]
-fn a_failed_scrape_ends_everything_and_hands_nothing_on() {
+fn failed_scrape_marks_all_series_stale() {
     let mut collector = Collector::new(settings());
     let _ = scrape(&mut collector, 1000, "a 1\nb 2\n");
     let (result, counts, lines) = scrape(&mut collector, 2000, "a 5\nb x\n");
@@ -182,14 +182,14 @@ fn a_failed_scrape_ends_everything_and_hands_nothing_on() {
     assert_eq!(lines, ["a stale@2000", "b stale@2000"]);
     assert_eq!((counts.scraped, counts.relabelled), (1, 1));
     let (_, _, lines) = scrape(&mut collector, 3000, "b x\n");
-    assert_eq!(lines, [""; 0], "they have ended already");
+    assert_eq!(lines, [""; 0], "the series are already stale");
     let (_, counts, lines) = scrape(&mut collector, 4000, "a 7\n");
     assert_eq!(lines, ["a 7@4000"]);
-    assert_eq!(counts.added, 0, "it was there when all went well");
+    assert_eq!(counts.added, 0, "it was in the last successful scrape");
 }
 
 #[test]
-fn a_target_that_moves_ends_what_is_gone_and_nothing_else() {
+fn handoff_marks_only_missing_series_stale() {
     let mut old = Collector::new(settings());
     let _ = scrape(&mut old, 1000, "a 1\nb 1\ngone 1\n");
     let left = old.hand_off();
@@ -197,7 +197,11 @@ fn a_target_that_moves_ends_what_is_gone_and_nothing_else() {
 
     let mut new = Collector::new(settings());
     new.inherit(left.clone());
-    assert_eq!(new.hand_off(), left, "it may move on before it was asked");
+    assert_eq!(
+        new.hand_off(),
+        left,
+        "a target can move again before its first scrape"
+    );
     new.inherit(left.clone());
     let (_, _, lines) = scrape(&mut new, 2000, "a 2\nb 2\nc 2\n");
     assert_eq!(
@@ -207,20 +211,20 @@ fn a_target_that_moves_ends_what_is_gone_and_nothing_else() {
     let (_, _, lines) = scrape(&mut new, 3000, "a 3\nc 3\n");
     assert_eq!(lines, ["a 3@3000", "b stale@3000", "c 3@3000"]);
 
-    // It comes only after the first scrape.
+    // The handoff arrives after the first scrape.
     let mut late = Collector::new(settings());
     let _ = scrape(&mut late, 2000, "a 2\nb 2\n");
     late.inherit(left.clone());
     let (_, _, lines) = scrape(&mut late, 3000, "b 3\n");
     assert_eq!(lines, ["a stale@3000", "b 3@3000", "gone stale@3000"]);
 
-    // It moves on before it is asked again: each of its series is left once.
+    // The target moves again before the next scrape: each series is handed off once.
     let mut passing = Collector::new(settings());
     let _ = scrape(&mut passing, 2000, "a 2\nb 2\n");
     passing.inherit(left.clone());
     assert_eq!(passing.hand_off().len(), left.len());
 
-    // The target is gone, too.
+    // The first scrape fails.
     let mut failed = Collector::new(settings());
     failed.inherit(left);
     let (_, _, lines) = scrape(&mut failed, 2000, "a x\n");
@@ -228,7 +232,7 @@ fn a_target_that_moves_ends_what_is_gone_and_nothing_else() {
 }
 
 #[test]
-fn times_of_the_target_count_if_they_are_honoured() {
+fn honor_timestamps_and_their_staleness() {
     let with = |honor_timestamps, track_timestamps| {
         let mut collector = Collector::new(Settings {
             honor_timestamps,
@@ -255,13 +259,17 @@ fn times_of_the_target_count_if_they_are_honoured() {
     );
     let mut collector = Collector::new(settings());
     let (_, counts, lines) = scrape(&mut collector, 1000, "a 1 602\na 2\na 3\n");
-    assert_eq!(lines, ["a 2@1000"], "too far ahead, and there twice");
+    assert_eq!(
+        lines,
+        ["a 2@1000"],
+        "future and duplicate samples are dropped"
+    );
     assert_eq!((counts.scraped, counts.relabelled), (3, 3));
     assert_eq!((counts.ahead, counts.duplicate), (1, 1));
 }
 
 #[test]
-fn labels_of_the_target_win_or_not() {
+fn honor_labels_resolves_conflicts() {
     let text = "a{job=\"own\",exported_job=\"x\",b=\"\"} 1\n";
     let labels = |honor_labels| {
         let mut collector = Collector::new(Settings {
@@ -297,7 +305,7 @@ fn labels_of_the_target_win_or_not() {
 }
 
 #[test]
-fn limits_refuse_the_whole_answer() {
+fn exceeded_limit_fails_the_scrape() {
     let with = |change: fn(&mut Limits), text: &str| {
         let mut settings = settings();
         change(&mut settings.limits);
@@ -311,7 +319,7 @@ fn limits_refuse_the_whole_answer() {
 }
 
 #[test]
-fn a_lower_limit_counts_for_series_that_are_known() {
+fn lowered_limit_applies_to_cached_series() {
     let mut collector = Collector::new(settings());
     scrape(&mut collector, 1000, "a{b=\"c\"} 1\n").0.unwrap();
     let mut lower = settings();
@@ -323,7 +331,7 @@ fn a_lower_limit_counts_for_series_that_are_known() {
 }
 
 #[test]
-fn exemplars_are_handed_on_once() {
+fn exemplars_are_forwarded_once() {
     let mut collector = Collector::new(settings());
     let text = "a_total 1 # {t=\"x\"} 0.5 1\n";
     let (_, _, lines) = scrape(&mut collector, 1000, text);
@@ -339,7 +347,7 @@ fn exemplars_are_handed_on_once() {
 }
 
 #[test]
-fn the_report_and_the_end_of_a_target() {
+fn report_series_go_stale_with_the_target() {
     let mut collector = Collector::new(settings());
     let (_, counts, _) = scrape(&mut collector, 1000, "a 1\n");
     let report = Report {
@@ -374,7 +382,7 @@ fn the_report_and_the_end_of_a_target() {
 }
 
 #[test]
-fn a_native_histogram_ends_as_one() {
+fn native_histogram_staleness_marker_is_valid() {
     protos::prometheus::check_histogram(&STALE_HISTOGRAM).unwrap();
     let histogram = protos::prometheus::messages::Histogram::decode(&STALE_HISTOGRAM[..]).unwrap();
     assert!(is_stale(histogram.sum));
@@ -411,7 +419,7 @@ fn classic_histograms_become_native_ones() {
     }
     let (_, _, lines) = scrape(&mut collector, 3000, "# TYPE g gauge\ng 1\n");
     assert_eq!(lines, ["g 1@3000", "h [stale 0 [] []]@3000"]);
-    // What contradicts itself is left out, and what is no part of a histogram stays.
+    // An inconsistent histogram is dropped, and unrelated series are kept.
     let wrong = HISTOGRAM.replace("h_count 3", "h_count 4");
     let wrong = wrong.replace("h_sum 9", "h_sum 9\nh_other 5");
     let (_, _, lines) = scrape(&mut collector, 4000, &wrong);
@@ -423,9 +431,9 @@ fn classic_histograms_become_native_ones() {
     assert_eq!(lines[1], "h [3 -53 [1.0] [1, 1]]@1000 # 0.5@1000");
 }
 
-/// A target whose histogram is a native one too.
+/// The target exposes a histogram in both classic and native form.
 #[test]
-fn a_native_histogram_goes_before_one_made_of_series() {
+fn native_histogram_takes_precedence_over_conversion() {
     let histogram = client::Histogram {
         sample_count: 3,
         schema: 8,
@@ -523,12 +531,12 @@ fn types_and_units_become_labels() {
     ];
     let mut lines: Vec<_> = lines.iter().map(String::as_str).collect();
     lines.sort_by_key(|line| line.len());
-    // Labels are sorted by their bytes: __name__ stands before __type__.
+    // Labels sort bytewise, so __name__ precedes __type__.
     assert_eq!(lines, expected);
 }
 
 #[test]
-fn families_are_described_if_wanted_and_known_in_any_case() {
+fn metadata_is_always_tracked_and_optionally_forwarded() {
     let text = "# TYPE a counter\n# HELP a It counts.\na_total 1\n";
     for honor_metadata in [false, true] {
         let mut collector = Collector::new(Settings {
@@ -553,12 +561,15 @@ fn families_are_described_if_wanted_and_known_in_any_case() {
         if let Some(metadata) = request.metadata.first() {
             assert_eq!((&*metadata.metric_family_name, metadata.kind), ("a", 1));
         }
-        assert!(Arc::ptr_eq(&origin, &collector.origin()), "made once");
+        assert!(
+            Arc::ptr_eq(&origin, &collector.origin()),
+            "the origin is cached"
+        );
     }
 }
 
 #[test]
-fn zeros_are_written_where_counting_began() {
+fn zero_sample_is_inserted_at_start_timestamp() {
     let mut collector = Collector::new(Settings {
         zeros_since: Some(500),
         ..settings()
@@ -577,7 +588,7 @@ fn zeros_are_written_where_counting_began() {
             "h_count 1@1000",
             "h_sum 2@1000",
         ],
-        "what began before was seen by nobody"
+        "series that started earlier get no zero sample"
     );
     assert_eq!(counts.scraped, 6);
     let (_, _, lines) = scrape(&mut collector, 2000, text);
