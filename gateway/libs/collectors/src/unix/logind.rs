@@ -1,17 +1,16 @@
-//! Sessions of users, as systemd-logind tells them over D-Bus.
+//! Counts user sessions, which systemd-logind reports over D-Bus.
 
-use std::{collections::BTreeMap, env, io};
+use std::collections::BTreeMap;
 
-use tokio::net::UnixStream;
+use zbus::OwnedObjectPath;
 
-use super::{
-    Fault, Unix,
-    dbus::{self, Bus, Value},
-    wait_for,
-};
-use crate::{dial::Stream, files::count, page::Page};
+use super::{Fault, Unix, dbus::BusClient, wait_for};
+use crate::{files::count, page::Page};
 
 const SERVICE: &str = "org.freedesktop.login1";
+const MANAGER_PATH: &str = "/org/freedesktop/login1";
+const MANAGER: &str = "org.freedesktop.login1.Manager";
+const SESSION: &str = "org.freedesktop.login1.Session";
 
 const TYPES: [&str; 7] = [
     "other",
@@ -24,99 +23,71 @@ const TYPES: [&str; 7] = [
 ];
 const CLASSES: [&str; 5] = ["other", "user", "greeter", "lock-screen", "background"];
 
-/// How many sessions a seat has, by whether they are remote, their type and their class.
+/// Session counts of a seat, by remote flag, type and class.
 type Sessions = BTreeMap<(bool, &'static str, &'static str), u64>;
 
+/// An entry of `ListSessions`: ID, user ID, user name, seat and object path.
+type ListedSession = (String, u32, String, String, OwnedObjectPath);
+
 pub(super) fn logind(_: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let socket = dbus::system_socket(env::var("DBUS_SYSTEM_BUS_ADDRESS").ok().as_deref());
-    let socket =
-        socket.ok_or_else(|| Fault::failed("DBUS_SYSTEM_BUS_ADDRESS has no path of a socket"))?;
-    let seats = wait_for(async {
-        let asked = async { ask(Box::new(UnixStream::connect(&socket).await?)).await };
-        asked
-            .await
-            .map_err(|error| Fault::at(socket.display(), &error))
-    })?;
-    show(page, &seats);
+    let seats = wait_for(async { count_sessions(&BusClient::system(SERVICE).await?).await })?;
+    write_sessions(page, &seats);
     Ok(())
 }
 
-async fn ask(stream: Stream) -> io::Result<BTreeMap<String, Sessions>> {
-    let mut bus = Bus::open(stream).await?;
-    // Remote sessions have no seat.
-    let mut seats = BTreeMap::from([(String::new(), Sessions::new())]);
-    for seat in list(&mut bus, "ListSeats").await?.list() {
-        if let [name, _] = seat.list() {
-            seats.insert(name.text().to_owned(), Sessions::new());
-        }
-    }
-    for session in list(&mut bus, "ListSessions").await?.list() {
-        // One that has ended meanwhile has no properties.
-        if let [_, _, _, seat, path] = session.list()
-            && let Some(sessions) = seats.get_mut(seat.text())
-            && let Some(remote) = property(&mut bus, path.text(), "Remote").await?
-            && let Some(kind) = property(&mut bus, path.text(), "Type").await?
-            && let Some(class) = property(&mut bus, path.text(), "Class").await?
+async fn count_sessions(bus: &BusClient) -> Result<BTreeMap<String, Sessions>, Fault> {
+    let listed: Vec<(String, OwnedObjectPath)> =
+        bus.call(MANAGER_PATH, MANAGER, "ListSeats").await?;
+    // Remote sessions have an empty seat name.
+    let names = listed
+        .into_iter()
+        .map(|(name, _)| name)
+        .chain([String::new()]);
+    let mut seats: BTreeMap<_, _> = names.map(|name| (name, Sessions::new())).collect();
+    let listed: Vec<ListedSession> = bus.call(MANAGER_PATH, MANAGER, "ListSessions").await?;
+    for (_, _, _, seat, path) in listed {
+        let path = path.as_str();
+        // A session that ended after it was listed has no properties.
+        if let Some(sessions) = seats.get_mut(&seat)
+            && let Some(remote) = bus.property(path, SESSION, "Remote").await?
+            && let Some(kind) = bus.property::<String>(path, SESSION, "Type").await?
+            && let Some(class) = bus.property::<String>(path, SESSION, "Class").await?
         {
-            let key = (
-                remote == Value::Number(1),
-                known(&TYPES, &kind),
-                known(&CLASSES, &class),
-            );
+            let key = (remote, or_other(&TYPES, &kind), or_other(&CLASSES, &class));
             *sessions.entry(key).or_default() += 1;
         }
     }
     Ok(seats)
 }
 
-async fn list(bus: &mut Bus, method: &str) -> io::Result<Value> {
-    let (path, interface) = ("/org/freedesktop/login1", "org.freedesktop.login1.Manager");
-    let result = bus.call(SERVICE, path, interface, method, &[]).await?;
-    result.map_err(|error| io::Error::other(format!("{method} of logind: {error}")))
-}
-
-async fn property(bus: &mut Bus, session: &str, name: &str) -> io::Result<Option<Value>> {
-    let arguments = ["org.freedesktop.login1.Session", name];
-    let result = bus.call(
-        SERVICE,
-        session,
-        "org.freedesktop.DBus.Properties",
-        "Get",
-        &arguments,
-    );
-    Ok(result.await?.ok())
-}
-
-fn known(names: &[&'static str], value: &Value) -> &'static str {
-    names
+fn or_other(known: &[&'static str], value: &str) -> &'static str {
+    known
         .iter()
         .copied()
-        .find(|name| *name == value.text())
+        .find(|name| *name == value)
         .unwrap_or("other")
 }
 
-fn show(page: &mut Page, seats: &BTreeMap<String, Sessions>) {
+fn write_sessions(page: &mut Page, seats: &BTreeMap<String, Sessions>) {
     for (seat, sessions) in seats {
         for (is_remote, remote) in [(true, "true"), (false, "false")] {
             for (kind, class) in TYPES
                 .into_iter()
                 .flat_map(|kind| CLASSES.map(|class| (kind, class)))
             {
-                let found = sessions
-                    .get(&(is_remote, kind, class))
-                    .copied()
-                    .unwrap_or_default();
+                let total = sessions.get(&(is_remote, kind, class)).copied();
                 let labels = [
                     ("seat", &**seat),
                     ("remote", remote),
                     ("type", kind),
                     ("class", class),
                 ];
+                let help = "Number of user sessions.";
                 page.gauge(
                     "node_logind_sessions",
-                    "Sessions of users.",
+                    help,
                     &labels,
-                    count(found),
+                    count(total.unwrap_or_default()),
                 );
             }
         }
@@ -125,40 +96,35 @@ fn show(page: &mut Page, seats: &BTreeMap<String, Sessions>) {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncWriteExt, duplex};
-
     use super::*;
     use crate::unix::{
-        dbus::testing::{reply, string, structs},
+        dbus::testing::{mock, path},
         testing::{assert_lines, written},
     };
 
     #[tokio::test]
-    async fn sessions_are_counted_and_one_that_ends_is_passed_by() {
-        let text = |text| string(b"\x01s\0", text);
-        let sessions = structs(&[
-            &["1", "#", "ann", "seat0", "/s/1"],
-            &["2", "#", "bob", "", "/s/2"],
-            &["3", "#", "bob", "", "/s/3"],
-        ]);
-        let answers = [
-            b"OK 1234\r\n".to_vec(),
-            reply(1, "s", &string(&[], ":1.7")),
-            reply(99, "s", &string(&[], "to somebody else")),
-            reply(2, "a(so)", &structs(&[&["seat0", "/seat0"]])),
-            reply(3, "a(susso)", &sessions),
-            reply(4, "v", b"\x01b\0\0\0\0\0\0"),
-            reply(5, "v", &text("wayland")),
-            reply(6, "v", &text("user")),
-            reply(7, "", &[]),
-            reply(8, "v", b"\x01b\0\0\x01\0\0\0"),
-            reply(9, "v", &text("tty")),
-            reply(10, "v", &text("manager")),
-        ];
-        let (client, mut bus) = duplex(1 << 16);
-        bus.write_all(&answers.concat()).await.unwrap();
-        let seats = ask(Box::new(client)).await.unwrap();
-        let text = written(|page| show(page, &seats));
+    async fn counts_sessions_and_skips_ended_ones() {
+        let bus = mock(
+            |method, reply| match method {
+                "ListSeats" => reply.build(&vec![("seat0", path("/seat0"))]),
+                _ => reply.build(&vec![
+                    ("1", 1_u32, "ann", "seat0", path("/local")),
+                    ("2", 2, "bob", "", path("/ended")),
+                    ("3", 2, "bob", "", path("/remote")),
+                ]),
+            },
+            |property| match property {
+                ("/local", "Session", "Remote") => Some(false.into()),
+                ("/local", "Session", "Type") => Some("wayland".into()),
+                ("/local", "Session", "Class") => Some("user".into()),
+                ("/remote", "Session", "Remote") => Some(true.into()),
+                ("/remote", "Session", "Type") => Some("tty".into()),
+                ("/remote", "Session", "Class") => Some("manager".into()),
+                _ => None,
+            },
+        );
+        let seats = count_sessions(&bus.await).await.unwrap();
+        let text = written(|page| write_sessions(page, &seats));
         assert_lines(
             &text,
             &[
