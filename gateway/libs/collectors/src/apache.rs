@@ -1,4 +1,5 @@
-//! What Apache's `mod_status` tells in its form for machines, as `apache_exporter` shows it.
+//! Converts the machine-readable output of Apache's `mod_status` to the metrics of
+//! `apache_exporter`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use protos::prometheus::{
 
 use crate::page::Page;
 
-/// A line's name, its metric with a label, what it means, and whether it only grows.
+/// Status field, metric name, optional label, HELP text and metric type.
 type Row = (
     &'static str,
     &'static str,
@@ -23,28 +24,28 @@ const ROWS: &[Row] = &[
         "Total Accesses",
         "accesses_total",
         None,
-        "Requests so far.",
+        "Number of requests served.",
         Counter,
     ),
     (
         "Total kBytes",
         "sent_kilobytes_total",
         None,
-        "Kilobytes that were sent.",
+        "Kilobytes sent.",
         Counter,
     ),
     (
         "Total Duration",
         "duration_ms_total",
         None,
-        "Milliseconds that requests took.",
+        "Time spent serving requests, in milliseconds.",
         Counter,
     ),
     (
         "CPULoad",
         "cpuload",
         None,
-        "Share of a processor that all workers take, in percent.",
+        "CPU usage of all workers, in percent of one CPU.",
         Gauge,
     ),
     (
@@ -129,13 +130,13 @@ const ROWS: &[Row] = &[
     ("Load15", "load", Some(("interval", "15min")), LOAD, Gauge),
 ];
 
-const WORKERS: &str = "Workers by what they do.";
+const WORKERS: &str = "Number of workers by state.";
 const PROCESSES: &str = "Processes.";
-const CONNECTIONS: &str = "Connections by what happens on them.";
-const GENERATION: &str = "Times that the server read its configuration again.";
-const LOAD: &str = "The machine's load.";
+const CONNECTIONS: &str = "Number of connections by state.";
+const GENERATION: &str = "Number of configuration reloads.";
+const LOAD: &str = "Load average of the host.";
 
-/// Signs of the scoreboard, each a worker's.
+/// Worker states by scoreboard character.
 const STATES: [(char, &str); 11] = [
     ('_', "idle"),
     ('S', "startup"),
@@ -150,11 +151,16 @@ const STATES: [(char, &str); 11] = [
     ('.', "open_slot"),
 ];
 
-/// Writes whether the server answers, and what it said, which is nothing if it does not.
+/// Writes `apache_up` and the metrics of a status page. `status` is `None` if the request failed.
 pub fn write(status: Option<&str>, exposition: &mut Exposition) {
     let mut page = Page::new(exposition);
     let is_up = f64::from(u8::from(status.is_some()));
-    page.gauge("apache_up", "Whether the server answers.", &[], is_up);
+    page.gauge(
+        "apache_up",
+        "Whether the status page was fetched successfully.",
+        &[],
+        is_up,
+    );
     let Some(status) = status else {
         return;
     };
@@ -177,9 +183,9 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
             );
         }
     }
-    // Left out by a server that has not worked yet.
+    // A server that has not served a request yet omits this field.
     if get("CPULoad").is_none() {
-        let help = "Share of a processor that all workers take, in percent.";
+        let help = "CPU usage of all workers, in percent of one CPU.";
         page.gauge("apache_cpuload", help, &[], 0.0);
     }
     for (kind, own, of_children) in [
@@ -191,7 +197,7 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
             .filter_map(|name| get(name)?.parse::<f64>().ok());
         let seconds: Vec<f64> = seconds.collect();
         if !seconds.is_empty() {
-            let help = "Milliseconds of processor time.";
+            let help = "CPU time used, in milliseconds.";
             let milliseconds = seconds.iter().sum::<f64>() * 1e3;
             page.counter(
                 "apache_cpu_time_ms_total",
@@ -209,14 +215,18 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
         ("version", get("ServerVersion").unwrap_or("UNKNOWN")),
         ("mpm", get("ServerMPM").unwrap_or("UNKNOWN")),
     ];
-    page.info("apache_info", "What the server is.", &labels);
+    page.info(
+        "apache_info",
+        "Version and multi-processing module of the server.",
+        &labels,
+    );
     if let Some(scoreboard) = get("Scoreboard") {
         scores(scoreboard, &mut page);
     }
     balancers(&lines, &mut page);
 }
 
-/// The number of a version such as `Apache/2.4.58 (Debian)`.
+/// Converts a version such as `Apache/2.4.58 (Debian)` to a number.
 fn number(version: &str) -> Option<f64> {
     let version = version.split('/').nth(1)?.split(' ').next()?;
     let mut parts = version.split('.');
@@ -235,7 +245,7 @@ fn scores(scoreboard: &str, page: &mut Page) {
         *counts.entry(state).or_default() += 1.0;
     }
     for (state, count) in counts {
-        let help = "Workers by their sign on the scoreboard.";
+        let help = "Number of workers by scoreboard state.";
         page.gauge("apache_scoreboard", help, &[("state", &state)], count);
     }
 }
@@ -261,21 +271,25 @@ fn balancers(lines: &[(&str, &str)], page: &mut Page) {
                 let labels = [balancer, worker, ("status", *value)];
                 page.info(
                     "apache_proxy_balancer_status",
-                    "How a balancer's worker is.",
+                    "Status of a load balancer member.",
                     &labels,
                 );
                 continue;
             }
-            "Elected" => ("accesses_total", "Requests that a worker got.", Counter),
-            "Busy" => ("busy", "Requests that a worker has.", Gauge),
+            "Elected" => (
+                "accesses_total",
+                "Number of requests routed to the member.",
+                Counter,
+            ),
+            "Busy" => ("busy", "Number of requests in flight at the member.", Gauge),
             "Sent" => (
                 "request_kbytes_total",
-                "Kilobytes that a worker got.",
+                "Kilobytes sent to the member.",
                 Counter,
             ),
             "Rcvd" => (
                 "response_kbytes_total",
-                "Kilobytes that a worker sent.",
+                "Kilobytes received from the member.",
                 Counter,
             ),
             _ => continue,
@@ -296,7 +310,7 @@ fn balancers(lines: &[(&str, &str)], page: &mut Page) {
 mod tests {
     use super::*;
 
-    /// What Apache 2.4 says, shortened.
+    /// A shortened status page of Apache 2.4.
     const STATUS: &str = "\
 localhost
 ServerVersion: Apache/2.4.58 (Debian)
@@ -324,7 +338,7 @@ ProxyBalancer[0]Worker[0]Sent: 7K
 ";
 
     #[test]
-    fn a_status_page_is_shown_as_apache_exporter_shows_it() {
+    fn metrics_match_apache_exporter() {
         let mut page = Exposition::new();
         write(Some(STATUS), &mut page);
         let text = page.finish();

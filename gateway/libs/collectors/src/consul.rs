@@ -1,4 +1,4 @@
-//! What an agent of Consul tells of its cluster, as `consul_exporter` shows it.
+//! Collects cluster metrics from a Consul agent, named as in `consul_exporter`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,33 +20,33 @@ use crate::{
     web::{Failure, PATH, Web},
 };
 
-/// Questions about services that are under way at most, where nobody says otherwise: a cluster can have thousands.
+/// Default limit on concurrent service requests. A cluster can have thousands of services.
 const QUESTIONS: usize = 50;
 
-/// What is asked for.
+/// Options of the Consul collector.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Whether any server may answer, also one that lags.
+    /// Whether any server may respond, even one that lags.
     pub allow_stale: bool,
-    /// Whether the leader has to make sure that it still is one.
+    /// Whether the leader must confirm its leadership.
     pub require_consistent: bool,
-    /// Where the keys begin whose values are shown; empty for none.
+    /// Prefix of the keys to expose. Empty means none.
     pub key_prefix: String,
-    /// Which of these keys.
+    /// Selects keys under the prefix.
     pub key_filter: Regex,
-    /// Whether each service is asked for its instances, which takes a question each.
+    /// Whether to fetch the instances of each service, with one request each.
     pub health_summary: bool,
-    /// Questions about services that are under way at most; 0 for a default.
+    /// Maximum number of concurrent service requests. 0 selects the default.
     pub concurrent_requests: usize,
-    /// How long the questions about services may take together.
+    /// Timeout for all service requests together.
     pub limit: Duration,
 }
 
-/// An agent.
+/// The Consul collector.
 #[derive(Debug)]
 pub struct Consul {
     web: Web,
-    /// Where it is, for the log.
+    /// The agent's address, for logging.
     place: String,
     options: Options,
     said: Said,
@@ -109,15 +109,15 @@ struct Key {
     value: Option<String>,
 }
 
-/// Go's `null` for an empty list.
+/// Go encodes an empty list or map as `null`.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// Series that are there already. Consul can have a service twice, as `web` and as `Web`, and gives the instances of
-/// both for either.
+/// Deduplicates series. Consul can list both `web` and `Web`, and returns the instances of both for
+/// either.
 #[derive(Default)]
 struct Once(BTreeSet<Vec<String>>);
 
@@ -134,7 +134,7 @@ impl Once {
 }
 
 impl Consul {
-    /// One that has asked nothing yet.
+    /// Creates the collector.
     pub fn new(web: Web, place: String, options: Options) -> Self {
         Self {
             web,
@@ -144,7 +144,7 @@ impl Consul {
         }
     }
 
-    /// Asks for all parts at once, and shows those that are answered.
+    /// Sends all requests concurrently, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let (peers, leader, nodes, members, wan, services, checks, keys) = tokio::join!(
             self.ask::<Vec<String>>("/v1/status/peers"),
@@ -166,23 +166,23 @@ impl Consul {
             && keys.is_some();
 
         let page = &mut Page::new(exposition);
-        let help = "Whether all questions were answered.";
+        let help = "Whether all requests to Consul succeeded.";
         page.gauge("consul_up", help, &[], f64::from(u8::from(is_whole)));
         if let Some(peers) = peers {
-            let help = "Servers in the cluster.";
+            let help = "Number of servers in the Raft cluster.";
             page.gauge("consul_raft_peers", help, &[], count(peers.len()));
         }
         if let Some(leader) = leader {
-            let help = "Whether the servers have a leader, as far as this agent knows.";
+            let help = "Whether this agent knows a Raft leader.";
             let has_one = f64::from(u8::from(!leader.is_empty()));
             page.gauge("consul_raft_leader", help, &[], has_one);
         }
         if let Some(nodes) = nodes {
-            let help = "Nodes in the cluster.";
+            let help = "Number of nodes in the cluster.";
             page.gauge("consul_serf_lan_members", help, &[], count(nodes.len()));
         }
         let mut once = Once::default();
-        let help = "How a member is: 1 alive, 2 leaving, 3 left, 4 failed.";
+        let help = "Member status: 1 alive, 2 leaving, 3 left, 4 failed.";
         for member in members.into_iter().flatten() {
             let (name, labels) = ("consul_serf_lan_member_status", [("member", &*member.name)]);
             once.gauge(page, name, help, &labels, member.status);
@@ -200,7 +200,7 @@ impl Consul {
             check.write(&mut once, page);
         }
         for (key, value) in keys.into_iter().flatten() {
-            let help = "Values of keys, those that are numbers.";
+            let help = "Numeric value of a key in the KV store.";
             page.gauge("consul_catalog_kv", help, &[("key", &key)], value);
         }
     }
@@ -211,7 +211,7 @@ impl Consul {
         self.account(path, response.map(Option::unwrap_or_default))
     }
 
-    /// The same for what servers answer, and not the agent itself.
+    /// Like [`Self::ask`], for endpoints that support consistency modes.
     async fn query<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
         self.ask(&self.with_consistency(path)).await
     }
@@ -219,7 +219,7 @@ impl Consul {
     fn with_consistency(&self, path: &str) -> String {
         let mut path = path.to_owned();
         for (wanted, word) in [
-            // Consul refuses a question that has both.
+            // Consul rejects a request with both modes.
             (
                 self.options.allow_stale && !self.options.require_consistent,
                 "stale",
@@ -234,7 +234,7 @@ impl Consul {
         path
     }
 
-    /// Says why a question has no answer.
+    /// Logs a failed request once.
     fn account<T>(&self, path: &str, answer: Result<T, Failure>) -> Option<T> {
         let part = format!("Consul at {} ({path})", self.place);
         self.said.failed(&part, answer.as_ref().err());
@@ -250,7 +250,7 @@ impl Consul {
             are_all: true,
         };
         if self.options.health_summary {
-            // Shared, so that one reason is said once and not for each service.
+            // Keep only the first error, to log once instead of for each service.
             let why = Mutex::new(None);
             let asked = names.into_keys().map(|name| {
                 let why = &why;
@@ -279,16 +279,16 @@ impl Consul {
             let is_late = timeout(self.options.limit, all).await.is_err();
             services.are_all &= !is_late;
             drop(answers);
-            let late = || format!("not all were answered within {:?}", self.options.limit);
+            let late = || format!("not all requests finished within {:?}", self.options.limit);
             let why = why.into_inner().unwrap_or_default();
             let why = why.or_else(|| is_late.then(late));
-            let part = format!("services of Consul at {}", self.place);
+            let part = format!("Consul services at {}", self.place);
             self.said.failed(&part, why.as_ref());
         }
         Some(services)
     }
 
-    /// The keys with their numbers; none if nobody answers.
+    /// Fetches the keys with numeric values. Returns `None` if the request fails.
     async fn keys(&self) -> Option<Vec<(String, f64)>> {
         let prefix = &self.options.key_prefix;
         if prefix.is_empty() {
@@ -297,7 +297,7 @@ impl Consul {
         let prefix = utf8_percent_encode(prefix.trim_start_matches('/'), PATH);
         let path = self.with_consistency(&format!("/v1/kv/{prefix}?recurse"));
         let answer = match self.web.json::<Vec<Key>>(&path).await {
-            // There are no such keys.
+            // No key has this prefix.
             Err(Failure::Unanswered(why)) if why.ends_with("404 Not Found") => Ok(Vec::new()),
             answer => answer,
         };
@@ -311,17 +311,17 @@ impl Consul {
     }
 }
 
-/// What is known of services.
+/// The services in the catalog.
 struct Services {
     count: usize,
     instances: Vec<Instance>,
-    /// Whether all were asked for and answered.
+    /// Whether all requests succeeded.
     are_all: bool,
 }
 
 impl Services {
     fn write(&self, once: &mut Once, page: &mut Page) {
-        let help = "Services in the cluster.";
+        let help = "Number of services in the catalog.";
         page.gauge("consul_catalog_services", help, &[], count(self.count));
         for instance in &self.instances {
             let (service, node) = (&instance.service, &*instance.node.node);
@@ -340,7 +340,7 @@ impl Services {
                 once.gauge(
                     page,
                     "consul_service_tag",
-                    "Tags of services.",
+                    "Tag of a service instance.",
                     &labels,
                     1.0,
                 );
@@ -362,12 +362,12 @@ impl Check {
             let (name, help, more) = match is_of_node {
                 true => (
                     "consul_health_node_status",
-                    "How a node's check is.",
+                    "Whether a node's health check has the given status.",
                     &[][..],
                 ),
                 false => (
                     "consul_health_service_status",
-                    "How a service's check is.",
+                    "Whether a service's health check has the given status.",
                     &service[..],
                 ),
             };
@@ -388,7 +388,7 @@ impl Check {
                 ("check_name", &self.name),
                 ("node", &self.node),
             ];
-            let help = "What the checks of services are called.";
+            let help = "Name and ID of a service's health check.";
             once.gauge(page, "consul_service_checks", help, &labels, 1.0);
         }
     }
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cluster_is_shown_as_consul_exporter_shows_it() {
+    async fn metrics_match_consul_exporter() {
         let text = shown(&[
             ("/v1/status/peers", 200, r#"["10.0.0.1:8300"]"#),
             ("/v1/status/leader", 200, r#""10.0.0.1:8300""#),
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_answered_is_missing_by_itself() {
+    async fn failed_request_omits_only_its_metrics() {
         let text = shown(&[
             ("/v1/status/leader", 200, r#""""#),
             ("/v1/catalog/services?stale", 200, r#"{"web": []}"#),

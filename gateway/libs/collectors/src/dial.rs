@@ -1,4 +1,5 @@
-//! Connections to servers. Who uses this crate opens them, as it is the one who knows of TLS.
+//! Connections to monitored servers. The caller supplies the dialer, because it owns the TLS
+//! settings.
 
 use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
@@ -8,11 +9,11 @@ use tokio::{
     time::timeout,
 };
 
-/// How long a connection, and each question, may take at most. Two of them are less than a scrape usually has, so
-/// that a server which hangs is shown as down.
+/// Maximum timeout for connecting and for each request. Two of them fit in the default scrape
+/// timeout, so a hung server is reported as down.
 pub(crate) const LIMIT: Duration = Duration::from_secs(4);
 
-/// How long they may take where somebody wants `limit`, or nothing, which is 0.
+/// Caps a configured timeout at [`LIMIT`]. 0 selects the maximum.
 pub(crate) fn limited(limit: Duration) -> Duration {
     match limit {
         Duration::ZERO => LIMIT,
@@ -20,45 +21,45 @@ pub(crate) fn limited(limit: Duration) -> Duration {
     }
 }
 
-/// A part of a server's address, with what its percent signs stand for.
+/// Percent-decodes part of an address.
 pub(crate) fn decoded(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// Says which cryptography libraries are to use that ask rustls for the process's: Oracle's driver compiles a second one
-/// in, and between two rustls does not choose but panics.
+/// Installs the default rustls provider for drivers that rely on it. Oracle's driver compiles in a
+/// second provider, and rustls panics if it has to choose.
 #[cfg(any(feature = "mysql", feature = "oracledb"))]
 pub(crate) fn install_tls_provider() {
-    // An error means that there is one already.
+    // This fails only if a provider is already installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }
 
-/// Bytes that come and go.
+/// A bidirectional byte stream.
 pub trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 
-/// A connection, encrypted or not.
+/// A connection, with or without TLS.
 pub type Stream = Box<dyn ReadWrite>;
 
-/// A connection that is being made, or a sentence that says why there is none.
+/// A pending connection attempt.
 pub type Dialling = Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>;
 
-/// Makes connections to a host and port, `localhost:6379`, or to the path of a socket, `/run/redis.sock`.
+/// Connects to `host:port` or to the path of a Unix socket.
 #[derive(Clone)]
 pub struct Dialer(Arc<dyn Fn(&str) -> Dialling + Send + Sync>);
 
 impl Dialer {
-    /// One that makes them in this way.
+    /// Wraps a function that opens a connection.
     pub fn new(dial: impl Fn(&str) -> Dialling + Send + Sync + 'static) -> Self {
         Self(Arc::new(dial))
     }
 
-    /// A connection, if there is one in time.
+    /// Connects with a timeout.
     pub(crate) async fn dial(&self, place: &str, limit: Duration) -> Result<Stream, String> {
         let dialled = timeout(limit, (self.0)(place)).await;
         dialled.unwrap_or_else(|_| {
-            let why = format!("cannot connect to {place}: no connection within {limit:?}");
+            let why = format!("cannot connect to {place}: timed out after {limit:?}");
             Err(why)
         })
     }

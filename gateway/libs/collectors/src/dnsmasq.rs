@@ -1,5 +1,5 @@
-//! What dnsmasq tells of its cache, as `dnsmasq_exporter` shows it: texts of the class CHAOS below `bind`, and the
-//! leases that it has written down.
+//! Collects dnsmasq metrics, named as in `dnsmasq_exporter`. Cache statistics come from CHAOS TXT
+//! records under `bind`, and leases from the leases file.
 
 use std::{fs, io::ErrorKind, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -15,29 +15,29 @@ use tokio::{
 
 use crate::{page::Page, said::Said};
 
-/// How long all answers may take together: less than a scrape usually has.
+/// Timeout for all queries together, shorter than the default scrape timeout.
 const LIMIT: Duration = Duration::from_secs(8);
 
-/// How long one answer may take before it is asked for again: datagrams get lost.
+/// Time before a query is resent, because UDP packets can be lost.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The largest datagram.
+/// Maximum size of a UDP packet.
 const ANSWER_BYTES: usize = 1 << 16;
 
-/// What is asked for, and what it means.
+/// Record names and their HELP texts.
 const STATISTICS: [(&str, &str); 6] = [
-    ("cachesize", "Names that the cache can hold."),
-    ("insertions", "Names that came into the cache."),
+    ("cachesize", "Capacity of the DNS cache."),
+    ("insertions", "Number of cache insertions."),
     (
         "evictions",
-        "Names that had to make room for others before they expired.",
+        "Number of cache entries evicted before they expired.",
     ),
-    ("misses", "Questions that were passed on."),
-    ("hits", "Questions that were answered from the cache."),
-    ("auth", "Questions for zones that the server has itself."),
+    ("misses", "Number of queries forwarded upstream."),
+    ("hits", "Number of queries served from the cache."),
+    ("auth", "Number of queries for authoritative zones."),
 ];
 
-/// Looks at a server.
+/// The dnsmasq collector.
 #[derive(Debug)]
 pub struct Dnsmasq {
     place: String,
@@ -47,7 +47,7 @@ pub struct Dnsmasq {
 }
 
 impl Dnsmasq {
-    /// For the server at a host and port, with the file in which it keeps its leases.
+    /// Creates a collector for the server at `host:port` and its leases file.
     pub fn new(place: String, leases: PathBuf, shows_leases: bool) -> Self {
         Self {
             place,
@@ -57,19 +57,24 @@ impl Dnsmasq {
         }
     }
 
-    /// Writes what there is to be seen now. What cannot be is missing by itself.
+    /// Writes the metrics. Statistics and leases fail independently.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let mut page = Page::new(exposition);
         let asked = timeout(LIMIT, self.statistics(&mut page)).await;
-        let asked = asked.unwrap_or_else(|_| Err(format!("no answer within {LIMIT:?}")));
+        let asked = asked.unwrap_or_else(|_| Err(format!("no response within {LIMIT:?}")));
         let is_up = f64::from(u8::from(asked.is_ok()));
-        page.gauge("dnsmasq_up", "Whether the server answers.", &[], is_up);
+        page.gauge(
+            "dnsmasq_up",
+            "Whether the server responded to the statistics queries.",
+            &[],
+            is_up,
+        );
         let leases = self.leases(&mut page);
         for (part, result) in [("statistics", asked), ("leases", leases)] {
             let why = result.err();
             if self.said.is_news(part, why.as_deref()) {
                 let (place, why) = (&self.place, why.unwrap_or_default());
-                tracing::warn!("{part} of dnsmasq at {place} are missing: {why}");
+                tracing::warn!("failed to collect {part} from dnsmasq at {place}: {why}");
             }
         }
     }
@@ -82,7 +87,7 @@ impl Dnsmasq {
                 page.gauge(&format!("dnsmasq_{name}"), help, &[], value);
             }
         }
-        // Each is a server with two numbers: "8.8.8.8#53 10 0".
+        // Each string has a server and two counts: "8.8.8.8#53 10 0".
         for text in ask(&socket, "servers").await? {
             let [server, queries, failed] = text.split_whitespace().collect::<Vec<_>>()[..] else {
                 continue;
@@ -90,12 +95,12 @@ impl Dnsmasq {
             for (name, help, value) in [
                 (
                     "queries",
-                    "Questions that were passed on to a server.",
+                    "Number of queries forwarded to the upstream server.",
                     queries,
                 ),
                 (
                     "queries_failed",
-                    "Questions that a server did not answer.",
+                    "Number of failed queries to the upstream server.",
                     failed,
                 ),
             ] {
@@ -108,12 +113,12 @@ impl Dnsmasq {
         Ok(())
     }
 
-    /// A socket at which the server answers: its name may have several addresses.
+    /// Connects to the first of the server's addresses that responds.
     async fn reach(&self) -> Result<UdpSocket, String> {
-        let failed = |error: std::io::Error| format!("cannot ask it: {error}");
+        let failed = |error: std::io::Error| format!("query failed: {error}");
         let mut addresses: Vec<_> = lookup_host(&self.place).await.map_err(failed)?.collect();
         addresses.sort_by_key(SocketAddr::is_ipv6);
-        let mut last = "its name has no address".to_owned();
+        let mut last = "the host name has no address".to_owned();
         for address in addresses {
             let own: SocketAddr = match address.is_ipv4() {
                 true => ([0; 4], 0).into(),
@@ -132,7 +137,7 @@ impl Dnsmasq {
     fn leases(&self, page: &mut Page) -> Result<(), String> {
         let text = match fs::read_to_string(&self.leases) {
             Ok(text) => text,
-            // A server that gives no leases has no file.
+            // The file does not exist if DHCP is disabled.
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             Err(error) => return Err(format!("cannot read {}: {error}", self.leases.display())),
         };
@@ -153,18 +158,18 @@ impl Dnsmasq {
                     ("computer_name", name),
                     ("client_id", client),
                 ];
-                let help = "When a lease ends, in seconds since 1970.";
+                let help = "Unix time at which the lease expires.";
                 page.gauge("dnsmasq_lease_expiry", help, &labels, expiry);
             }
         }
-        page.gauge("dnsmasq_leases", "Leases that are given.", &[], count);
+        page.gauge("dnsmasq_leases", "Number of DHCP leases.", &[], count);
         Ok(())
     }
 }
 
-/// The texts that a server has for a name below `bind`.
+/// Queries the TXT record of a name under `bind`.
 async fn ask(socket: &UdpSocket, name: &str) -> Result<Vec<String>, String> {
-    let failed = |error: &dyn std::fmt::Display| format!("cannot ask for {name}: {error}");
+    let failed = |error: &dyn std::fmt::Display| format!("failed to query {name}: {error}");
     let full = Name::from_ascii(format!("{name}.bind.")).map_err(|error| failed(&error))?;
     let mut query = Query::query(full, RecordType::TXT);
     query.set_query_class(DNSClass::CH);
@@ -183,7 +188,7 @@ async fn ask(socket: &UdpSocket, name: &str) -> Result<Vec<String>, String> {
         };
         let length = received.map_err(|error| failed(&error))?;
         let answer = Message::from_vec(&buffer[..length]).map_err(|error| failed(&error))?;
-        // An answer that came late is one to another question.
+        // Ignore late responses to earlier queries.
         if answer.metadata.id != message.metadata.id {
             continue;
         }
@@ -207,7 +212,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers as dnsmasq 2.90 does.
+    /// Responds like dnsmasq 2.90.
     async fn serve(socket: UdpSocket) {
         let mut buffer = [0; 512];
         while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
@@ -229,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_is_shown_as_dnsmasq_exporter_shows_it() {
+    async fn metrics_match_dnsmasq_exporter() {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let place = socket.local_addr().unwrap().to_string();
         let server = tokio::spawn(serve(socket));

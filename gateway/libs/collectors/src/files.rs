@@ -1,4 +1,4 @@
-//! Where the machine's file systems are, and how their small files are read.
+//! Helpers for reading the small files of procfs and sysfs.
 
 use std::{
     fs,
@@ -6,10 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Most files of the kernel are shorter, and none says how long it is.
+/// Initial buffer size. Most kernel files are smaller, and none reports its length.
 const TEXT_BYTES: usize = 8192;
 
-/// The machine's own file systems, which in a container are mounted somewhere else.
+/// Mount points of the host's file systems, which differ inside a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Paths {
     /// `/proc`.
@@ -18,7 +18,7 @@ pub struct Paths {
     pub sys: PathBuf,
     /// `/`.
     pub root: PathBuf,
-    /// What udev knows of devices.
+    /// The udev database.
     pub udev: PathBuf,
 }
 
@@ -34,23 +34,23 @@ impl Default for Paths {
 }
 
 impl Paths {
-    /// A file under `/proc`, as text.
+    /// Reads a file under `/proc`.
     pub(crate) fn proc(&self, name: &str) -> io::Result<String> {
         text(&self.proc.join(name))
     }
 
-    /// Folders under `/sys`, by name.
+    /// Lists the subdirectories of a directory under `/sys`.
     pub(crate) fn sys(&self, name: &str) -> io::Result<Vec<Folder>> {
         folders(&self.sys.join(name))
     }
 }
 
-/// A folder of small files: an object of the kernel.
+/// A directory of attribute files that describes one kernel object.
 #[derive(Clone, Debug)]
 pub(crate) struct Folder {
-    /// Its last part.
+    /// The last component of the path.
     pub(crate) name: String,
-    /// Where it is.
+    /// The full path.
     pub(crate) path: PathBuf,
 }
 
@@ -63,33 +63,33 @@ impl Folder {
         }
     }
 
-    /// What a file in it says, without white space around it; none if it says nothing or cannot be read,
-    /// which for many files of `/sys` depends on the hardware.
+    /// Reads and trims a file. Returns `None` if it cannot be read, which for many sysfs files
+    /// depends on the hardware.
     pub(crate) fn text(&self, file: &str) -> Option<String> {
         let text = text(&self.path.join(file)).ok()?;
         Some(text.trim().to_owned())
     }
 
-    /// The number in a file, decimal or hexadecimal.
+    /// Reads a decimal or hexadecimal number from a file.
     pub(crate) fn number(&self, file: &str) -> Option<f64> {
         number(&self.text(file)?)
     }
 
-    /// The folders in a folder of it; none if there is no such folder.
+    /// Lists the subdirectories of `name`. Empty if it does not exist.
     pub(crate) fn folders(&self, name: &str) -> Vec<Self> {
         folders(&self.path.join(name)).unwrap_or_default()
     }
 
-    /// What follows a prefix in the folder's name.
+    /// Returns the directory name without `prefix`.
     pub(crate) fn behind(&self, prefix: &str) -> Option<&str> {
         self.name.strip_prefix(prefix)
     }
 }
 
-/// A file as text, whatever bytes are in it.
+/// Reads a file, replacing invalid UTF-8.
 pub(crate) fn text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::with_capacity(TEXT_BYTES);
-    // A file by itself would first ask for its length, and then be read in small pieces.
+    // `take` hides the file's size hint, which would cost a `stat` and cause small reads.
     let read = |file: fs::File| file.take(u64::MAX).read_to_end(&mut bytes);
     fs::File::open(path).and_then(read).map_err(|error| {
         let why = format!("{}: {error}", path.display());
@@ -101,7 +101,7 @@ pub(crate) fn text(path: &Path) -> io::Result<String> {
     })
 }
 
-/// The folders in a folder, also those that are links, sorted by name.
+/// Lists subdirectories, including symlinks to directories, sorted by name.
 pub(crate) fn folders(path: &Path) -> io::Result<Vec<Folder>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path)? {
@@ -116,7 +116,7 @@ pub(crate) fn folders(path: &Path) -> io::Result<Vec<Folder>> {
     Ok(found)
 }
 
-/// A number as the kernel writes it.
+/// Parses a decimal or `0x`-prefixed hexadecimal number.
 pub(crate) fn number(text: &str) -> Option<f64> {
     match text.strip_prefix("0x") {
         Some(digits) => u64::from_str_radix(digits, 16).ok().map(count),
@@ -124,12 +124,12 @@ pub(crate) fn number(text: &str) -> Option<f64> {
     }
 }
 
-/// A count as a sample's value, which is exact up to 2^53.
+/// Converts a count to a sample value, which is exact up to 2^53.
 pub(crate) fn count(value: u64) -> f64 {
     value as f64
 }
 
-/// Bytes of a page of memory, as the kernel tells each process when it starts.
+/// The memory page size in bytes, from the auxiliary vector.
 pub(crate) fn page_size() -> f64 {
     const PAGE_SIZE: usize = 6;
     let told = fs::read("/proc/self/auxv").unwrap_or_default();

@@ -1,5 +1,5 @@
-//! What a cluster of Kafka tells of itself: its topics, and how far groups are behind. Names and labels are those of
-//! the `kafka_exporter` that Alloy has, in which the lag is called `uncommitted_offsets`.
+//! Collects Kafka topic metrics and consumer group lag. Names and labels match Alloy's fork of
+//! `kafka_exporter`, which calls the lag `uncommitted_offsets`.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -19,22 +19,23 @@ use tokio::time::Instant;
 
 use crate::{page::Page, said::Said};
 
-/// Whether something is shown, by its name.
+/// A filter on names.
 pub type Matches = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// What is shown.
+/// Options of the Kafka collector.
 pub struct Options {
-    /// Which topics.
+    /// Selects topics.
     pub topics: Matches,
-    /// Which groups.
+    /// Selects consumer groups.
     pub groups: Matches,
-    /// Labels of all metrics.
+    /// Labels added to all metrics.
     pub labels: Vec<(String, String)>,
-    /// Whether groups are shown with all topics that they have read, and not only with what they read now.
+    /// Whether to expose all committed offsets of a group, not only those of its current
+    /// assignments.
     pub all_offsets: bool,
-    /// How long it is believed which topics there are.
+    /// How long topic metadata is cached.
     pub refresh_interval: Duration,
-    /// Ends of a partition that are remembered, by which a lag in records becomes one in time.
+    /// Number of end offsets kept per partition, to estimate the lag in time.
     pub ends_max: usize,
 }
 
@@ -44,7 +45,7 @@ impl fmt::Debug for Options {
     }
 }
 
-/// Looks at a cluster.
+/// The Kafka collector.
 #[derive(Debug)]
 pub struct Kafka {
     cluster: Cluster,
@@ -54,17 +55,17 @@ pub struct Kafka {
     said: Said,
 }
 
-/// When a partition ended where: milliseconds since 1970, and the offset. Both grow.
+/// A partition's end offsets over time, as Unix milliseconds and offset. Both increase.
 type History = VecDeque<(f64, i64)>;
 
-/// How far a group has read.
+/// The committed offsets of a consumer group.
 struct Reading {
     group: Group,
     offsets: BTreeMap<Partition, i64>,
 }
 
 impl Kafka {
-    /// For this cluster.
+    /// Creates the collector.
     pub fn new(cluster: Cluster, options: Options) -> Self {
         Self {
             cluster,
@@ -75,10 +76,10 @@ impl Kafka {
         }
     }
 
-    /// Writes what there is to be seen now.
+    /// Collects and writes all metrics.
     ///
     /// # Errors
-    /// If no broker answers.
+    /// Fails if no broker responds.
     pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
         let metadata = self.metadata().await.map_err(|error| error.to_string())?;
         let topics = metadata.topics.iter();
@@ -90,7 +91,7 @@ impl Kafka {
             })
         });
         let partitions: Vec<Partition> = partitions.collect();
-        // Groups go first: where they are can then not be behind the end.
+        // Fetch committed offsets first, so that they cannot exceed the end offsets.
         let readings = self.readings(&metadata, &partitions).await;
         let ends = self.ends(&metadata, &partitions).await;
         let labels = self.options.labels.iter();
@@ -127,7 +128,8 @@ impl Kafka {
         Ok(metadata)
     }
 
-    /// Notes why a broker tells nothing, and asks for who leads what next time.
+    /// Logs a broker's error once, and invalidates the metadata because leadership may have
+    /// changed.
     fn missing(&self, place: &str, why: Option<&Error>) {
         let why = why.map(ToString::to_string);
         if why.is_some() {
@@ -135,7 +137,7 @@ impl Kafka {
         }
         if self.said.is_news(place, why.as_deref()) {
             let why = why.unwrap_or_default();
-            tracing::warn!("metrics of the broker {place} are missing: {why}");
+            tracing::warn!("failed to collect metrics from broker {place}: {why}");
         }
     }
 
@@ -143,7 +145,7 @@ impl Kafka {
         let all: BTreeSet<&Partition> = partitions.iter().collect();
         let asked = metadata.brokers.values().map(async |place| {
             let asked = self.readings_of(place, &all).await;
-            self.missing(&format!("{place}, for groups"), asked.as_ref().err());
+            self.missing(&format!("{place} (consumer groups)"), asked.as_ref().err());
             asked.unwrap_or_default()
         });
         join_all(asked).await.into_iter().flatten().collect()
@@ -187,14 +189,14 @@ impl Kafka {
     }
 }
 
-/// Where partitions begin and end.
+/// The oldest and newest offsets of partitions.
 #[derive(Default)]
 struct Ends {
     latest: HashMap<Partition, i64>,
     earliest: HashMap<Partition, i64>,
 }
 
-/// Metrics that have labels in common.
+/// Writes metrics with the common labels.
 struct Sheet<'s> {
     page: Page<'s>,
     common: Vec<(&'s str, &'s str)>,
@@ -209,16 +211,19 @@ impl Sheet<'_> {
 
     fn topics(&mut self, metadata: &Metadata, is_wanted: &Matches, ends: &Ends) {
         let count = metadata.brokers.len() as f64;
-        self.gauge("brokers", "Brokers of the cluster.", &[], count);
+        self.gauge("brokers", "Number of brokers in the cluster.", &[], count);
         for (id, place) in &metadata.brokers {
             let labels = [("id", &*id.to_string()), ("address", place)];
-            self.gauge("broker_info", "Where a broker is.", &labels, 1.0);
+            self.gauge("broker_info", "ID and address of a broker.", &labels, 1.0);
         }
         for (topic, partitions) in &metadata.topics {
             if !is_wanted(topic) {
                 continue;
             }
-            let (count, help) = (partitions.len() as f64, "Partitions of a topic.");
+            let (count, help) = (
+                partitions.len() as f64,
+                "Number of partitions of the topic.",
+            );
             self.gauge("topic_partitions", help, &[("topic", topic)], count);
             for replicas in partitions {
                 let partition = Partition {
@@ -233,37 +238,37 @@ impl Sheet<'_> {
                 for (name, help, value) in [
                     (
                         "current_offset",
-                        "Offset behind the last record of a partition.",
+                        "End offset of the partition.",
                         offset(&ends.latest),
                     ),
                     (
                         "oldest_offset",
-                        "Offset of the first record that a partition still has.",
+                        "Oldest retained offset of the partition.",
                         offset(&ends.earliest),
                     ),
                     (
                         "leader",
-                        "Id of the broker that leads a partition.",
+                        "ID of the partition's leader.",
                         replicas.leader.map(f64::from),
                     ),
                     (
                         "replicas",
-                        "Brokers that have a partition.",
+                        "Number of replicas of the partition.",
                         Some(replicas.all.len() as f64),
                     ),
                     (
                         "in_sync_replica",
-                        "Brokers that have all of a partition.",
+                        "Number of in-sync replicas of the partition.",
                         Some(replicas.in_sync.len() as f64),
                     ),
                     (
                         "leader_is_preferred",
-                        "Whether a partition is led by the broker that should.",
+                        "Whether the partition's leader is its preferred replica.",
                         Some(f64::from(u8::from(is_preferred))),
                     ),
                     (
                         "under_replicated_partition",
-                        "Whether brokers lack some of a partition.",
+                        "Whether the partition has replicas that are not in sync.",
                         Some(f64::from(u8::from(is_short))),
                     ),
                 ] {
@@ -288,7 +293,7 @@ impl Sheet<'_> {
         let members = group.members as f64;
         self.gauge(
             "consumergroup_members",
-            "Members of a group.",
+            "Number of members of the consumer group.",
             &[name],
             members,
         );
@@ -296,7 +301,7 @@ impl Sheet<'_> {
             offsets.keys().map(|partition| &partition.topic).collect();
         for topic in topics {
             let (mut offset_sum, mut lag_sum) = (0, 0);
-            // A partition of which the group has read nothing is shown beside the others with -1.
+            // A partition without a committed offset is reported as -1.
             let mut partitions: Vec<&Partition> = ends.latest.keys().collect();
             partitions.retain(|partition| {
                 partition.topic == *topic
@@ -314,23 +319,23 @@ impl Sheet<'_> {
                 lag_sum += lag.unwrap_or_default();
                 self.gauge(
                     "consumergroup_current_offset",
-                    "Offset up to which a group has read a partition.",
+                    "Committed offset of the consumer group for the partition.",
                     &labels,
                     offset.unwrap_or(-1) as f64,
                 );
                 self.gauge(
                     "consumergroup_uncommitted_offsets",
-                    "Records of a partition that a group has not read yet.",
+                    "Consumer group lag for the partition, in records.",
                     &labels,
                     lag.unwrap_or(-1) as f64,
                 );
                 let known = history.get(partition).zip(offset);
                 if let Some((read_at, how)) = known.and_then(|(known, at)| time_of(known, at)) {
-                    let help = "Milliseconds by which a group is behind in a partition, at about.";
+                    let help = "Estimated consumer group lag for the partition, in milliseconds.";
                     let late = (now - read_at).max(0.0);
                     self.gauge("consumer_lag_millis", help, &labels, late);
                     let labels = [&labels[..], &self.common].concat();
-                    let help = "How the lag in milliseconds was found out.";
+                    let help = "Method used to estimate the lag in milliseconds.";
                     let name = format!("kafka_consumer_lag_{how}");
                     self.page.counter(&name, help, &labels, 1.0);
                 }
@@ -338,13 +343,13 @@ impl Sheet<'_> {
             let labels = [name, ("topic", &**topic)];
             self.gauge(
                 "consumergroup_current_offset_sum",
-                "Offsets up to which a group has read the partitions of a topic, added up.",
+                "Sum of the consumer group's committed offsets for the topic.",
                 &labels,
                 offset_sum as f64,
             );
             self.gauge(
                 "consumergroup_uncommitted_offsets_sum",
-                "Records of a topic that a group has not read yet.",
+                "Consumer group lag for the topic, in records.",
                 &labels,
                 lag_sum as f64,
             );
@@ -352,10 +357,10 @@ impl Sheet<'_> {
     }
 }
 
-/// Notes where a partition ends now.
+/// Records the current end offset of a partition.
 fn remember(history: &mut History, now: f64, end: i64, ends_max: usize) {
     match history.back_mut() {
-        // Of a partition that was made anew nothing is known.
+        // The partition was recreated, so its history is invalid.
         Some((_, last)) if *last > end => history.clear(),
         Some((at, last)) if *last == end => {
             *at = now;
@@ -369,7 +374,7 @@ fn remember(history: &mut History, now: f64, end: i64, ends_max: usize) {
     }
 }
 
-/// When a record was written, at about, and whether that lies between what is known or before it.
+/// Estimates when the record at `offset` was written, and returns the method used.
 fn time_of(history: &History, offset: i64) -> Option<(f64, &'static str)> {
     let (first, last) = (history.front()?, history.back()?);
     let on_line = |(at, from): (f64, i64), (until, to): (f64, i64)| {
@@ -399,7 +404,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lag_in_records_is_one_in_time() {
+    fn estimates_lag_in_time_from_offsets() {
         let mut history = History::new();
         for (now, end) in [(0.0, 100), (1000.0, 200), (2000.0, 200), (3000.0, 400)] {
             remember(&mut history, now, end, 3);
@@ -421,7 +426,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn groups_are_shown_with_what_they_lack() {
+    async fn exposes_consumer_group_lag() {
         let broker = Broker::start(&[("events", 2), ("secret", 1)]).await;
         broker.commit("events", 0, 0);
         let dialer = Dialer::new(|place| {

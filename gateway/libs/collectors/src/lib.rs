@@ -1,6 +1,6 @@
-//! What other systems tell of themselves, as Prometheus's metrics: the part of `prometheus.exporter.*` that
-//! knows nothing of components. Names, labels and units are those of the exporters that people know, so that
-//! their dashboards and alerts go on.
+//! Collects Prometheus metrics from other systems. This is the engine-independent part of the
+//! `prometheus.exporter.*` components. Names, labels and units match the well-known exporters, so
+//! existing dashboards and alerts keep working.
 
 pub mod apache;
 pub mod blackbox;
@@ -34,7 +34,7 @@ mod said;
 pub mod snmp;
 #[cfg_attr(
     not(all(feature = "mysql", feature = "postgres")),
-    allow(dead_code, reason = "each database uses another part of it")
+    allow(dead_code, reason = "each database uses a different subset")
 )]
 mod sql;
 pub mod squid;

@@ -1,4 +1,4 @@
-//! What a memcached server tells of itself, as `memcached_exporter` shows it.
+//! Collects memcached statistics, named as in `memcached_exporter`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,140 +15,140 @@ use crate::{
     said::Said,
 };
 
-/// Bytes of one answer: there are some 60 lines for each of at most 63 classes of slabs.
+/// Maximum response size. There are about 60 lines for each of up to 63 slab classes.
 const ANSWER_BYTES: u64 = 4 << 20;
 
 /// Statistics by name.
 type Stats = BTreeMap<String, String>;
 
-// Tables of statistics, each with its metric, whether that only grows, and what it means.
+// Each table row has a statistic, its metric name, the metric type and the HELP text.
 
-/// Of the server as a whole.
+/// Server-wide statistics.
 const SERVER: &str = "
 uptime uptime_seconds counter Seconds since the server started.
-time time_seconds gauge The server's clock, in seconds since 1970.
-rusage_user process_user_cpu_seconds_total counter Processor time of the server.
-rusage_system process_system_cpu_seconds_total counter Processor time of the kernel for the server.
-bytes current_bytes gauge Bytes that items take.
-limit_maxbytes limit_bytes gauge Bytes that items may take.
-curr_items current_items gauge Items that are there.
-total_items items_total counter Items that were stored so far.
-bytes_read read_bytes_total counter Bytes that came in.
-bytes_written written_bytes_total counter Bytes that went out.
-curr_connections current_connections gauge Connections that are open.
-total_connections connections_total counter Connections so far.
-rejected_connections connections_rejected_total counter Connections that were refused, as there were too many.
-conn_yields connections_yielded_total counter Connections that had to let others go first.
-listen_disabled_num connections_listener_disabled_total counter Times that nobody was let in, as there were too many connections.
-evictions items_evicted_total counter Items that had to make room for others.
-reclaimed items_reclaimed_total counter Items that took the room of expired ones.
-evicted_active items_evicted_active_total counter Items that had to go though they were used lately.
-evicted_unfetched items_evicted_unfetched_total counter Items that had to go before anybody asked for them.
-expired_unfetched items_expired_unfetched_total counter Items that expired before anybody asked for them.
+time time_seconds gauge Unix time on the server.
+rusage_user process_user_cpu_seconds_total counter User CPU time of the server, in seconds.
+rusage_system process_system_cpu_seconds_total counter System CPU time of the server, in seconds.
+bytes current_bytes gauge Memory used by items, in bytes.
+limit_maxbytes limit_bytes gauge Memory limit for items, in bytes.
+curr_items current_items gauge Number of items currently stored.
+total_items items_total counter Number of items stored since startup.
+bytes_read read_bytes_total counter Bytes received.
+bytes_written written_bytes_total counter Bytes sent.
+curr_connections current_connections gauge Number of open connections.
+total_connections connections_total counter Number of connections accepted.
+rejected_connections connections_rejected_total counter Connections rejected at the connection limit.
+conn_yields connections_yielded_total counter Times a connection yielded after reaching its request limit.
+listen_disabled_num connections_listener_disabled_total counter Times the listener was disabled at the connection limit.
+evictions items_evicted_total counter Items evicted to free memory.
+reclaimed items_reclaimed_total counter Items stored in the memory of expired items.
+evicted_active items_evicted_active_total counter Evicted items that were recently used.
+evicted_unfetched items_evicted_unfetched_total counter Evicted items that were never fetched.
+expired_unfetched items_expired_unfetched_total counter Expired items that were never fetched.
 store_too_large item_too_large_total counter Items that were too large.
 store_no_memory item_no_memory_total counter Items for which there was no memory.
-direct_reclaims direct_reclaims_total counter Times that a request had to make room by itself.
-get_expired get_expired_total counter Questions for items that had expired.
-get_flushed get_flushed_total counter Questions for items that were gone with all others.
-slabs_moved slabs_moved_total counter Pages that went to another class.
-slab_reassign_running slab_reassign_running gauge Whether pages go to other classes now.
-lru_crawler_starts lru_crawler_starts_total counter Times that expired items were looked for.
-crawler_items_checked lru_crawler_items_checked_total counter Items that were looked at for that.
-crawler_reclaimed lru_crawler_reclaimed_total counter Expired items that were found so.
-moves_to_cold lru_crawler_moves_to_cold_total counter Items that came to those that are hardly used.
-moves_to_warm lru_crawler_moves_to_warm_total counter Items that came back from those that are hardly used.
-moves_within_lru lru_crawler_moves_within_lru_total counter Items that were used again and stayed where they are.
-accepting_conns accepting_connections gauge Whether connections are let in.
+direct_reclaims direct_reclaims_total counter Times a worker thread had to reclaim memory itself.
+get_expired get_expired_total counter Gets of expired items.
+get_flushed get_flushed_total counter Gets of flushed items.
+slabs_moved slabs_moved_total counter Slab pages moved between classes.
+slab_reassign_running slab_reassign_running gauge Whether slab reassignment is in progress.
+lru_crawler_starts lru_crawler_starts_total counter Runs of the LRU crawler.
+crawler_items_checked lru_crawler_items_checked_total counter Items checked by the LRU crawler.
+crawler_reclaimed lru_crawler_reclaimed_total counter Items freed by the LRU crawler.
+moves_to_cold lru_crawler_moves_to_cold_total counter Items moved to the cold LRU.
+moves_to_warm lru_crawler_moves_to_warm_total counter Items moved to the warm LRU.
+moves_within_lru lru_crawler_moves_within_lru_total counter Items moved within their LRU.
+accepting_conns accepting_connections gauge Whether the server accepts connections.
 ";
 
-/// Of the storage on disks, if the server has it.
+/// Statistics of extstore, the optional disk storage.
 const EXTSTORE: &str = "
-extstore_compact_lost extstore_compact_lost_total counter Items that were lost while pages were put together, as they were in use.
-extstore_compact_rescues extstore_compact_rescued_total counter Items that were kept while pages were put together.
-extstore_compact_skipped extstore_compact_skipped_total counter Items that were dropped while pages were put together, as nobody used them.
-extstore_page_allocs extstore_pages_allocated_total counter Pages that were taken into use.
-extstore_page_evictions extstore_pages_evicted_total counter Pages that had to make room for others.
+extstore_compact_lost extstore_compact_lost_total counter Items that were lost during compaction because they were locked.
+extstore_compact_rescues extstore_compact_rescued_total counter Items that were kept during compaction.
+extstore_compact_skipped extstore_compact_skipped_total counter Items that were dropped during compaction because they were inactive.
+extstore_page_allocs extstore_pages_allocated_total counter Pages allocated.
+extstore_page_evictions extstore_pages_evicted_total counter Pages evicted.
 extstore_page_reclaims extstore_pages_reclaimed_total counter Empty pages that were freed.
 extstore_pages_free extstore_pages_free gauge Pages without items.
 extstore_pages_used extstore_pages_used gauge Pages with items.
-extstore_objects_evicted extstore_objects_evicted_total counter Items on disk that had to make room for others.
+extstore_objects_evicted extstore_objects_evicted_total counter Items evicted from disk.
 extstore_objects_read extstore_objects_read_total counter Items that were read from disk.
 extstore_objects_written extstore_objects_written_total counter Items that were written to disk.
 extstore_objects_used extstore_objects_used gauge Items that are on disk.
-extstore_bytes_evicted extstore_bytes_evicted_total counter Bytes on disk that had to make room for others.
+extstore_bytes_evicted extstore_bytes_evicted_total counter Bytes evicted from disk.
 extstore_bytes_written extstore_bytes_written_total counter Bytes that were written to disk.
 extstore_bytes_read extstore_bytes_read_total counter Bytes that were read from disk.
-extstore_bytes_used extstore_bytes_used counter Bytes that items take on disk.
-extstore_bytes_fragmented extstore_bytes_fragmented gauge Bytes of used pages in which there is no item.
-extstore_limit_maxbytes extstore_bytes_limit gauge Bytes that items may take on disk.
-extstore_io_queue extstore_io_queue_depth gauge Items that wait for the disk.
+extstore_bytes_used extstore_bytes_used counter Disk space used by items, in bytes.
+extstore_bytes_fragmented extstore_bytes_fragmented gauge Unused bytes in allocated pages.
+extstore_limit_maxbytes extstore_bytes_limit gauge Disk space limit, in bytes.
+extstore_io_queue extstore_io_queue_depth gauge Items in the disk I/O queue.
 ";
 
-/// Of the items in a class of slabs.
+/// Item statistics per slab class.
 const ITEMS: &str = "
 number slab_current_items gauge Items of a class.
 age slab_items_age_seconds gauge Age of the oldest item of a class.
-crawler_reclaimed slab_items_crawler_reclaimed_total counter Expired items that were looked for and found.
-evicted slab_items_evicted_total counter Items that had to make room for others.
-evicted_nonzero slab_items_evicted_nonzero_total counter Items that had to make room for others and were to expire.
-evicted_time slab_items_evicted_time_seconds counter For how long the last item that had to make room was not used.
-evicted_unfetched slab_items_evicted_unfetched_total counter Items that had to make room and were never asked for.
-expired_unfetched slab_items_expired_unfetched_total counter Items that expired and were never asked for.
-outofmemory slab_items_outofmemory_total counter Times that there was no room for an item.
-reclaimed slab_items_reclaimed_total counter Items that took the room of expired ones.
+crawler_reclaimed slab_items_crawler_reclaimed_total counter Items freed by the LRU crawler.
+evicted slab_items_evicted_total counter Items evicted to free memory.
+evicted_nonzero slab_items_evicted_nonzero_total counter Evicted items that had an expiry time.
+evicted_time slab_items_evicted_time_seconds counter Idle time of the last evicted item, in seconds.
+evicted_unfetched slab_items_evicted_unfetched_total counter Evicted items that were never fetched.
+expired_unfetched slab_items_expired_unfetched_total counter Expired items that were never fetched.
+outofmemory slab_items_outofmemory_total counter Times an item could not be stored for lack of memory.
+reclaimed slab_items_reclaimed_total counter Items stored in the memory of expired items.
 tailrepairs slab_items_tailrepairs_total counter Times that a class had to be repaired.
 mem_requested slab_mem_requested_bytes counter Bytes that the items of a class need.
-moves_to_cold slab_items_moves_to_cold counter Items that came to those that are hardly used.
-moves_to_warm slab_items_moves_to_warm counter Items that came back from those that are hardly used.
-moves_within_lru slab_items_moves_within_lru counter Items that were used again and stayed where they are.
-number_hot slab_hot_items gauge Items that are new.
-number_warm slab_warm_items gauge Items that are used.
-number_cold slab_cold_items gauge Items that are hardly used.
-number_temp slab_temporary_items gauge Items that expire soon.
-age_hot slab_hot_age_seconds gauge Age of the oldest item that is new.
-age_warm slab_warm_age_seconds gauge Age of the oldest item that is used.
+moves_to_cold slab_items_moves_to_cold counter Items moved to the cold LRU.
+moves_to_warm slab_items_moves_to_warm counter Items moved to the warm LRU.
+moves_within_lru slab_items_moves_within_lru counter Items moved within their LRU.
+number_hot slab_hot_items gauge Items in the hot LRU.
+number_warm slab_warm_items gauge Items in the warm LRU.
+number_cold slab_cold_items gauge Items in the cold LRU.
+number_temp slab_temporary_items gauge Items in the temporary LRU.
+age_hot slab_hot_age_seconds gauge Age of the oldest item in the hot LRU.
+age_warm slab_warm_age_seconds gauge Age of the oldest item in the warm LRU.
 ";
 
-/// Of a class of slabs.
+/// Statistics per slab class.
 const SLABS: &str = "
-chunk_size slab_chunk_size_bytes gauge Bytes of each place for an item.
-chunks_per_page slab_chunks_per_page gauge Places of each page.
+chunk_size slab_chunk_size_bytes gauge Size of each chunk, in bytes.
+chunks_per_page slab_chunks_per_page gauge Chunks per page.
 total_pages slab_current_pages gauge Pages of a class.
-total_chunks slab_current_chunks gauge Places of a class.
-used_chunks slab_chunks_used gauge Places that have an item.
-free_chunks slab_chunks_free gauge Places that have none.
-free_chunks_end slab_chunks_free_end gauge Places at the end of the last page that have none.
+total_chunks slab_current_chunks gauge Chunks allocated to the class.
+used_chunks slab_chunks_used gauge Chunks in use.
+free_chunks slab_chunks_free gauge Free chunks.
+free_chunks_end slab_chunks_free_end gauge Free chunks at the end of the last page.
 mem_requested slab_mem_requested_bytes gauge Bytes that the items of a class need.
 ";
 
-/// Settings of a server that looks for expired items by itself.
+/// Settings of the LRU crawler.
 const CRAWLER: &str = "
-lru_crawler lru_crawler_enabled gauge Whether expired items are looked for.
-lru_crawler_sleep lru_crawler_sleep gauge Microseconds between two items that are looked at.
-lru_crawler_tocrawl lru_crawler_to_crawl gauge Items of a class that are looked at each time.
-lru_maintainer_thread lru_crawler_maintainer_thread gauge Whether items are moved by how much they are used.
-hot_lru_pct lru_crawler_hot_percent gauge Share of a class that new items may take.
-warm_lru_pct lru_crawler_warm_percent gauge Share of a class that used items may take.
-hot_max_factor lru_crawler_hot_max_factor gauge Age of new items by that of hardly used ones.
-warm_max_factor lru_crawler_warm_max_factor gauge Age of used items by that of hardly used ones.
+lru_crawler lru_crawler_enabled gauge Whether the LRU crawler is enabled.
+lru_crawler_sleep lru_crawler_sleep gauge Pause of the LRU crawler between items, in microseconds.
+lru_crawler_tocrawl lru_crawler_to_crawl gauge Maximum items per class in a crawler run.
+lru_maintainer_thread lru_crawler_maintainer_thread gauge Whether the LRU maintainer thread is enabled.
+hot_lru_pct lru_crawler_hot_percent gauge Percentage of a class reserved for the hot LRU.
+warm_lru_pct lru_crawler_warm_percent gauge Percentage of a class reserved for the warm LRU.
+hot_max_factor lru_crawler_hot_max_factor gauge Age limit of the hot LRU relative to the cold LRU.
+warm_max_factor lru_crawler_warm_max_factor gauge Age limit of the warm LRU relative to the cold LRU.
 ";
 
-/// Commands that find an item or not.
+/// Commands that have hit and miss counts.
 const COMMANDS: [&str; 6] = ["get", "delete", "incr", "decr", "cas", "touch"];
 
-/// Looks at a server.
+/// The memcached collector.
 #[derive(Debug)]
 pub struct Memcached {
     dialer: Dialer,
     place: String,
     limit: Duration,
-    /// The connection of the last look. Who looks meanwhile waits for it.
+    /// The connection, reused across collections. Concurrent collections wait for it.
     kept: Mutex<Option<Connection>>,
     said: Said,
 }
 
 impl Memcached {
-    /// For the server at a host and port, or at the path of a socket. Each question may take so long.
+    /// Creates a collector for `host:port` or a Unix socket path. `limit` is the request timeout.
     pub fn new(dialer: Dialer, place: String, limit: Duration) -> Self {
         Self {
             dialer,
@@ -159,17 +159,17 @@ impl Memcached {
         }
     }
 
-    /// Writes what there is to be seen now; if the server does not answer, that.
+    /// Collects and writes all metrics. If that fails, only `memcached_up` is written.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let mut page = Page::new(exposition);
         let asked = self.ask().await;
         let why = asked.as_ref().err();
         if self.said.is_news("server", why.map(String::as_str)) {
             let (place, why) = (&self.place, why.map_or("", String::as_str));
-            tracing::warn!("metrics of memcached at {place} are missing: {why}");
+            tracing::warn!("failed to collect metrics from memcached at {place}: {why}");
         }
         let is_up = f64::from(u8::from(asked.is_ok()));
-        page.gauge("memcached_up", "Whether the server answers.", &[], is_up);
+        page.gauge("memcached_up", "Whether the server responded.", &[], is_up);
         if let Ok(report) = asked {
             report.write(&mut page);
         }
@@ -178,7 +178,8 @@ impl Memcached {
     async fn ask(&self) -> Result<Report, String> {
         let mut kept = self.kept.lock().await;
         if let Some(mut connection) = kept.take() {
-            // The server may have closed it since; one that hangs is not asked twice.
+            // The server may have closed the connection, so reconnect on an error, but not after a
+            // timeout.
             let begun = Instant::now();
             match connection.report(self.limit).await {
                 Ok(report) => {
@@ -216,12 +217,12 @@ impl Connection {
             })
         };
         let asked = timeout(limit, asked).await;
-        asked.unwrap_or_else(|_| Err(format!("it did not answer within {limit:?}")))
+        asked.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
     }
 
-    /// The answer to a question: lines such as `STAT uptime 7`, and `END`.
+    /// Sends a `stats` command and reads lines such as `STAT uptime 7` until `END`.
     async fn stats(&mut self, question: &str) -> Result<Stats, String> {
-        let failed = |error: std::io::Error| format!("the connection broke: {error}");
+        let failed = |error: std::io::Error| format!("connection failed: {error}");
         let request = format!("{question}\r\n");
         self.0.write_all(request.as_bytes()).await.map_err(failed)?;
         self.0.flush().await.map_err(failed)?;
@@ -238,16 +239,21 @@ impl Connection {
                     stats.insert(name.to_owned(), value.to_owned());
                 }
                 _ if answer.limit() == 0 => {
-                    return Err(format!("its answer has more than {ANSWER_BYTES} bytes"));
+                    return Err(format!("response is larger than {ANSWER_BYTES} bytes"));
                 }
-                _ if line.is_empty() => return Err("it closed the connection".to_owned()),
-                _ => return Err(format!("it answered {:?} to {question}", line.trim_end())),
+                _ if line.is_empty() => return Err("the server closed the connection".to_owned()),
+                _ => {
+                    return Err(format!(
+                        "unexpected response {:?} to {question}",
+                        line.trim_end()
+                    ));
+                }
             }
         }
     }
 }
 
-/// What a server said.
+/// The responses to all `stats` commands.
 #[derive(Debug, Default)]
 struct Report {
     server: Stats,
@@ -262,7 +268,7 @@ impl Report {
         let version = server.get("version").map_or("", String::as_str);
         page.info(
             "memcached_version",
-            "The server's version.",
+            "Version of the server.",
             &[("version", version)],
         );
         rows(server, SERVER, &[], page);
@@ -281,7 +287,7 @@ impl Report {
             page.counter("memcached_commands_total", COMMANDS_HELP, &labels, flushes);
         }
 
-        let help = "Connections that may be open.";
+        let help = "Maximum number of connections.";
         if let Some(max) = number(&self.settings, "maxconns") {
             page.gauge("memcached_max_connections", help, &[], max);
         }
@@ -304,7 +310,7 @@ impl Report {
             ] {
                 if let Some(hits) = number(&stats, name) {
                     let labels = [("slab", &*slab), ("lru", lru)];
-                    let help = "Items that were found, by how much they are used.";
+                    let help = "Number of hits by LRU segment.";
                     page.counter("memcached_slab_lru_hits_total", help, &labels, hits);
                 }
             }
@@ -312,7 +318,7 @@ impl Report {
         if let Some(bytes) = number(&self.slabs, "total_malloced") {
             page.gauge(
                 "memcached_malloced_bytes",
-                "Bytes of all slabs.",
+                "Memory allocated to slabs, in bytes.",
                 &[],
                 bytes,
             );
@@ -331,8 +337,8 @@ impl Report {
     }
 }
 
-/// What the metrics of commands are.
-const COMMANDS_HELP: &str = "Commands, by whether they found an item.";
+/// HELP text of the command metrics.
+const COMMANDS_HELP: &str = "Number of commands by type and outcome.";
 
 fn commands(stats: &Stats, outcomes: &[&str], metric: &str, labels: Labels, page: &mut Page) {
     let mut write = |command: &str, status: &str, count: f64| {
@@ -351,7 +357,7 @@ fn commands(stats: &Stats, outcomes: &[&str], metric: &str, labels: Labels, page
     if let Some(count) = number(stats, "cas_badval") {
         write("cas", "badval", count);
     }
-    // The server counts each cas that got so far as a set, too.
+    // The server also counts these CAS commands as sets.
     let with_cas = ["cas_hits", "cas_badval"].into_iter();
     let missed = outcomes.contains(&"miss").then_some("cas_misses");
     let cas = with_cas
@@ -363,7 +369,7 @@ fn commands(stats: &Stats, outcomes: &[&str], metric: &str, labels: Labels, page
     }
 }
 
-/// Writes those statistics of a table that are there.
+/// Writes the statistics of a table that the server reported.
 fn rows(stats: &Stats, table: &str, labels: Labels, page: &mut Page) {
     for row in table.lines() {
         let mut words = row.splitn(4, ' ');
@@ -390,7 +396,7 @@ fn number(stats: &Stats, name: &str) -> Option<f64> {
     }
 }
 
-/// The statistics of each class: `items:1:number`, or without a prefix `1:chunk_size`.
+/// Groups statistics such as `items:1:number` or `1:chunk_size` by slab class.
 fn by_slab(stats: &Stats, prefix: &str) -> BTreeMap<String, Stats> {
     let mut slabs: BTreeMap<String, Stats> = BTreeMap::new();
     for (name, value) in stats {
@@ -414,7 +420,7 @@ mod tests {
     use super::*;
     use crate::dial::{Dialling, LIMIT};
 
-    /// What memcached 1.6.18 says, shortened.
+    /// Shortened responses of memcached 1.6.18.
     fn answer(question: &str) -> &'static str {
         match question {
             "stats" => {
@@ -455,12 +461,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_is_shown_as_memcached_exporter_shows_it() {
+    async fn metrics_match_memcached_exporter() {
         static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
         let dialer = Dialer::new(|_| -> Dialling {
             let (server, client) = duplex(1 << 12);
             CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-            // Two looks, and then it closes the connection.
+            // The server closes the connection after two collections.
             tokio::spawn(serve(server, 8));
             Box::pin(async { Ok(Box::new(client) as Stream) })
         });
@@ -494,8 +500,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_is_not_there_is_down() {
-        let dialer = Dialer::new(|_| Box::pin(async { Err("nobody is there".to_owned()) }));
+    async fn unreachable_server_is_down() {
+        let dialer = Dialer::new(|_| Box::pin(async { Err("connection refused".to_owned()) }));
         let memcached = Memcached::new(dialer, "cache:11211".to_owned(), LIMIT);
         assert!(shown(&memcached).await.ends_with("\nmemcached_up 0\n"));
     }

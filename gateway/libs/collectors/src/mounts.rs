@@ -1,8 +1,8 @@
-//! The machine's file systems, and how large they are.
+//! Lists the host's mounts and queries their sizes.
 //!
-//! A server that is gone can hold a call on its mount for hours. So the calls are made in a thread of their
-//! own; when one takes too long its mount has no answer, another thread goes on with the rest, and the
-//! mount is left alone until the call has come back.
+//! A call on the mount of an unreachable server can block for hours, so calls run on a separate
+//! thread. When one times out, a new thread continues with the other mounts, and the stuck mount is
+//! skipped until its call returns.
 
 use std::{
     collections::BTreeMap,
@@ -23,20 +23,21 @@ use tokio::time::Instant;
 
 use crate::files::Paths;
 
-/// What the node exporter says of a mount that does not answer.
+/// node_exporter's `device_error` for a stuck mount.
 const TIMED_OUT: &str = "mountpoint timeout";
 
-/// How large a file system is, or why nobody knows.
+/// The statistics of a file system, or the error text.
 pub(crate) type Size = Result<StatVfs, String>;
 
-/// Mount points on which a call is held, and since when.
+/// Mount points with a pending call, and when it started.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mounts {
     asked: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl Mounts {
-    /// Asks how large these are, which may take `timeout` for each. Those that have not answered before come first.
+    /// Queries each mount, with `timeout` per mount. Mounts that are already stuck come first in
+    /// the result.
     pub(crate) fn sizes(
         &self,
         mounts: impl Iterator<Item = Mount>,
@@ -54,7 +55,7 @@ impl Mounts {
                 let is_late = answer.is_err();
                 found.push((mount, answer.unwrap_or_else(|_| late())));
                 if is_late {
-                    // Its thread is held; another one goes on behind it.
+                    // The thread is stuck, so continue on a new one.
                     break;
                 }
             }
@@ -62,7 +63,7 @@ impl Mounts {
         found
     }
 
-    /// Asks for these, one after the other, in a thread of its own.
+    /// Queries the mounts in order on a new thread.
     fn ask(&self, mounts: &[Mount]) -> mpsc::Receiver<Size> {
         let (sender, receiver) = mpsc::channel();
         let calls = self.clone();
@@ -74,7 +75,7 @@ impl Mounts {
                 calls.asked(|asked| asked.insert(point.clone(), Instant::now()));
                 let answer = statvfs(folder);
                 calls.asked(|asked| asked.remove(&point));
-                // Nobody waits any longer if this was the one that took too long.
+                // The receiver is gone if this call timed out.
                 if sender.send(answer.map_err(go_error_text)).is_err() {
                     return;
                 }
@@ -108,9 +109,9 @@ fn go_error_text(errno: Errno) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Mount {
     pub(crate) device: String,
-    /// As the machine itself sees it.
+    /// The mount point as the host sees it.
     pub(crate) point: String,
-    /// Where that is from here. Names of folders can have any bytes.
+    /// The mount point as this process sees it, which need not be valid UTF-8.
     pub(crate) folder: PathBuf,
     pub(crate) kind: String,
     pub(crate) major: String,
@@ -118,16 +119,16 @@ pub(crate) struct Mount {
     pub(crate) is_read_only: bool,
 }
 
-/// What is mounted where.
+/// Lists the host's mounts.
 pub(crate) fn mounts(paths: &Paths) -> io::Result<Vec<Mount>> {
-    // Of the first process: this one may be in a container, or may not see all.
+    // Prefer PID 1, because this process may have its own mount namespace.
     let read = |process: &str| fs::read(paths.proc.join(process).join("mountinfo"));
     let text = read("1").or_else(|_| read("self"))?;
     let lines = text.split(|byte| *byte == b'\n');
     Ok(lines.filter_map(|line| mount(line, paths)).collect())
 }
 
-/// A mount by its line: `36 35 98:0 /root /mount ro,noatime master:1 - ext3 /dev/root rw`.
+/// Parses a line such as `36 35 98:0 /root /mount ro,noatime master:1 - ext3 /dev/root rw`.
 fn mount(line: &[u8], paths: &Paths) -> Option<Mount> {
     let text = String::from_utf8_lossy(line);
     let (place, source) = text.split_once(" - ")?;
@@ -145,7 +146,7 @@ fn mount(line: &[u8], paths: &Paths) -> Option<Mount> {
     };
     let whole = unescape(line.split(|byte| *byte == b' ').nth(4)?);
     let root = paths.root.to_string_lossy();
-    // Of another root: a container's own mounts are left as they are.
+    // Strip the rootfs prefix. A container's own mounts do not have it.
     let point = match whole.strip_prefix(root.trim_end_matches('/').as_bytes()) {
         Some(b"") => &b"/"[..],
         Some(rest) if rest.starts_with(b"/") => rest,
@@ -164,7 +165,7 @@ fn mount(line: &[u8], paths: &Paths) -> Option<Mount> {
     })
 }
 
-/// White space, backslashes and some others stand there as octal numbers.
+/// Decodes the octal escapes used for whitespace, backslashes and some other characters.
 fn unescape(text: &[u8]) -> Vec<u8> {
     let (mut plain, mut rest) = (Vec::with_capacity(text.len()), text);
     while let Some((first, behind)) = rest.split_first() {
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mount_is_seen_as_the_machine_sees_it() {
+    fn mount_point_is_relative_to_rootfs() {
         let line =
             r"36 35 98:1 / /host/root/my\040disk rw,noatime shared:1 - ext4 /dev/sdb1 ro,errors=x";
         let paths = Paths {
@@ -202,7 +203,7 @@ mod tests {
         assert_eq!((&*mount.device, &*mount.kind), ("/dev/sdb1", "ext4"));
         assert_eq!((&*mount.major, &*mount.minor), ("98", "1"));
         assert!(mount.is_read_only);
-        // A name need not be text.
+        // A path need not be valid UTF-8.
         let line = b"36 35 98:1 / /a\xff\\134b rw - ext4 /dev/sdb1 rw";
         let mount = super::mount(line, &Paths::default()).unwrap();
         assert_eq!(mount.folder.as_os_str().as_bytes(), b"/a\xff\\b");

@@ -1,4 +1,4 @@
-//! Finds the one address of a host that a probe asks.
+//! Resolves a target's host to the address to probe.
 
 use std::{
     net::{IpAddr, SocketAddr, SocketAddrV6},
@@ -15,24 +15,24 @@ use super::{
 
 const LOOKUP_TIME: Gauge = Gauge::new(
     "probe_dns_lookup_time_seconds",
-    "Returns the time taken for probe dns lookup in seconds",
+    "Time spent resolving the target, in seconds.",
 );
 const IP_PROTOCOL: Gauge = Gauge::new(
     "probe_ip_protocol",
-    "Specifies whether probe ip protocol is IP4 or IP6",
+    "IP version of the probed address: 4 or 6.",
 );
 const IP_HASH: Gauge = Gauge::new(
     "probe_ip_addr_hash",
-    "Specifies the hash of IP address. It's useful to detect if the IP address changes.",
+    "Hash of the probed IP address, which changes when the address does.",
 );
 
-/// Where the system has addresses that no name server is asked for.
+/// Checked before DNS.
 const HOSTS: &str = "/etc/hosts";
 
-/// Finds the address, with port 0, and how long that took.
+/// Returns the address to probe, with port 0, and the duration of the lookup.
 ///
 /// # Errors
-/// If the host has none of the wanted protocol.
+/// Fails if the host has no address of an allowed IP version.
 pub(super) async fn find(
     host: &str,
     protocol: &Protocol,
@@ -48,7 +48,7 @@ pub(super) async fn find(
     report.set(&LOOKUP_TIME, took.as_secs_f64());
     let address = choose(&found?, protocol).ok_or_else(|| {
         let wanted = if protocol.prefers_ip4 { "IPv4" } else { "IPv6" };
-        format!("{host} has no address of {wanted}, and ip_protocol_fallback is off")
+        format!("{host} has no {wanted} address, and ip_protocol_fallback is false")
     })?;
     report.set(&IP_PROTOCOL, if address.is_ipv4() { 4.0 } else { 6.0 });
     report.set(&IP_HASH, hash(address.ip()));
@@ -56,8 +56,8 @@ pub(super) async fn find(
     Ok((address, took))
 }
 
-/// All addresses of a host. The system's own lookup would keep a thread of the process busy for as long as no
-/// name server answers, whoever still waits for it.
+/// Resolves all addresses of a host. `getaddrinfo` is avoided because it cannot be cancelled, and
+/// blocks a thread while name servers are down.
 pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, String> {
     if let Some(address) = literal(host) {
         return Ok(vec![address]);
@@ -67,7 +67,7 @@ pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, String> {
     if !known.is_empty() {
         return Ok(known);
     }
-    let failed = |why: String| format!("cannot find an address of {host:?}: {why}");
+    let failed = |why: String| format!("failed to resolve {host:?}: {why}");
     let mut builder = TokioResolver::builder(TokioRuntimeProvider::default())
         .map_err(|error| failed(error.to_string()))?;
     builder.options_mut().cache_size = 0;
@@ -78,7 +78,7 @@ pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, String> {
     Ok(found.iter().map(|ip| SocketAddr::new(ip, 0)).collect())
 }
 
-/// The addresses that the system's file has for a host. Where there are some, nobody else is asked.
+/// Looks up a host in the contents of a hosts file.
 fn in_hosts(text: &str, host: &str) -> Vec<SocketAddr> {
     let host = host.trim_end_matches('.');
     let address = |line: &str| {
@@ -91,7 +91,7 @@ fn in_hosts(text: &str, host: &str) -> Vec<SocketAddr> {
     text.lines().filter_map(address).collect()
 }
 
-/// An address that stands for itself, perhaps with its device: `fe80::1%eth0`.
+/// Parses an IP literal with an optional zone, such as `fe80::1%eth0`.
 fn literal(host: &str) -> Option<SocketAddr> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Some(SocketAddr::new(ip.to_canonical(), 0));
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_preferred_protocol_is_chosen_and_the_other_only_where_it_may_be() {
+    fn chooses_preferred_protocol_with_optional_fallback() {
         let addresses = ["127.0.0.1:0", "[::1]:0", "127.0.0.2:0"].map(|text| text.parse().unwrap());
         let table = [
             ("", true, &addresses[..], Some(addresses[1])),
@@ -145,15 +145,15 @@ mod tests {
         }
     }
 
-    /// The values are those of the original.
+    /// Expected values are those of blackbox_exporter.
     #[test]
-    fn an_address_has_the_hash_that_the_original_gives_it() {
+    fn address_hash_matches_blackbox_exporter() {
         assert_eq!(hash("127.0.0.1".parse().unwrap()), 3_668_918_509.0);
         assert_eq!(hash("::1".parse().unwrap()), 1_751_717_746.0);
     }
 
     #[test]
-    fn the_system_s_file_can_have_addresses() {
+    fn resolves_from_hosts_file() {
         let text = "# all\n127.0.0.1 localhost vm # this\n\n::1\tLocalhost\n10.0.0.1 other\n";
         let found = |host| {
             let found = in_hosts(text, host).into_iter();
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_can_name_its_device() {
+    fn parses_ipv6_zone() {
         let address = literal("fe80::1%1").unwrap();
         assert_eq!(address.to_string(), "[fe80::1%1]:0");
         assert_eq!(literal("::ffff:127.0.0.1"), literal("127.0.0.1"));

@@ -1,4 +1,4 @@
-//! What a server's certificates say, as metrics.
+//! Metrics about a server's certificates.
 
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};
@@ -13,25 +13,23 @@ use super::report::{Gauge, Report};
 
 const EARLIEST_EXPIRY: Gauge = Gauge::new(
     "probe_ssl_earliest_cert_expiry",
-    "Returns last SSL chain expiry in unixtime",
+    "Unix time at which the first of the server's certificates expires.",
 );
 const LAST_EXPIRY: Gauge = Gauge::new(
     "probe_ssl_last_chain_expiry_timestamp_seconds",
-    "Returns last SSL chain expiry in timestamp",
+    "Unix time at which the longest-lived verified certificate chain expires.",
 );
 const INFORMATION: Gauge = Gauge::new(
     "probe_ssl_last_chain_info",
-    "Contains SSL leaf certificate information",
+    "Fingerprint, issuer and names of the server certificate.",
 );
-pub(super) const VERSION: Gauge = Gauge::new(
-    "probe_tls_version_info",
-    "Returns the TLS version used or NaN when unknown",
-);
+pub(super) const VERSION: Gauge =
+    Gauge::new("probe_tls_version_info", "The negotiated TLS version.");
 
-/// What the original shows where no chain was checked: the beginning of the year 1.
+/// Go's zero time, which blackbox_exporter reports if no chain was verified.
 const NO_TIME: f64 = -62_135_596_800.0;
 
-/// From when to when a certificate is good, in seconds since 1970.
+/// Returns the validity period of a certificate, as Unix times.
 pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let validity = parsed.validity();
@@ -41,7 +39,7 @@ pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
     ))
 }
 
-/// The certificates that a server has shown, its own first.
+/// Reports the certificates that a server presented, leaf first.
 pub(super) fn report_shown(report: &mut Report, shown: &[CertificateDer<'_>]) {
     let earliest = shown.iter().filter_map(validity).map(|(_, until)| until);
     if let Some(earliest) = earliest.min() {
@@ -60,13 +58,13 @@ pub(super) fn report_shown(report: &mut Report, shown: &[CertificateDer<'_>]) {
     report.set_with(&INFORMATION, &labels, 1.0);
 }
 
-/// When the last of the chains expires.
+/// Reports the latest expiry among the verified chains.
 pub(super) fn report_last_expiry(report: &mut Report, chains: &[i64]) {
     let last = chains.iter().max().map_or(NO_TIME, |last| *last as f64);
     report.set(&LAST_EXPIRY, last);
 }
 
-/// The attributes that have names, in the order in which Go puts them.
+/// Attributes with a short name, in Go's order.
 const NAMED: [(&str, &str); 9] = [
     ("2.5.4.6", "C"),
     ("2.5.4.8", "ST"),
@@ -79,7 +77,8 @@ const NAMED: [(&str, &str); 9] = [
     ("2.5.4.5", "SERIALNUMBER"),
 ];
 
-/// A name as Go writes it (RFC 2253): the most specific first, and what has no name by its number.
+/// Formats a distinguished name as Go does (RFC 2253): most specific attribute first, and unnamed
+/// attributes by OID.
 fn text(name: &X509Name<'_>) -> String {
     let attributes: Vec<(String, &AttributeTypeAndValue<'_>)> = name
         .iter_attributes()
@@ -97,7 +96,7 @@ fn text(name: &X509Name<'_>) -> String {
         let mut values: Vec<String> = values
             .map(|value| format!("{short}={}", escaped(value)))
             .collect();
-        // Of these there is one, and the last counts.
+        // Go keeps only the last value of these attributes.
         if matches!(short, "CN" | "SERIALNUMBER") {
             values = values.pop().into_iter().collect();
         }
@@ -109,7 +108,7 @@ fn text(name: &X509Name<'_>) -> String {
     parts.join(",")
 }
 
-/// A text with the tag that Go gives it and its length, in hexadecimal digits.
+/// Encodes a string as hexadecimal DER, with the tag that Go would choose.
 fn encoded(text: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(byte);
     let tag = if text.iter().all(is_plain) {
@@ -129,7 +128,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Whether a certificate has a name such as `*.lan` that stands for this one.
+/// Whether the certificate has a wildcard name, such as `*.lan`, that matches `name`.
 pub(super) fn covers(certificate: &CertificateDer<'_>, name: &str) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
         return false;
@@ -142,7 +141,7 @@ pub(super) fn covers(certificate: &CertificateDer<'_>, name: &str) -> bool {
     names(&parsed).into_iter().any(is_meant)
 }
 
-/// The names of hosts that a certificate is for.
+/// The DNS subject alternative names of a certificate.
 fn names<'a>(certificate: &'a X509Certificate<'_>) -> Vec<&'a str> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.map_or(&[][..], |names| &names.value.general_names);

@@ -1,4 +1,4 @@
-//! What is said over a connection line by line: who answers a mail server's greeting, and what it is to say then.
+//! Runs the `query_response` steps of a TCP or Unix socket probe.
 
 use std::io;
 
@@ -13,18 +13,21 @@ use super::{
 
 pub(super) const FAILED_BY_REGEX: Gauge = Gauge::new(
     "probe_failed_due_to_regex",
-    "Indicates if probe failed due to regex",
+    "Whether a regular expression check failed the probe.",
 );
 const FAILED_BY_BYTES: Gauge = Gauge::new(
     "probe_failed_due_to_bytes",
-    "Indicates if probe failed due to bytes",
+    "Whether an expect_bytes check failed the probe.",
 );
-const INFORMATION: Gauge = Gauge::new("probe_expect_info", "Explicit content matched");
+const INFORMATION: Gauge = Gauge::new(
+    "probe_expect_info",
+    "Labels extracted from the matched response.",
+);
 
-/// Bytes of a line, as in the original: who never ends one is no server of lines.
+/// Maximum line length, as in blackbox_exporter.
 const LINE_BYTES: u64 = 64 << 10;
 
-/// One step: first something is expected, then sent, then the connection is encrypted.
+/// One step. Its parts run in the order expect, send, STARTTLS.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Step {
@@ -36,7 +39,7 @@ pub(super) struct Step {
     starttls: bool,
 }
 
-/// A part of what was expected that becomes a label.
+/// A label built from the captures of `expect`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Label {
@@ -45,8 +48,7 @@ struct Label {
 }
 
 impl Step {
-    /// # Errors
-    /// What contradicts itself.
+    /// Rejects conflicting settings.
     pub(super) fn check(&self) -> Result<(), String> {
         match self.expect.is_some() && !self.expect_bytes.is_empty() {
             true => Err("expect and expect_bytes are mutually exclusive".to_owned()),
@@ -60,10 +62,10 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 
 type Stream = BufReader<Box<dyn ReadWrite>>;
 
-/// Goes through the steps, on a connection that is encrypted first if `is_secure`.
+/// Runs the steps, after a TLS handshake if `is_secure` is set.
 ///
 /// # Errors
-/// At the first that the server does not go along with.
+/// Fails at the first step that does not succeed.
 pub(super) async fn hold(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     is_secure: bool,
@@ -129,7 +131,8 @@ async fn expect<S: AsyncRead + Unpin>(
             report.set(&FAILED_BY_REGEX, 1.0);
             let last = String::from_utf8_lossy(&last);
             return Err(format!(
-                "no line matched {expected:?} before the connection ended; the last was {last:?}"
+                "no line matched {expected:?} before the connection closed; the last line was \
+                 {last:?}"
             ));
         };
         if expected.is_match(&line) {
@@ -139,7 +142,7 @@ async fn expect<S: AsyncRead + Unpin>(
     }
 }
 
-/// The next line without its end; none if there is no more.
+/// Reads a line without its terminator. Returns `None` at the end of the stream.
 async fn read_line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let mut limited = stream.take(LINE_BYTES);
@@ -150,7 +153,7 @@ async fn read_line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> io::Resul
             return Ok(None);
         }
         if line.len() as u64 == LINE_BYTES {
-            let why = format!("it has more than {LINE_BYTES} bytes");
+            let why = format!("line is longer than {LINE_BYTES} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
     }
@@ -169,7 +172,7 @@ async fn expect_bytes<S: AsyncRead + Unpin>(
     read.map_err(|error| format!("cannot read the expected bytes: {error}"))?;
     if found != expected {
         report.set(&FAILED_BY_BYTES, 1.0);
-        return Err("other bytes came than those that were expected".to_owned());
+        return Err("the response does not match expect_bytes".to_owned());
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Probes of gRPC servers by the service that says how they are (`grpc.health.v1`).
+//! The gRPC prober, which calls the health service (`grpc.health.v1`).
 
 use std::collections::BTreeMap;
 
@@ -23,25 +23,25 @@ use crate::rpc;
 
 const DURATION: Gauge = Gauge::new(
     "probe_grpc_duration_seconds",
-    "Duration of gRPC request by phase",
+    "Time spent in each phase of the gRPC probe, in seconds.",
 );
-const SSL: Gauge = Gauge::new(
-    "probe_grpc_ssl",
-    "Indicates if SSL was used for the connection",
+const SSL: Gauge = Gauge::new("probe_grpc_ssl", "Whether the connection used TLS.");
+const STATUS: Gauge = Gauge::new(
+    "probe_grpc_status_code",
+    "gRPC status code of the health check.",
 );
-const STATUS: Gauge = Gauge::new("probe_grpc_status_code", "Response gRPC status code");
 const HEALTH: Gauge = Gauge::new(
     "probe_grpc_healthcheck_response",
-    "Response HealthCheck response",
+    "Serving status that the health check returned.",
 );
 
-/// How a server can be, by number.
+/// Serving statuses, by number.
 const HEALTHS: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 const SERVING: i32 = 1;
 
 const METHOD: &str = "/grpc.health.v1.Health/Check";
 
-/// How a gRPC server is probed.
+/// The `grpc` section of a module.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct GrpcSettings {
@@ -68,7 +68,7 @@ impl Default for GrpcSettings {
     }
 }
 
-/// Which of a server's services is asked about.
+/// The health check request.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Question {
     #[prost(string, tag = "1")]
@@ -106,7 +106,7 @@ impl GrpcSettings {
         for health in HEALTHS {
             report.set_with(&HEALTH, &[("serving_status", health)], 0.0);
         }
-        // What it is as long as nobody has answered.
+        // This value remains if the probe times out.
         report.set(&STATUS, f64::from(Code::DeadlineExceeded as i32));
         let begun = Instant::now();
         let asked = async {
@@ -126,7 +126,7 @@ impl GrpcSettings {
         report.set(&STATUS, f64::from(code as i32));
         let health = answer.map_err(|status| {
             let name = format!("{code:?}");
-            format!("the server answers {name}: {}", status.message())
+            format!("health check failed with {name}: {}", status.message())
         })?;
         let name = usize::try_from(health).ok();
         let name = name.and_then(|health| HEALTHS.get(health)).copied();
@@ -134,7 +134,7 @@ impl GrpcSettings {
         report.set_with(&HEALTH, &[("serving_status", name)], 1.0);
         match health {
             SERVING => Ok(()),
-            _ => Err(format!("the server says that it is {name}")),
+            _ => Err(format!("serving status is {name}")),
         }
     }
 
@@ -143,7 +143,7 @@ impl GrpcSettings {
         handshake.report(report);
     }
 
-    /// How the service is.
+    /// Calls the health check and returns the serving status.
     async fn ask(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -155,7 +155,7 @@ impl GrpcSettings {
             service: self.service.clone(),
         });
         for (name, values) in &self.metadata {
-            let wrong = || Status::invalid_argument(format!("metadata {name:?} cannot be sent"));
+            let wrong = || Status::invalid_argument(format!("invalid gRPC metadata {name:?}"));
             let key: AsciiMetadataKey = name.to_lowercase().parse().map_err(|_| wrong())?;
             for value in values {
                 let value: AsciiMetadataValue = value.parse().map_err(|_| wrong())?;

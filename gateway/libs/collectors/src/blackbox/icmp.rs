@@ -1,7 +1,7 @@
-//! Probes by ICMP's echo, as `ping` does.
+//! The ICMP echo (ping) prober.
 //!
-//! A socket that needs no privilege is tried first, which `net.ipv4.ping_group_range` has to allow, then a raw one,
-//! which needs `CAP_NET_RAW`.
+//! It first tries an unprivileged socket, which `net.ipv4.ping_group_range` must allow, and then a
+//! raw socket, which needs `CAP_NET_RAW`.
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
@@ -29,23 +29,23 @@ use super::{
 
 const DURATION: Gauge = Gauge::new(
     "probe_icmp_duration_seconds",
-    "Duration of icmp request by phase",
+    "Time spent in each phase of the ICMP probe, in seconds.",
 );
 const HOP_LIMIT: Gauge = Gauge::new(
     "probe_icmp_reply_hop_limit",
-    "Replied packet hop limit (TTL for ipv4)",
+    "Hop limit or TTL of the echo reply.",
 );
 
-/// What a request carries, as the original's does.
+/// The same payload as blackbox_exporter's.
 const PAYLOAD: &[u8] = b"Prometheus Blackbox Exporter";
 
-/// Bytes of a request's head: its kind, a checksum, who asks and the number of the question.
+/// Size of an echo header: type, code, checksum, identifier and sequence number.
 const HEAD: usize = 8;
 
-/// Bytes that a packet of IP can have.
+/// Maximum size of an IP packet.
 const PACKET_BYTES: usize = 65_535;
 
-/// How a host is probed.
+/// The `icmp` section of a module.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct IcmpSettings {
@@ -76,7 +76,7 @@ impl Check for IcmpSettings {
             ..0 => Err("\"ttl\" cannot be negative".to_owned()),
             256.. => Err("\"ttl\" cannot exceed 255".to_owned()),
             _ if self.payload_size > PACKET_BYTES - HEAD => Err(format!(
-                "\"payload_size\" cannot exceed {}, which is what a packet holds",
+                "\"payload_size\" cannot exceed {}",
                 PACKET_BYTES - HEAD
             )),
             _ => Ok(()),
@@ -94,14 +94,14 @@ impl IcmpSettings {
         report.add(&DURATION, "resolve", took.as_secs_f64());
         let begun = Instant::now();
         let socket = Socket::open(address, self)
-            .map_err(|error| format!("cannot open a socket for ICMP: {error}"))?;
+            .map_err(|error| format!("failed to open an ICMP socket: {error}"))?;
         let request = self.request(&socket);
         report.add(&DURATION, "setup", begun.elapsed().as_secs_f64());
         report.begin(Step::Answer);
         let (took, hops) = socket
             .exchange(&request)
             .await
-            .map_err(|error| format!("cannot ask {}: {error}", address.ip()))?;
+            .map_err(|error| format!("failed to ping {}: {error}", address.ip()))?;
         report.add(&DURATION, "rtt", took.as_secs_f64());
         if let Some(hops) = hops {
             report.set(&HOP_LIMIT, f64::from(hops));
@@ -115,7 +115,7 @@ impl IcmpSettings {
             size => size,
         };
         let kind = socket.kinds().0;
-        // Of one's own for each question: routers that translate addresses tell hosts apart by it.
+        // Random for each probe, because NAT routers tell hosts apart by the identifier.
         let (asker, number): (u16, u16) = rand::random();
         let mut packet = vec![kind, 0, 0, 0];
         packet.extend(asker.to_be_bytes());
@@ -135,12 +135,12 @@ impl IcmpSettings {
     }
 }
 
-/// A socket for questions to one host.
+/// An ICMP socket for one host.
 struct Socket {
-    /// Nothing of UDP is used, but that tokio waits for it.
+    /// Not a UDP socket: the type only provides readiness through tokio.
     socket: UdpSocket,
     address: SocketAddr,
-    /// Whether it gets everything that comes by ICMP, and says who asks by itself.
+    /// Whether it is a raw socket, which receives all ICMP packets and keeps our identifier.
     is_raw: bool,
 }
 
@@ -157,7 +157,7 @@ impl Socket {
             Err(_) => {
                 let raw = socket(family, SockType::Raw, flags, protocol).map_err(|error| {
                     let why = format!(
-                        "{error}: let the process have CAP_NET_RAW, or its group be in \
+                        "{error}: grant the process CAP_NET_RAW, or add its group to \
                          net.ipv4.ping_group_range"
                     );
                     io::Error::new(io::ErrorKind::PermissionDenied, why)
@@ -196,7 +196,7 @@ impl Socket {
         })
     }
 
-    /// How a question and its answer are marked.
+    /// The ICMP types of echo request and echo reply.
     fn kinds(&self) -> (u8, u8) {
         match self.address {
             SocketAddr::V4(_) => (8, 0),
@@ -204,7 +204,8 @@ impl Socket {
         }
     }
 
-    /// Asks, and waits for the answer: how long it took, and the hops that it still had.
+    /// Sends a request and waits for the reply. Returns the round-trip time and the reply's hop
+    /// limit.
     async fn exchange(&self, request: &[u8]) -> io::Result<(Duration, Option<u8>)> {
         let begun = Instant::now();
         let address = SockaddrStorage::from(self.address);
@@ -228,7 +229,7 @@ impl Socket {
     }
 
     fn answers(&self, request: &[u8], packet: &[u8]) -> bool {
-        // A raw socket of IPv4 gives the head of the packet, too, which says how long it is.
+        // A raw IPv4 socket also returns the IP header.
         let head = match packet.first() {
             Some(first) if self.is_raw && self.address.is_ipv4() => usize::from(first & 0xf) * 4,
             _ => 0,
@@ -236,7 +237,7 @@ impl Socket {
         let Some(packet) = packet.get(head..).filter(|packet| packet.len() >= HEAD) else {
             return false;
         };
-        // Without privilege it is the kernel that says who asks, and sorts the answers.
+        // On an unprivileged socket, the kernel sets the identifier and filters replies.
         let from = if self.is_raw { 4 } else { 6 };
         packet[0] == self.kinds().1 && packet[from..] == request[from..]
     }
@@ -263,7 +264,7 @@ fn receive(descriptor: RawFd, packet: &mut [u8]) -> io::Result<Received> {
     Ok((message.bytes, from, hops))
 }
 
-/// The checksum of the internet (RFC 1071).
+/// The Internet checksum (RFC 1071).
 fn checksum(packet: &[u8]) -> u16 {
     let words = packet.chunks(2).map(|pair| {
         let low = pair.get(1).copied().unwrap_or_default();
@@ -281,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_packet_with_its_checksum_adds_up() {
+    fn checksum_of_complete_packet_is_zero() {
         for packet in [&[8, 0, 0, 0, 1, 2, 3][..], &[255; 9], &[8, 0, 0, 0]] {
             let mut packet = packet.to_vec();
             packet[2..4].fill(0);

@@ -1,5 +1,4 @@
-//! Looks at others from outside, as Prometheus's blackbox exporter does: whether they answer, how fast, and with
-//! what.
+//! Probes endpoints for availability and latency, like `blackbox_exporter`.
 
 mod address;
 mod certificate;
@@ -26,40 +25,37 @@ use self::{
     report::{Gauge, Report},
 };
 
-const SUCCESS: Gauge = Gauge::new(
-    "probe_success",
-    "Displays whether or not the probe was a success",
-);
+const SUCCESS: Gauge = Gauge::new("probe_success", "Whether the probe succeeded.");
 const DURATION: Gauge = Gauge::new(
     "probe_duration_seconds",
-    "Returns how long the probe took to complete in seconds",
+    "Total duration of the probe, in seconds.",
 );
 
-/// The module that counts where none is named.
+/// The module used if none is specified.
 pub const DEFAULT_MODULE: &str = "http_2xx";
 
-/// How long a scraper waits who does not say it.
+/// Scrape timeout to assume if the scraper does not send one.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// What is to be probed, and how.
+/// The parameters of one probe.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Request<'a> {
     /// The module's name; [`DEFAULT_MODULE`] if it is empty.
     pub module: &'a str,
-    /// Who is asked: a URL, a host, a host and a port, by the prober.
+    /// A URL, a host or `host:port`, depending on the prober.
     pub target: &'a str,
-    /// What the target is called in requests, where that is not its address.
+    /// Overrides the `Host` header and the TLS server name.
     pub hostname: &'a str,
-    /// How long the scraper waits, as far as it says.
+    /// The scrape timeout, if known.
     pub patience: Option<Duration>,
 }
 
 impl Modules {
-    /// Probes, and writes what was found. `offset` is what is left of the scraper's patience for the way back.
-    /// Gives why the probe has failed, if it has.
+    /// Runs a probe and writes its metrics. `offset` is subtracted from the scrape timeout. Returns
+    /// the reason if the probe failed.
     ///
     /// # Errors
-    /// If there is nothing to probe, or no way to do it.
+    /// Fails if the target is missing, or the module or prober is unknown.
     pub async fn probe(
         &self,
         request: Request<'_>,
@@ -79,13 +75,13 @@ impl Modules {
         let time = time(request.patience, module.timeout, offset);
         let (begun, mut report) = (Instant::now(), Report::default());
         report.set(&SUCCESS, 0.0);
-        // Boxed, as a probe that waits is large.
+        // Boxed because the future is large.
         let probing: Pin<Box<dyn Future<Output = _> + Send + '_>> =
             Box::pin(module.probe(request.target, &mut report));
         let probed = timeout(time, probing).await;
         let probed = match probed {
             Ok(probed) => probed?,
-            Err(_) => Err(format!("it did not end within {time:?}, {}", report.step())),
+            Err(_) => Err(format!("timed out after {time:?} {}", report.step())),
         };
         report.set(&DURATION, begun.elapsed().as_secs_f64());
         report.set(&SUCCESS, f64::from(u8::from(probed.is_ok())));
@@ -95,7 +91,7 @@ impl Modules {
 }
 
 impl Module {
-    /// The module for a target that has a name of its own.
+    /// Applies the `hostname` parameter to a copy of the module.
     fn called(&self, hostname: &str) -> Result<Self, String> {
         let mut module = self.clone();
         if hostname.is_empty() {
@@ -136,14 +132,14 @@ impl Module {
     }
 }
 
-/// How long a probe may take: what the scraper's patience leaves, or less if the module says so.
+/// The probe timeout: the scrape timeout minus the offset, capped by the module's timeout.
 fn time(patience: Option<Duration>, own: Duration, offset: Duration) -> Duration {
     let patience = patience.filter(|patience| !patience.is_zero());
     let patience = patience.unwrap_or(PATIENCE);
     match patience.checked_sub(offset) {
         Some(left) if own.is_zero() => left,
         Some(left) => left.min(own),
-        // Too little is left for the way back. The module's own time counts, or what there is.
+        // The offset exceeds the scrape timeout, so ignore it.
         None if own.is_zero() => patience,
         None => own,
     }
@@ -154,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_probe_ends_before_the_scraper_goes() {
+    fn probe_timeout_fits_in_scrape_timeout() {
         let table = [
             (Some(10.0), 0.0, 0.5, 9.5),
             (Some(10.0), 5.0, 0.5, 5.0),

@@ -1,4 +1,4 @@
-//! The file of modules, in the form that the original reads.
+//! Parses the `blackbox_exporter` configuration format.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -14,7 +14,7 @@ use super::{
     tcp::{TcpSettings, UnixSettings},
 };
 
-/// Ways to probe, by name.
+/// Modules by name.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Modules {
@@ -22,12 +22,12 @@ pub struct Modules {
     modules: BTreeMap<String, Module>,
 }
 
-/// A way to probe.
+/// A prober and its settings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Module {
     pub(super) prober: String,
-    /// How long a probe may take; the scraper's patience counts where it is zero.
+    /// Probe timeout. If zero, the scrape timeout applies.
     #[serde(deserialize_with = "duration")]
     pub(super) timeout: Duration,
     #[serde(deserialize_with = "checked")]
@@ -45,10 +45,10 @@ pub(super) struct Module {
 }
 
 impl Modules {
-    /// Reads a file of modules.
+    /// Parses a configuration.
     ///
     /// # Errors
-    /// What is wrong with it, and in which line.
+    /// Fails on invalid YAML or invalid settings.
     pub fn read(text: &str) -> Result<Self, Wrong> {
         if text.trim().is_empty() {
             return Ok(Self::default());
@@ -57,7 +57,7 @@ impl Modules {
         serde_saphyr::from_str_with_options(text, options).map_err(|error| explain(&error))
     }
 
-    /// The modules' names.
+    /// The names of all modules.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.modules.keys().map(|name| &**name)
     }
@@ -67,12 +67,12 @@ impl Modules {
     }
 }
 
-/// Why a text is no file of modules.
+/// An error in a `blackbox_exporter` configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wrong {
-    /// Where, as far as that is known.
+    /// The line number, if known.
     pub line: Option<u64>,
-    /// What is wrong, and where. It may show what stands there.
+    /// The error message. It can quote the configuration, which may be secret.
     pub why: String,
 }
 

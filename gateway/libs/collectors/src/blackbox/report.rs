@@ -1,10 +1,10 @@
-//! What a probe has found, as far as it got: a probe that takes too long is dropped, and what it wrote stays.
+//! Accumulates the metrics of a probe. They are kept if the probe is cancelled by its timeout.
 
 use std::{collections::BTreeMap, fmt};
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
-/// A metric of probes. All of them are gauges.
+/// The name and HELP text of a probe metric. All of them are gauges.
 #[derive(Debug)]
 pub(super) struct Gauge {
     pub(super) name: &'static str,
@@ -17,14 +17,14 @@ impl Gauge {
     }
 }
 
-/// The metrics of a probe, and where it is.
+/// The metrics of a probe, and its current step.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     families: BTreeMap<&'static str, Family>,
     step: Step,
 }
 
-/// What a probe is busy with: said where it takes too long.
+/// The current step of a probe, for the timeout message.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Step {
     Lookup,
@@ -43,10 +43,10 @@ struct Family {
 impl fmt::Display for Step {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::Lookup => "while the address was looked for",
-            Self::Connect => "while the connection was opened",
+            Self::Lookup => "while resolving the host",
+            Self::Connect => "while connecting",
             Self::Tls => "during the TLS handshake",
-            Self::Answer => "while an answer was awaited",
+            Self::Answer => "while waiting for the response",
         })
     }
 }
@@ -68,7 +68,7 @@ impl Report {
         *self.sample(gauge, labels) = value;
     }
 
-    /// Adds to the seconds of a phase; with none it is shown, at least.
+    /// Adds to the duration of a phase. Adding zero creates the series.
     pub(super) fn add(&mut self, gauge: &Gauge, phase: &str, seconds: f64) {
         *self.sample(gauge, &[("phase", phase)]) += seconds;
     }

@@ -1,4 +1,4 @@
-//! Values in the file of modules that YAML has no word for.
+//! Deserializers and value types for module settings.
 
 use std::{fmt, time::Duration};
 
@@ -6,16 +6,16 @@ use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Deserializer, de::Error};
 use syntax::{ByteSize, Secret, parse_duration};
 
-/// Bytes of a compiled pattern. One with nested repetitions can ask for any amount.
+/// Size limit for a compiled regular expression, which nested repetitions can make arbitrarily
+/// large.
 const COMPILED_BYTES: usize = 16 << 20;
 
-/// A pattern in Go's syntax, which is looked for anywhere in a text.
+/// An unanchored regular expression in Go's syntax.
 #[derive(Clone)]
 pub(super) struct Pattern(Regex);
 
 impl Pattern {
-    /// # Errors
-    /// Why it is no pattern.
+    /// Compiles a regular expression.
     pub(super) fn new(source: &str) -> Result<Self, String> {
         let translated = syntax::pattern::translate(source);
         let translated = translated.map_err(|error| error.to_string());
@@ -75,14 +75,13 @@ pub(super) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D:
         .map_err(|why| D::Error::custom(format!("size {why}")))
 }
 
-/// What can contradict itself.
+/// Settings that need validation after parsing.
 pub(super) trait Check {
-    /// # Errors
-    /// What does, in the words of the original.
+    /// Rejects conflicting settings, with the messages of blackbox_exporter.
     fn check(&self) -> Result<(), String>;
 }
 
-/// What a prober is told; nothing where its key is left empty.
+/// Deserializes and validates a prober's section. An empty section gives the defaults.
 pub(super) fn checked<'de, D: Deserializer<'de>, T: Deserialize<'de> + Check + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
@@ -93,22 +92,22 @@ pub(super) fn checked<'de, D: Deserializer<'de>, T: Deserialize<'de> + Check + D
     Ok(settings)
 }
 
-/// What may be left empty, as people do who comment out all that stands below a key.
+/// Deserializes `null` as the default, which happens when everything under a key is commented out.
 pub(super) fn filled<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
-/// A text that is never shown.
+/// Deserializes a string as a secret.
 pub(super) fn secret<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Secret, D::Error> {
     String::deserialize(deserializer).map(Secret::new)
 }
 
-/// A secret, or what a file holds, read now so that a changed one counts at once.
+/// Returns the secret, or the current contents of `file` if that is set.
 ///
 /// # Errors
-/// If the file cannot be read.
+/// Fails if the file cannot be read.
 pub(super) fn secret_or_file(secret: &Secret, file: &str) -> Result<Secret, String> {
     if file.is_empty() {
         return Ok(secret.clone());
@@ -118,17 +117,17 @@ pub(super) fn secret_or_file(secret: &Secret, file: &str) -> Result<Secret, Stri
     Ok(Secret::new(text.trim()))
 }
 
-/// Which of a host's addresses is asked.
+/// The IP version preference of a module.
 #[derive(Clone, Debug)]
 pub(super) struct Protocol {
-    /// Whether addresses of IPv4 go before those of IPv6.
+    /// Whether IPv4 is preferred over IPv6.
     pub(super) prefers_ip4: bool,
-    /// Whether the others are taken where there is none of these.
+    /// Whether to use the other version if the host has no address of the preferred one.
     pub(super) falls_back: bool,
 }
 
 impl Protocol {
-    /// Everything but `ip4` is `ip6`, as the original has it.
+    /// Any value other than empty or `ip6` selects IPv4.
     pub(super) fn new(preferred: &str, falls_back: bool) -> Self {
         let prefers_ip4 = !matches!(preferred, "" | "ip6");
         Self {

@@ -1,4 +1,4 @@
-//! Probes of connections: that there is one, whether it is encrypted, and what is said over it.
+//! The TCP and Unix socket probers.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,7 +13,7 @@ use super::{
     tls::TlsSettings,
 };
 
-/// How a port is probed.
+/// The `tcp` section of a module.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TcpSettings {
@@ -27,7 +27,7 @@ pub(super) struct TcpSettings {
     pub(super) tls_config: TlsSettings,
 }
 
-/// How a socket of this machine is probed.
+/// The `unix` section of a module.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct UnixSettings {
@@ -61,8 +61,9 @@ impl Check for TcpSettings {
 impl TcpSettings {
     pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
         report.set(&FAILED_BY_REGEX, 0.0);
-        let (host, port) = split(target)
-            .ok_or_else(|| format!("{target:?} is no host and port, such as example.com:22"))?;
+        let (host, port) = split(target).ok_or_else(|| {
+            format!("invalid target {target:?}: expected host:port, such as example.com:22")
+        })?;
         let protocol = Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
         let (mut address, _) = address::find(host, &protocol, report).await?;
         address.set_port(port);
@@ -89,7 +90,7 @@ impl UnixSettings {
     }
 }
 
-/// Connects, from a certain address of this machine if one is given.
+/// Connects to `address`, from the source IP address if one is set.
 pub(super) async fn connect(address: SocketAddr, source: &str) -> Result<TcpStream, String> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
@@ -110,17 +111,17 @@ pub(super) fn source_address(text: &str) -> Result<Option<IpAddr>, String> {
         text => text
             .parse()
             .map(Some)
-            .map_err(|_| format!("source_ip_address {text:?} is no address")),
+            .map_err(|_| format!("source_ip_address {text:?} is not a valid IP address")),
     }
 }
 
-/// A host and a port, of which the host may stand in brackets.
+/// Splits `host:port`, where the host can be in brackets.
 pub(super) fn split(target: &str) -> Option<(&str, u16)> {
     let (host, port) = target.rsplit_once(':')?;
     let bare = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'));
-    // Without brackets an address of IPv6 has no port.
+    // An IPv6 address needs brackets to have a port.
     let host = bare.or_else(|| (!host.contains(':')).then_some(host))?;
     Some((host, port.parse().ok()?))
 }
@@ -130,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_a_host_and_a_port() {
+    fn splits_host_and_port() {
         let table = [
             ("example.com:22", Some(("example.com", 22))),
             ("[::1]:53", Some(("::1", 53))),

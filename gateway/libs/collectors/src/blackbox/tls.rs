@@ -1,7 +1,7 @@
-//! TLS with a server that is probed: whom to trust, and what its certificates say.
+//! TLS for probes: verifies the server and records its certificates.
 //!
-//! A certificate that is refused is shown all the same, unlike in the original: an alert on one that is about
-//! to expire must not end when it has expired.
+//! Unlike in blackbox_exporter, a rejected certificate is still reported, so that an expiry alert
+//! keeps firing after the certificate has expired.
 
 use std::{
     fmt::Debug,
@@ -38,17 +38,17 @@ use super::{
 };
 use crate::x509;
 
-/// The authorities that the system trusts, read once, as the original does.
+/// The system's CAs, loaded once as in blackbox_exporter.
 static OF_SYSTEM: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
     Arc::new(Authorities::of(
         rustls_native_certs::load_native_certs().certs,
     ))
 });
 
-/// The oldest version that is spoken.
+/// The oldest supported TLS version.
 const OLDEST: &str = "TLS12";
 
-/// How a server with TLS is asked.
+/// The `tls_config` section of a module.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TlsSettings {
@@ -66,8 +66,7 @@ pub(super) struct TlsSettings {
 }
 
 impl TlsSettings {
-    /// # Errors
-    /// What contradicts itself.
+    /// Rejects conflicting settings.
     pub(super) fn check(&self) -> Result<(), String> {
         let pairs = [
             ("ca", !self.ca.is_empty(), !self.ca_file.is_empty()),
@@ -83,8 +82,8 @@ impl TlsSettings {
         }
         let has = |index: usize| pairs[index].1 || pairs[index].2;
         match (has(1), has(2)) {
-            (true, false) => return Err("a client's certificate needs key or key_file".to_owned()),
-            (false, true) => return Err("a client's key needs cert or cert_file".to_owned()),
+            (true, false) => return Err("a client certificate needs key or key_file".to_owned()),
+            (false, true) => return Err("a client key needs cert or cert_file".to_owned()),
             _ => {}
         }
         for version in [&self.min_version, &self.max_version] {
@@ -111,7 +110,7 @@ impl TlsSettings {
         }
         let found = Authorities::of(certificates(&self.ca, &self.ca_file)?);
         match found.store.is_empty() {
-            true => Err("ca_file holds no certificate of an authority".to_owned()),
+            true => Err("ca_file contains no valid CA certificate".to_owned()),
             false => Ok(Arc::new(found)),
         }
     }
@@ -122,7 +121,7 @@ impl TlsSettings {
         if versions.is_empty() {
             let newest = &self.max_version;
             return Err(format!(
-                "{newest} is not spoken: {OLDEST} is the oldest version that is"
+                "{newest} is not supported: the oldest supported version is {OLDEST}"
             ));
         }
         let builder = builder.with_protocol_versions(&versions);
@@ -136,7 +135,7 @@ impl TlsSettings {
             let chain = certificates(&self.cert, &self.cert_file)?;
             let key = read(self.key.expose(), &self.key_file)?;
             let key = PrivateKeyDer::from_pem_slice(&key)
-                .map_err(|error| format!("cannot read the client's key: {error}"))?;
+                .map_err(|error| format!("invalid client key: {error}"))?;
             let identity = x509::client_identity(chain, key, &PROVIDER)
                 .map_err(|error| format!("invalid client certificate or key: {error}"))?;
             builder.with_client_cert_resolver(identity)
@@ -146,10 +145,11 @@ impl TlsSettings {
     }
 }
 
-/// Encrypts a connection to the server of that name, and reports on its certificates.
+/// Performs the TLS handshake with `host`. If it fails, the server's certificates are still
+/// reported.
 ///
 /// # Errors
-/// If the server is not trusted, or does not speak TLS.
+/// Fails if the handshake or the verification fails.
 pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     settings: &TlsSettings,
@@ -163,7 +163,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     };
     let name = name.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("{name:?} is not a name that a certificate can carry"))?;
+        .map_err(|_| format!("invalid TLS server name {name:?}"))?;
     let watcher = Arc::new(Watcher {
         provider: PROVIDER.clone(),
         authorities: settings.authorities()?,
@@ -199,7 +199,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
-/// What a handshake has brought.
+/// The result of a TLS handshake.
 #[derive(Debug)]
 pub(super) struct Handshake {
     shown: Shown,
@@ -208,7 +208,7 @@ pub(super) struct Handshake {
 }
 
 impl Handshake {
-    /// Everything that the original shows.
+    /// Reports all TLS metrics.
     pub(super) fn report(&self, report: &mut Report) {
         self.report_refused(report);
         let version = match self.version {
@@ -220,13 +220,13 @@ impl Handshake {
         certificate::report_last_expiry(report, &self.shown.chains);
     }
 
-    /// What is known of certificates, whether they are trusted or not.
+    /// Reports the metrics that do not depend on successful verification.
     fn report_refused(&self, report: &mut Report) {
         certificate::report_shown(report, &self.shown.certificates);
     }
 }
 
-/// Authorities, each with the time at which it expires.
+/// Trusted CAs. The full certificates are kept for their expiry times.
 #[derive(Debug)]
 struct Authorities {
     store: Arc<RootCertStore>,
@@ -234,7 +234,7 @@ struct Authorities {
 }
 
 impl Authorities {
-    /// What cannot be read is left out: systems carry odd certificates.
+    /// Skips certificates that cannot be parsed, which system stores often contain.
     fn of(found: Vec<CertificateDer<'static>>) -> Self {
         let mut store = RootCertStore::empty();
         let added = |certificate: &CertificateDer<'static>| store.add(certificate.clone()).is_ok();
@@ -246,16 +246,16 @@ impl Authorities {
     }
 }
 
-/// What a server has shown.
+/// The certificates that a server presented.
 #[derive(Debug, Default)]
 struct Shown {
-    /// The server's own first.
+    /// Leaf first.
     certificates: Vec<CertificateDer<'static>>,
-    /// When the first certificate expires, for each way to an authority.
+    /// The earliest expiry in each verified chain.
     chains: Vec<i64>,
 }
 
-/// Checks certificates, and remembers them.
+/// Verifies certificates and records them.
 #[derive(Debug)]
 struct Watcher {
     provider: Arc<CryptoProvider>,
@@ -272,7 +272,8 @@ impl Watcher {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<Vec<i64>, Error> {
-        // A server's own certificate can be the one that is trusted, as `openssl req -x509` makes it.
+        // The server certificate itself can be trusted, as with a self-signed one from
+        // `openssl req -x509`.
         if self.authorities.certificates.contains(certificate) {
             let named = verify_server_name(&ParsedCertificate::try_from(certificate)?, name);
             allow_short_wildcard(named, certificate, name)?;
@@ -306,17 +307,16 @@ impl Watcher {
             self.provider.clone(),
         );
         let verifier = verifier.build().map_err(|_| {
-            let why = "nobody is trusted: install the system's ca-certificates, or set ca_file";
+            let why = "no trusted CAs: install the ca-certificates package, or set ca_file";
             Error::General(why.to_owned())
         })?;
         let checked = verifier.verify_server_cert(certificate, others, name, &[], now);
-        // Who signed it is checked before the name.
+        // The chain is verified before the name, so a name error implies a valid chain.
         allow_short_wildcard(checked.map(drop), certificate, name)?;
         Ok(self.chains(certificate, others, now))
     }
 
-    /// When each chain from the certificate to an authority expires. Where a server's authority was signed by
-    /// another one as well, there are several.
+    /// Returns the expiry of each chain to a trusted CA. Cross-signed CAs give several chains.
     fn chains(
         &self,
         certificate: &CertificateDer<'_>,
@@ -331,7 +331,7 @@ impl Watcher {
         };
         let found = Mutex::new(Vec::new());
         let roots = &self.authorities.store.roots;
-        // A chain that is refused makes it look for the next one.
+        // Rejecting each chain makes webpki continue with the next one.
         let take = |path: &webpki::VerifiedPath<'_>| {
             let root = roots.iter().position(|root| root == path.anchor());
             let root = root.map(|index| &self.authorities.certificates[index]);
@@ -357,7 +357,7 @@ impl Watcher {
     }
 }
 
-/// Go's clients know names such as `*.lan`, which rustls does not.
+/// Accepts single-label wildcards such as `*.lan`, which Go allows and rustls does not.
 fn allow_short_wildcard(
     checked: Result<(), Error>,
     certificate: &CertificateDer<'_>,
@@ -402,7 +402,7 @@ impl ServerCertVerifier for Watcher {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // Old certificates cannot be read by what checks signatures.
+        // webpki cannot parse X.509 version 1 certificates.
         if self.trusts_all {
             return Ok(HandshakeSignatureValid::assertion());
         }
@@ -430,7 +430,7 @@ impl ServerCertVerifier for Watcher {
     }
 }
 
-/// The bytes of a text, or of the file where there is none.
+/// Returns `text`, or the contents of `file` if it is empty.
 fn read(text: &str, file: &str) -> Result<Vec<u8>, String> {
     match text {
         "" => fs::read(file).map_err(|error| format!("cannot read {file}: {error}")),
@@ -441,10 +441,14 @@ fn read(text: &str, file: &str) -> Result<Vec<u8>, String> {
 fn certificates(text: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let pem = read(text, file)?;
     let found: Result<Vec<_>, PemError> = CertificateDer::pem_slice_iter(&pem).collect();
-    let from = if text.is_empty() { file } else { "the text" };
+    let from = if text.is_empty() {
+        file
+    } else {
+        "the inline value"
+    };
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(format!("{from} holds no certificate in PEM form")),
+        Ok(_) => Err(format!("{from} contains no PEM certificate")),
         Err(error) => Err(format!("cannot read the certificates in {from}: {error}")),
     }
 }

@@ -1,4 +1,4 @@
-//! Questions to Amazon Web Services. Who uses this crate signs and sends them.
+//! Builds AWS API requests. The caller signs and sends them.
 
 use std::{
     collections::BTreeMap,
@@ -14,56 +14,56 @@ use tokio::time::sleep;
 
 use crate::web::Asking;
 
-/// Times that a question is asked which AWS has no time for.
+/// Maximum number of attempts for a throttled request.
 const TRIES: u32 = 4;
 
-/// How long is waited before the second time; each time it is twice as long.
+/// Initial backoff, which doubles with each attempt.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Pages of an answer at most, each with hundreds of elements.
+/// Maximum number of pages per listing.
 const PAGES: usize = 1000;
 
-/// A part of AWS.
+/// An AWS API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Api {
-    /// Metrics.
+    /// CloudWatch metrics.
     CloudWatch,
-    /// Resources and their tags.
+    /// The Resource Groups Tagging API.
     Tagging,
-    /// Who asks.
+    /// The Security Token Service.
     Sts,
 }
 
-/// A role that is assumed.
+/// An IAM role to assume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Role {
-    /// Its name; empty for whom the process is.
+    /// The role's ARN. Empty means the default credentials.
     pub arn: String,
-    /// What its owner wants to hear.
+    /// External ID to pass when assuming the role.
     pub external_id: String,
 }
 
-/// A question.
+/// A request to AWS.
 #[derive(Clone, Debug)]
 pub struct Question {
-    /// Whom it goes to.
+    /// The API to call.
     pub api: Api,
-    /// Where.
+    /// The region to call it in.
     pub region: String,
-    /// In whose name.
+    /// The role to sign the request as.
     pub role: Role,
-    /// What is wanted, as the header `X-Amz-Target` says it; none for a form.
+    /// Value of the `X-Amz-Target` header, or `None` for a form-encoded request.
     pub target: Option<&'static str>,
-    /// JSON, or a form.
+    /// The JSON or form-encoded body.
     pub body: Bytes,
 }
 
-/// Sends questions.
+/// Sends requests to AWS.
 #[derive(Clone)]
 pub struct Aws(Arc<dyn Fn(Question) -> Asking + Send + Sync>);
 
 impl Aws {
-    /// One that sends them in this way, and gives up by itself.
+    /// Wraps a function that sends a request. The function must enforce its own timeout.
     pub fn new(ask: impl Fn(Question) -> Asking + Send + Sync + 'static) -> Self {
         Self(Arc::new(ask))
     }
@@ -75,7 +75,7 @@ impl fmt::Debug for Aws {
     }
 }
 
-/// Where and in whose name is asked, and how often it was.
+/// A client for one region and role.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub(super) aws: Aws,
@@ -84,7 +84,7 @@ pub(super) struct Place {
     pub(super) counts: Arc<Counts>,
 }
 
-/// Questions so far: AWS wants money for them.
+/// Request counters, which matter because AWS charges per request.
 #[derive(Debug, Default)]
 pub(super) struct Counts(Mutex<BTreeMap<(&'static str, &'static str), f64>>);
 
@@ -100,13 +100,13 @@ impl Counts {
     }
 }
 
-/// Questions by what they want.
+/// Requests by API operation.
 pub(super) const REQUESTS: &str = "yace_cloudwatch_requests_total";
-/// Those that failed.
+/// Failed requests.
 pub(super) const ERRORS: &str = "yace_cloudwatch_request_errors";
-/// Metrics that were asked for, which is what is paid.
+/// Metrics requested, which is what AWS bills for.
 pub(super) const METRICS: &str = "yace_cloudwatch_getmetricdata_metrics_requested_total";
-/// Questions for resources.
+/// Requests to the tagging API.
 pub(super) const RESOURCES: &str = "yace_cloudwatch_resourcegrouptaggingapi_requests_total";
 
 impl Place {
@@ -146,13 +146,13 @@ impl Place {
             sleep(pause).await;
             pause *= 2;
         }
-        Err("it was never asked".to_owned())
+        Err("no attempt was made".to_owned())
     }
 
-    /// All pages of an answer: what stands in `list` of each. `token` is what the next one is asked for with.
+    /// Fetches all pages and concatenates their `list` fields. `token` names the pagination field.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// Fails if any request fails.
     async fn pages(
         &self,
         (api, target, name): (Api, &'static str, &'static str),
@@ -186,7 +186,7 @@ impl Place {
         Ok(all)
     }
 
-    /// Metrics that there are.
+    /// Calls `ListMetrics`.
     pub(super) async fn list(
         &self,
         namespace: &str,
@@ -205,7 +205,7 @@ impl Place {
         self.pages(what, question, ("Metrics", "NextToken")).await
     }
 
-    /// Values of metrics, the newest first.
+    /// Calls `GetMetricData`, which returns the newest values first.
     pub(super) async fn data(&self, question: Value) -> Result<Vec<Value>, String> {
         let what = (
             Api::CloudWatch,
@@ -216,7 +216,7 @@ impl Place {
             .await
     }
 
-    /// Values of one metric.
+    /// Calls `GetMetricStatistics`.
     pub(super) async fn statistics(&self, question: Value) -> Result<Vec<Value>, String> {
         let what = (
             Api::CloudWatch,
@@ -227,7 +227,7 @@ impl Place {
             .await
     }
 
-    /// Resources of these types, with their tags.
+    /// Calls `GetResources`, which returns resources with their tags.
     pub(super) async fn resources(&self, question: Value) -> Result<Vec<Value>, String> {
         let what = (
             Api::Tagging,
@@ -242,7 +242,7 @@ impl Place {
         .await
     }
 
-    /// The account that is asked.
+    /// Returns the account ID of the credentials.
     pub(super) async fn account(&self) -> Result<String, String> {
         let form = "Action=GetCallerIdentity&Version=2011-06-15";
         let answer = self.ask(Api::Sts, None, Bytes::from_static(form.as_bytes()));
@@ -255,6 +255,6 @@ impl Place {
             .and_then(|(_, rest)| rest.split_once("</Account>"));
         account
             .map(|(account, _)| account.trim().to_owned())
-            .ok_or_else(|| "GetCallerIdentity: there is no account in the answer".to_owned())
+            .ok_or_else(|| "GetCallerIdentity: the response contains no account".to_owned())
     }
 }

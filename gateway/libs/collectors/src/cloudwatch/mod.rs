@@ -1,7 +1,7 @@
-//! Metrics of Amazon CloudWatch, as `yet-another-cloudwatch-exporter` shows them.
+//! Collects Amazon CloudWatch metrics, named as in `yet-another-cloudwatch-exporter`.
 //!
-//! Which metrics belong to which resource is not said anywhere: it is guessed from the resource's name, the ARN, in
-//! which the values of dimensions stand.
+//! AWS does not link metrics to resources, so they are matched by finding dimension values in the
+//! resource's ARN.
 
 mod aws;
 mod names;
@@ -27,60 +27,60 @@ use crate::{page::Page, said::Said, web::some_at_a_time};
 use aws::{Counts, Place};
 use resources::{Resource, Resources};
 
-/// Questions to each place that are under way at most, as many as upstream has.
+/// Maximum concurrent requests per region and role, as upstream.
 const AT_ONCE: usize = 5;
 
-/// Metrics in a question at most: AWS's limit.
+/// AWS's limit on metrics per request.
 const PER_QUESTION: usize = 500;
 
-/// Values in an answer at most, so that it is not too long to be read.
+/// Maximum number of data points per response, which limits its size.
 const VALUES: usize = 25_000;
 
-/// What is shown of which metrics.
+/// A set of metrics to collect.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// Which metrics there are.
+    /// How the metrics are selected.
     pub kind: Kind,
-    /// Where.
+    /// Regions to query.
     pub regions: Vec<String>,
-    /// In whose names.
+    /// Roles to query as.
     pub roles: Vec<Role>,
-    /// Labels of all its metrics.
+    /// Labels added to all metrics.
     pub custom_tags: BTreeMap<String, String>,
-    /// Its metrics.
+    /// The metrics to collect.
     pub metrics: Vec<Metric>,
 }
 
-/// How the metrics of a job are found.
+/// How a job selects its metrics.
 #[derive(Clone, Debug)]
 pub enum Kind {
-    /// Those of all resources of a service.
+    /// Metrics of all discovered resources of a service.
     Discovery {
         /// The service.
         service: Service,
-        /// Tags that the resources have, with patterns for their values.
+        /// Required tags, with regular expressions for their values.
         search_tags: Vec<(String, Regex)>,
-        /// Dimensions that the metrics have, and no others; empty for any.
+        /// The exact set of dimensions that metrics must have. Empty allows any.
         dimensions: Vec<String>,
-        /// Whether only those are shown that had values in the last three hours.
+        /// Whether to select only metrics with data in the last three hours.
         is_recent: bool,
         /// Tags that become labels of the metrics.
         exported_tags: Vec<String>,
     },
-    /// Those of a namespace.
+    /// Metrics of a custom namespace.
     Namespace {
-        /// What they are called in the label `name`.
+        /// Value of the `name` label.
         name: String,
         /// The namespace.
         namespace: String,
-        /// As with a service.
+        /// The exact set of dimensions that metrics must have. Empty allows any.
         dimensions: Vec<String>,
-        /// As with a service.
+        /// Whether to select only metrics with data in the last three hours.
         is_recent: bool,
     },
-    /// Those with these dimensions.
+    /// Metrics with fixed dimensions.
     Static {
-        /// What they are called in the label `name`.
+        /// Value of the `name` label.
         name: String,
         /// The namespace.
         namespace: String,
@@ -89,26 +89,26 @@ pub enum Kind {
     },
 }
 
-/// A metric.
+/// A metric to collect.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Metric {
-    /// Its name.
+    /// Its name in CloudWatch.
     pub name: String,
-    /// `Average`, `Sum`, `Minimum`, `Maximum`, `SampleCount`, `p99` and the like.
+    /// `Average`, `Sum`, `Minimum`, `Maximum`, `SampleCount`, or percentiles such as `p99`.
     pub statistics: Vec<String>,
-    /// Over which time values are put together.
+    /// The aggregation period.
     pub period: Duration,
-    /// How far back they are looked for.
+    /// How far back to look for data points.
     pub length: Duration,
-    /// How late they come.
+    /// How far to shift the query window into the past.
     pub delay: Duration,
-    /// Whether there is a zero where there is no value.
+    /// Whether to report 0 if there is no data point.
     pub nil_to_zero: bool,
-    /// Whether samples have CloudWatch's time.
+    /// Whether samples carry CloudWatch's timestamp.
     pub has_time: bool,
 }
 
-/// All that is asked of CloudWatch.
+/// The CloudWatch collector.
 #[derive(Debug)]
 pub struct CloudWatch {
     aws: Aws,
@@ -118,7 +118,7 @@ pub struct CloudWatch {
     said: Said,
 }
 
-/// A metric of a resource.
+/// One statistic of a metric for one resource.
 struct Series<'a> {
     metric: &'a Metric,
     statistic: &'a str,
@@ -126,11 +126,11 @@ struct Series<'a> {
     resource: String,
     dimensions: Vec<(String, String)>,
     tags: Vec<(String, String)>,
-    /// The newest value, and its time in seconds.
+    /// The newest value and its Unix time.
     value: Option<(f64, f64)>,
 }
 
-/// What a job has found in one place.
+/// The results of a job in one region and role.
 #[derive(Default)]
 struct Found<'a> {
     series: Vec<Series<'a>>,
@@ -138,7 +138,7 @@ struct Found<'a> {
 }
 
 impl CloudWatch {
-    /// One that has asked nothing yet. `is_snake` is whether labels have small letters and underscores.
+    /// Creates the collector. `is_snake` converts label names to snake case.
     pub fn new(aws: Aws, jobs: Vec<Job>, is_snake: bool) -> Self {
         Self {
             aws,
@@ -149,7 +149,7 @@ impl CloudWatch {
         }
     }
 
-    /// Asks for all jobs in all places, and shows what is answered.
+    /// Runs all jobs in all their regions and roles, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let page = &mut Page::new(exposition);
         let places = self.jobs.iter().flat_map(|job| {
@@ -172,13 +172,16 @@ impl CloudWatch {
                 "" => String::new(),
                 arn => format!(" as {arn}"),
             };
-            let part = format!("CloudWatch's {} in {region}{who}", job.kind.namespace());
+            let part = format!(
+                "CloudWatch namespace {} in {region}{who}",
+                job.kind.namespace()
+            );
             self.said.failed(&part, found.as_ref().err());
             let account = account.unwrap_or_default();
             (job, region, account, found.unwrap_or_default())
         });
         let looks: Vec<_> = some_at_a_time(AT_ONCE, looks.collect()).await;
-        // Two jobs can find the same.
+        // Two jobs can return the same series.
         let mut seen = BTreeSet::new();
         for (job, region, account, found) in &looks {
             let own = [("region", *region), ("account_id", account)];
@@ -196,7 +199,12 @@ impl CloudWatch {
         for ((metric, name), count) in self.counts.all() {
             let labels = [("api_name", name)];
             let labels = if name.is_empty() { &[][..] } else { &labels };
-            page.counter(metric, "Questions to AWS.", labels, count);
+            page.counter(
+                metric,
+                "Usage of the AWS APIs by this exporter.",
+                labels,
+                count,
+            );
         }
     }
 
@@ -249,7 +257,7 @@ impl CloudWatch {
         }
     }
 
-    /// Shows the tags of a resource.
+    /// Writes the info metric with a resource's tags.
     fn write_resource(
         &self,
         namespace: &str,
@@ -265,7 +273,7 @@ impl CloudWatch {
                 .iter()
                 .map(|(name, value)| (&**name, &**value))
                 .collect();
-            page.gauge(&name, "The tags of a resource.", &labels, 0.0);
+            page.gauge(&name, "Tags of an AWS resource.", &labels, 0.0);
         }
     }
 
@@ -359,7 +367,7 @@ impl Kind {
 
 type Dimensions = Vec<(String, String)>;
 
-/// All dimensions with which a metric is there.
+/// Lists the dimension sets that exist for a metric.
 async fn list<'a>(
     place: &Place,
     namespace: &str,
@@ -383,7 +391,7 @@ async fn list<'a>(
     Ok((metric, dimensions.filter(is_wanted).collect()))
 }
 
-/// A series for each statistic.
+/// Builds one series per statistic.
 fn of_metric<'a>(
     metric: &'a Metric,
     namespace: &'a str,
@@ -402,7 +410,8 @@ fn of_metric<'a>(
     series.collect()
 }
 
-/// From when to when values are asked for, in seconds since 1970, on whole periods: only those are complete.
+/// Returns the query window as Unix times. It is aligned to the period, because only whole periods
+/// are complete.
 fn window(metric: &Metric, length: Duration) -> (u64, u64) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs();
@@ -418,7 +427,7 @@ fn of_json(dimensions: &[(String, String)]) -> Value {
         .collect()
 }
 
-/// Asks for the values of series: those with the same times together.
+/// Fetches the values of `series`, batching those with the same period and delay.
 async fn fill(place: &Place, series: &mut [Series<'_>]) -> Result<(), String> {
     let mut groups: BTreeMap<(Duration, Duration), Vec<usize>> = BTreeMap::new();
     for (index, series) in series.iter().enumerate() {
@@ -467,14 +476,14 @@ async fn fill(place: &Place, series: &mut [Series<'_>]) -> Result<(), String> {
     Ok(())
 }
 
-/// A time as AWS writes it in JSON: seconds, or a text.
+/// Parses an AWS JSON timestamp, which is a number of seconds or a string.
 fn seconds(time: &Value) -> Option<f64> {
     let text = || time.as_str()?.parse::<jiff::Timestamp>().ok();
     time.as_f64()
         .or_else(|| text().map(|time| time.as_second() as f64))
 }
 
-/// Asks for the values of a metric whose dimensions are known.
+/// Fetches the statistics of a metric with fixed dimensions.
 async fn statistics<'a>(
     place: &Place,
     metric: &'a Metric,
@@ -511,14 +520,14 @@ async fn statistics<'a>(
         };
         let mut known = points.iter();
         series.value = known.find_map(|point| Some((value(point)?, time(point))));
-        // Of averages the average is shown.
+        // `Average` is the mean of all data points in the window.
         if let ("Average", Some((newest, _))) = (series.statistic, &mut series.value) {
             let all: Vec<f64> = points.iter().filter_map(value).collect();
             let count = all.len() as f64;
             *newest = all.iter().sum::<f64>() / count;
         }
     }
-    // Upstream shows nothing of what has no values at all.
+    // As upstream, omit series without any data point.
     series.retain(|series| series.value.is_some());
     Ok(series)
 }

@@ -1,10 +1,11 @@
-//! What CloudWatch's metrics and dimensions are called for Prometheus.
+//! Converts CloudWatch metric and dimension names to Prometheus names.
 
-/// The name of a metric: `AWS/EC2`, `CPUUtilization` and `Average` are `aws_ec2_cpuutilization_average`.
+/// Builds a metric name: `AWS/EC2`, `CPUUtilization` and `Average` give
+/// `aws_ec2_cpuutilization_average`.
 pub(super) fn metric(namespace: &str, name: &str, statistic: &str) -> String {
     let space = snake(&namespace.trim_start_matches('/').to_lowercase());
     let name = snake(name);
-    // Some repeat a part of the namespace: `Glue`, `glue.driver...`.
+    // Some names repeat part of the namespace, such as `glue.driver...` in `Glue`.
     let mut repeated = 0;
     for part in space.split('_') {
         if name
@@ -23,7 +24,7 @@ pub(super) fn metric(namespace: &str, name: &str, statistic: &str) -> String {
     }
 }
 
-/// The label for a dimension or a tag; none if it can be none.
+/// Builds the label name for a dimension or tag. Returns `None` if the result is invalid.
 pub(super) fn label(prefix: &str, name: &str, is_snake: bool) -> Option<String> {
     let name = match is_snake {
         true => snake(name),
@@ -45,7 +46,7 @@ fn is_separator(letter: char) -> bool {
     " ,\t/\\.-:=@<>()\u{201c}".contains(letter)
 }
 
-/// Small letters, with underscores before those that were large.
+/// Converts to snake case.
 fn snake(text: &str) -> String {
     let (mut name, mut before) = (String::new(), ' ');
     for letter in text.chars() {
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_that_dashboards_have() {
+    fn names_match_yace() {
         for (namespace, name, statistic, expected) in [
             (
                 "AWS/EC2",

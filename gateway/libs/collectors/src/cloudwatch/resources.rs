@@ -1,4 +1,4 @@
-//! Resources with their tags, and which one a metric is of.
+//! Discovers tagged resources and associates metrics with them.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,32 +7,32 @@ use serde_json::{Value, json};
 
 use super::{aws::Place, services::Service};
 
-/// Resources of a page, as many as AWS gives.
+/// The maximum page size that AWS allows.
 const PER_PAGE: usize = 100;
 
-/// A resource.
+/// An AWS resource and its tags.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Resource {
     pub(super) arn: String,
     pub(super) tags: BTreeMap<String, String>,
 }
 
-/// All resources of a service in one place.
+/// The resources of a service in one region and role.
 #[derive(Debug, Default)]
 pub(super) struct Resources {
     pub(super) all: Vec<Resource>,
-    /// Names of dimensions, and for their values the resource. Those with more names come first.
+    /// An index for each set of dimension names, with the largest sets first.
     by_dimensions: Vec<(Vec<String>, ByValues)>,
 }
 
-/// Resources by the values of some dimensions.
+/// Resource indices by dimension values.
 type ByValues = HashMap<Vec<String>, usize>;
 
 impl Resources {
-    /// Asks for them.
+    /// Fetches the resources that match `search_tags`.
     ///
     /// # Errors
-    /// If nobody answers, or there are none, so that no metric could be of one.
+    /// Fails if the request fails or no resource matches.
     pub(super) async fn find(
         place: &Place,
         service: &Service,
@@ -66,7 +66,7 @@ impl Resources {
         };
         let all: Vec<Resource> = found.filter(is_wanted).collect();
         if all.is_empty() {
-            return Err("there are no resources with tags, or with these".to_owned());
+            return Err("found no tagged resources that match the job".to_owned());
         }
         Ok(Self::new(all, service))
     }
@@ -79,7 +79,7 @@ impl Resources {
             .collect();
         for (index, resource) in all.iter().enumerate() {
             let names = service.names.iter().zip(&mut by_dimensions);
-            // The first name that fits is the resource's.
+            // The first matching ARN pattern applies.
             for (name, (_, known)) in names {
                 if let Some(values) = name.values(&resource.arn) {
                     known.insert(values, index);
@@ -92,8 +92,8 @@ impl Resources {
         Self { all, by_dimensions }
     }
 
-    /// The resource with these dimensions: none within if they are of no resource, and none at all if they are of one
-    /// that is not wanted.
+    /// Finds the resource with these dimensions. Returns `Some(None)` if they identify no resource,
+    /// and `None` if they identify one that was filtered out.
     pub(super) fn of(
         &self,
         namespace: &str,
@@ -119,8 +119,8 @@ impl Resources {
     }
 }
 
-/// Values as they stand in ARNs where metrics have them in another form: brokers with a number behind their name, and
-/// components with large letters.
+/// Converts dimension values to their form in ARNs: Amazon MQ brokers lose their numeric suffix,
+/// and SageMaker names are lowercase.
 fn other_form(namespace: &str, values: &[String]) -> Vec<String> {
     let values = values.iter();
     let values = values.map(|value| match namespace {

@@ -1,10 +1,15 @@
-//! The namespaces of CloudWatch whose resources can be found, and how the names of resources say which metrics are
-//! theirs.
+//! The CloudWatch namespaces that support discovery, and the ARN patterns that map their resources
+//! to dimensions.
 
-/// A namespace, its old short name, what the tagging API calls its resources (or `-`), and how their names, ARNs, end.
-/// `{InstanceId}` is a part without slash and colon that stands in this dimension, `{Name=text*}` a part that begins so
-/// and goes on to the end, `{}` one that says nothing. `Dimension~text` is the whole ARN if the text is in it. A dimension's
-/// spaces are underscores.
+/// Each line has a namespace, its deprecated alias, its resource types in the tagging API (or `-`),
+/// and patterns for the end of an ARN:
+///
+/// - `{InstanceId}` captures a segment without `/` or `:` as that dimension.
+/// - `{Name=text*}` captures the rest of the ARN, which must start with `text`.
+/// - `{}` skips a segment.
+/// - `Dimension~text` captures the whole ARN if it contains `text`.
+///
+/// Underscores in dimension names mean spaces.
 const SERVICES: &str = "\
 /aws/sagemaker/Endpoints sagemaker-endpoints sagemaker:endpoint :endpoint/{EndpointName}
 /aws/sagemaker/InferenceComponents sagemaker-inference-components sagemaker:inference-component :inference-component/{InferenceComponentName}
@@ -116,17 +121,17 @@ ECS/ContainerInsights ecs-containerinsights ecs:cluster,ecs:service :cluster/{Cl
 Glue glue glue:job :job/{JobName}
 ";
 
-/// A namespace whose resources can be found.
+/// A namespace that supports discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// What CloudWatch calls it: `AWS/EC2`.
+    /// The CloudWatch namespace, such as `AWS/EC2`.
     pub namespace: &'static str,
-    /// What the tagging API calls its resources; none where they have no tags.
+    /// Resource types in the tagging API. Empty if the service has no tags.
     pub(super) resources: Vec<&'static str>,
     pub(super) names: Vec<Name>,
 }
 
-/// How the ARNs of some resources end, and in which dimensions the parts of them stand.
+/// An ARN pattern and the dimensions it captures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Name {
     pub(super) dimensions: Vec<String>,
@@ -135,18 +140,18 @@ pub(super) struct Name {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
-    /// What stands there as it is.
+    /// Literal text.
     Text(&'static str),
-    /// Letters without slash and colon; the name of a dimension, or nothing.
+    /// A segment without `/` or `:`, and whether it is captured.
     Word(bool),
-    /// All that is left, which begins so.
+    /// The rest of the ARN, which must have this prefix.
     Rest(&'static str),
-    /// The whole ARN, if this is in it.
+    /// The whole ARN, which must contain this text.
     Whole(&'static str),
 }
 
 impl Service {
-    /// The one with this name, or with this short name of old.
+    /// Looks up a service by namespace or deprecated alias.
     pub fn named(name: &str) -> Option<Self> {
         SERVICES.lines().find_map(|line| {
             let mut words = line.split(' ');
@@ -194,14 +199,14 @@ impl Name {
         Self { dimensions, parts }
     }
 
-    /// The values of the dimensions for a resource with this ARN, if it is of this kind.
+    /// Extracts the dimension values from an ARN, if it matches.
     pub(super) fn values(&self, arn: &str) -> Option<Vec<String>> {
         let begin = match self.parts.first()? {
             Part::Whole(within) => return arn.contains(within).then(|| vec![arn.to_owned()]),
             Part::Text(begin) => begin,
             _ => "",
         };
-        // The ARN can have the same text more than once.
+        // The literal prefix can occur more than once.
         let mut places = arn.match_indices(begin);
         places.find_map(|(at, _)| self.values_from(&arn[at..]))
     }
@@ -241,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arns_say_which_dimensions_a_resource_has() {
+    fn extracts_dimensions_from_arns() {
         for (namespace, arn, expected) in [
             ("AWS/EC2", "arn:aws:ec2:r:1:instance/i-1", "InstanceId=i-1"),
             (

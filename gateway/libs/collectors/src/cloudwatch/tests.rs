@@ -1,4 +1,4 @@
-//! AWS as far as it is asked, and what is shown of it.
+//! Tests against a mock of the AWS APIs.
 
 use bytes::Bytes;
 use http::Response;
@@ -13,7 +13,7 @@ const METRICS: &str = r#"{"Metrics": [
     {"Dimensions": [{"Name": "InstanceId", "Value": "i-2"}]},
     {"Dimensions": [{"Name": "InstanceType", "Value": "m5"}]}]}"#;
 
-/// Answers questions, the list of metrics in two pages, and the first time it has no time.
+/// A mock that throttles the first request and returns the metric list in two pages.
 fn aws() -> Aws {
     let times = std::sync::atomic::AtomicUsize::new(0);
     Aws::new(move |question| {
@@ -82,7 +82,7 @@ fn job(kind: Kind, metrics: Vec<Metric>) -> Job {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metrics_are_shown_as_yace_shows_them() {
+async fn metrics_match_yace() {
     let discovery = Kind::Discovery {
         service: Service::named("AWS/EC2").unwrap(),
         search_tags: vec![("team".to_owned(), Regex::new("sho.").unwrap())],
@@ -125,7 +125,7 @@ async fn metrics_are_shown_as_yace_shows_them() {
         &format!(
             "ec2_cpuutilization_average{{{common},dimension_InstanceId=\"i-1\",{arn},{place},tag_team=\"shop\"}} 7.5"
         ),
-        // Of no resource, and without a value.
+        // A metric with no resource and no value.
         &format!(
             "ec2_cpuutilization_average{{{common},dimension_InstanceType=\"m5\",name=\"global\",{place},tag_team=\"\"}} 0"
         ),

@@ -1,4 +1,5 @@
-//! What containerd knows of its containers: on most nodes of Kubernetes nobody else does.
+//! Lists containers from containerd, which is the only source of container metadata on most
+//! Kubernetes nodes.
 
 use std::{collections::HashMap, path::Path};
 
@@ -9,10 +10,10 @@ use crate::rpc;
 
 const METHOD: &str = "/containerd.services.containers.v1.Containers/List";
 
-/// Whose containers are meant.
+/// gRPC metadata key that selects the namespace.
 const NAMESPACE: &str = "containerd-namespace";
 
-/// Says whether a container of Kubernetes is the one that holds its pod's network, the `sandbox`.
+/// Label that is `sandbox` on the container that owns a pod's network namespace.
 const KIND: &str = "io.cri-containerd.kind";
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -24,41 +25,41 @@ struct Answer {
     containers: Vec<Known>,
 }
 
-/// A container.
+/// A container in containerd.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Known {
-    /// Its id.
+    /// The container ID.
     #[prost(string, tag = "1")]
     pub id: String,
-    /// Its labels: Kubernetes has the names of pods there.
+    /// The container's labels, which include the pod name in Kubernetes.
     #[prost(map = "string, string", tag = "2")]
     pub labels: HashMap<String, String>,
-    /// Its image.
+    /// The container's image.
     #[prost(string, tag = "3")]
     pub image: String,
 }
 
 impl Known {
-    /// Whether its network is that of another container.
+    /// Whether it uses another container's network namespace.
     pub fn shares_network(&self) -> bool {
         self.labels.get(KIND).is_some_and(|kind| kind != "sandbox")
     }
 }
 
-/// Asks for all containers of a namespace.
+/// Lists all containers in a namespace.
 ///
 /// # Errors
-/// Why there is no answer, as a sentence without its subject.
+/// Fails if containerd is unreachable or returns an error.
 pub async fn containers(socket: &Path, namespace: &str) -> Result<Vec<Known>, String> {
     let stream = UnixStream::connect(socket).await;
-    let stream = stream.map_err(|error| format!("cannot be reached: {error}"))?;
+    let stream = stream.map_err(|error| format!("failed to connect: {error}"))?;
     let mut question = Request::new(Question {});
     let namespace: AsciiMetadataValue = namespace
         .parse()
-        .map_err(|_| format!("has no namespace {namespace:?}"))?;
+        .map_err(|_| format!("invalid namespace {namespace:?}"))?;
     question.metadata_mut().insert(NAMESPACE, namespace);
     let answer = rpc::ask(stream, "http://containerd", METHOD, question).await;
-    let answer: Answer = answer.map_err(|status| format!("refuses: {}", status.message()))?;
+    let answer: Answer = answer.map_err(|status| format!("request failed: {}", status.message()))?;
     Ok(answer.containers)
 }
 
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn containers_of_a_namespace_are_known_with_their_labels() {
+    async fn lists_containers_with_labels() {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("containerd.sock");
         let listener = UnixListener::bind(&socket).unwrap();
@@ -111,6 +112,6 @@ mod tests {
             .collect();
         assert_eq!(found, [("a", "web:1", false), ("b", "web:1", true)]);
         let nowhere = containers(&folder.path().join("no"), "k8s.io").await;
-        assert!(nowhere.unwrap_err().contains("cannot be reached"));
+        assert!(nowhere.unwrap_err().contains("failed to connect"));
     }
 }

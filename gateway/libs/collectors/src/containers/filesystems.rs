@@ -1,4 +1,4 @@
-//! How full the machine's file systems are, which cAdvisor shows as those of the group above all others.
+//! Usage of the host's file systems, which cAdvisor attributes to the root cgroup.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,10 +9,10 @@ use crate::{
     page::Page,
 };
 
-/// How long a file system may take to answer.
+/// Timeout for querying a file system.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Types of file systems that lie on a disk or in memory, beside all that begin with "ext".
+/// Disk-backed and memory-backed file system types, in addition to those that start with "ext".
 const KINDS: [&str; 17] = [
     "btrfs", "exfat", "f2fs", "fat", "hfs", "hfsplus", "iso9660", "jfs", "msdos", "ntfs",
     "reiserfs", "squashfs", "tmpfs", "udf", "vfat", "xfs", "zfs",
@@ -22,7 +22,7 @@ pub(super) fn show(paths: &Paths, calls: &Mounts, page: &mut Page, labels: &Labe
     let mut chosen: BTreeMap<String, Mount> = BTreeMap::new();
     for mut mount in mounts(paths).unwrap_or_default() {
         if mount.kind == "tmpfs" {
-            // All that is in memory has the same device.
+            // All tmpfs mounts have the same device name.
             mount.device = mount.point.clone();
         }
         if mount.kind.starts_with("ext") || KINDS.contains(&&*mount.kind) {
@@ -42,7 +42,7 @@ pub(super) fn show(paths: &Paths, calls: &Mounts, page: &mut Page, labels: &Labe
             ("inodes_total", count(size.f_files)),
             ("inodes_free", count(size.f_ffree)),
         ] {
-            let help = "How large a file system is, and how full.";
+            let help = "Capacity or usage of a file system.";
             page.gauge(&format!("container_fs_{name}"), help, &labels, value);
         }
     }

@@ -1,4 +1,4 @@
-//! One control group: its files, in both versions of the kernel's interface.
+//! Reads the statistics of one cgroup, for both cgroup v1 and v2.
 
 use std::{
     collections::BTreeMap,
@@ -10,13 +10,13 @@ use std::{
 use super::samples::Samples;
 use crate::files::{count, number};
 
-/// Above this a limit of version 1 stands for none.
+/// cgroup v1 reports "no limit" as a value above this.
 const UNLIMITED: f64 = 9.2e18;
 
-/// Most files of a group are far shorter.
+/// Initial read size, which is enough for most cgroup files.
 const FILE_BYTES: usize = 8192;
 
-/// Where the groups are.
+/// The mounted cgroup hierarchy.
 #[derive(Clone, Debug)]
 pub(super) struct Hierarchy {
     root: PathBuf,
@@ -24,15 +24,15 @@ pub(super) struct Hierarchy {
     is_unified: bool,
 }
 
-/// A group.
+/// A cgroup.
 #[derive(Debug)]
 pub(super) struct Group<'h> {
     path: PathBuf,
     hierarchy: &'h Hierarchy,
 }
 
-/// What changes whenever the processes of a group do anything: what they have used of processors, and their memory.
-/// Whoever is asked for this is asked for nothing else while it stays the same.
+/// CPU and memory usage, which change whenever a cgroup is active. While they are unchanged, its
+/// other files are not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pulse {
     cpu: Option<String>,
@@ -40,14 +40,14 @@ pub(super) struct Pulse {
 }
 
 impl Pulse {
-    /// Whether it says anything.
+    /// Whether both values are available.
     pub(super) fn is_felt(&self) -> bool {
         self.cpu.is_some() && self.memory.is_some()
     }
 }
 
 impl Hierarchy {
-    /// What is mounted there.
+    /// Detects the cgroup version mounted at `root`.
     pub(super) fn at(root: &Path) -> Result<Self, String> {
         let is_unified = root.join("cgroup.controllers").exists();
         let top = if is_unified {
@@ -56,7 +56,10 @@ impl Hierarchy {
             root.join("memory")
         };
         if !top.is_dir() {
-            return Err(format!("there are no control groups at {}", root.display()));
+            return Err(format!(
+                "no cgroup hierarchy is mounted at {}",
+                root.display()
+            ));
         }
         Ok(Self {
             root: root.to_owned(),
@@ -65,7 +68,7 @@ impl Hierarchy {
         })
     }
 
-    /// The folder whose folders are all groups.
+    /// The directory that contains all cgroups.
     pub(super) fn top(&self) -> &Path {
         &self.top
     }
@@ -78,7 +81,7 @@ impl Hierarchy {
     }
 }
 
-/// Names and values, a line each.
+/// A file with one name and value per line.
 struct Fields(String);
 
 impl Fields {
@@ -92,7 +95,7 @@ impl Fields {
 }
 
 impl Group<'_> {
-    /// A file of a controller, which in version 1 has its own tree.
+    /// Reads a file of a controller. In cgroup v1, each controller has its own tree.
     fn text(&self, controller: &str, file: &str) -> Option<String> {
         let root = &self.hierarchy.root;
         let mut path =
@@ -136,7 +139,7 @@ impl Group<'_> {
 
     pub(super) fn cpu(&self, pulse: &Pulse, each: bool, samples: &mut Samples) {
         const USAGE: &str = "container_cpu_usage_seconds_total";
-        const USAGE_HELP: &str = "Seconds that a group has used of processors.";
+        const USAGE_HELP: &str = "CPU time used by the container, in seconds.";
         let own = pulse.cpu.clone().unwrap_or_default();
         let total = || vec![("cpu", "total".to_owned())];
         let (stat, user, system, quota, period, shares);
@@ -148,13 +151,13 @@ impl Group<'_> {
             let limit = self.text("cpu", "cpu.max").unwrap_or_default();
             let (of, each) = limit.split_once(' ').unwrap_or((&limit, ""));
             (quota, period) = (number(of), number(each));
-            // As the runtimes turn shares into a weight, the other way round.
+            // The inverse of how runtimes convert shares to a weight.
             shares = self
                 .number("cpu", "cpu.weight")
                 .map(|weight| (2.0 + (weight - 1.0) * 262_142.0 / 9999.0).floor());
         } else {
             let seconds = |text: &str| number(text).map(|nanoseconds| nanoseconds / 1e9);
-            // Version 2 has the sum alone.
+            // cgroup v2 has only the total.
             let by_cpu = each.then(|| self.text("cpuacct", "cpuacct.usage_percpu"));
             match by_cpu.flatten() {
                 Some(by_cpu) => {
@@ -174,7 +177,7 @@ impl Group<'_> {
                 .filter(|quota| *quota > 0.0);
             period = self.number("cpu", "cpu.cfs_period_us");
             shares = self.number("cpu", "cpu.shares");
-            // It says nothing of a group without a limit.
+            // Throttling statistics are meaningless without a quota.
             stat = match quota {
                 Some(_) => self.fields("cpu", "cpu.stat"),
                 None => Fields(String::new()),
@@ -183,34 +186,34 @@ impl Group<'_> {
         samples.counter("container_cpu_user_seconds_total", USAGE_HELP, user);
         samples.counter("container_cpu_system_seconds_total", USAGE_HELP, system);
         if quota.is_some() {
-            let help = "Periods in which a group could run, and those in which it had to wait.";
+            let help = "Number of CFS periods that elapsed, or that were throttled.";
             let (all, waited) = (stat.get("nr_periods"), stat.get("nr_throttled"));
             samples.counter("container_cpu_cfs_periods_total", help, all);
             samples.counter("container_cpu_cfs_throttled_periods_total", help, waited);
             let throttled = stat.get("throttled_usec").map(|value| value / 1e6);
             let throttled =
                 throttled.or_else(|| stat.get("throttled_time").map(|value| value / 1e9));
-            let help = "Seconds that a group had to wait.";
+            let help = "Time the container was throttled, in seconds.";
             samples.counter("container_cpu_cfs_throttled_seconds_total", help, throttled);
         }
-        let help = "What a group may use of processors.";
+        let help = "CPU allocation setting of the container.";
         samples.gauge("container_spec_cpu_period", help, period);
         samples.gauge("container_spec_cpu_quota", help, quota);
         samples.gauge("container_spec_cpu_shares", help, shares);
     }
 
-    /// `all` is the machine's memory, which is the limit above all groups.
+    /// `all` is the host's total memory, which is the limit of the root cgroup.
     pub(super) fn memory(&self, pulse: &Pulse, all: Option<f64>, samples: &mut Samples) {
         let stat = self.fields("memory", "memory.stat");
         let is_unified = self.hierarchy.is_unified;
-        // Version 1 has the sums over all groups inside under names of their own.
+        // cgroup v1 has separate `total_` fields that include descendants.
         let get = |new: &str, old: &str| match is_unified {
             true => stat.get(new),
             false => stat
                 .get(old)
                 .or_else(|| stat.get(old.trim_start_matches("total_"))),
         };
-        // The root of version 2 has no such file.
+        // The cgroup v2 root has no such file.
         let usage = pulse.memory.as_deref().and_then(number);
         let usage = usage.or_else(|| Some(stat.get("anon")? + stat.get("file")?));
         let inactive = get("inactive_file", "total_inactive_file");
@@ -253,12 +256,12 @@ impl Group<'_> {
                 get("file_writeback", "total_writeback"),
             ),
         ] {
-            samples.gauge(name, "Memory of a group.", value);
+            samples.gauge(name, "Memory statistic of the container, in bytes.", value);
         }
         let events = is_unified.then(|| self.fields("memory", "memory.events"));
         let event = |name| events.as_ref().and_then(|events| events.get(name));
         let failures = event("max").or_else(|| self.number("memory", "memory.failcnt"));
-        let help = "How often a group was at its limit.";
+        let help = "Number of times the container hit its memory limit.";
         samples.counter("container_memory_failcnt", help, failures);
         let of_new = |name| is_unified.then(|| stat.get(name)).flatten();
         for (name, value) in [
@@ -275,7 +278,7 @@ impl Group<'_> {
                 of_new("workingset_refault_file"),
             ),
         ] {
-            let help = "How often memory had to be found for a group.";
+            let help = "Memory paging events of the container.";
             samples.counter(name, help, value);
         }
         for (kind, old) in [
@@ -287,13 +290,13 @@ impl Group<'_> {
                     ("failure_type", kind.to_owned()),
                     ("scope", scope.to_owned()),
                 ];
-                let help = "Pages that were not there.";
+                let help = "Number of page faults.";
                 samples.part("container_memory_failures_total", help, labels, value);
             }
         }
         let limit = |new: &str, old: &str| {
             let text = self.text("memory", if is_unified { new } else { old })?;
-            // 0 stands for none, as cAdvisor has it.
+            // As in cAdvisor, 0 means no limit.
             let limit = number(&text).filter(|limit| *limit < UNLIMITED);
             Some(limit.unwrap_or_default())
         };
@@ -311,7 +314,7 @@ impl Group<'_> {
                 limit("memory.swap.max", "memory.memsw.limit_in_bytes"),
             ),
         ] {
-            let help = "Memory that a group may use; 0 if there is no bound.";
+            let help = "Memory limit of the container in bytes, or 0 if unlimited.";
             samples.gauge(name, help, value);
         }
     }
@@ -322,11 +325,11 @@ impl Group<'_> {
             false => "memory.oom_control",
         };
         let kills = self.fields("memory", file).get("oom_kill");
-        let help = "Processes that were ended for want of memory.";
+        let help = "Number of processes killed by the OOM killer.";
         samples.counter("container_oom_events_total", help, kills);
     }
 
-    /// `devices` are the names of disks, by their numbers.
+    /// `devices` maps device numbers to names.
     pub(super) fn io(&self, devices: &BTreeMap<String, String>, samples: &mut Samples) {
         let mut values: BTreeMap<(String, &str), f64> = BTreeMap::new();
         if self.hierarchy.is_unified {
@@ -367,7 +370,7 @@ impl Group<'_> {
                 "rios" => ("container_fs_reads_total", None),
                 _ => ("container_fs_writes_total", None),
             };
-            let help = "What a group has read from disks, and written.";
+            let help = "Disk I/O of the container.";
             let labels = vec![("device", device.clone())];
             samples.part(name, help, labels, Some(value));
             if let Some(operation) = operation {
@@ -385,7 +388,7 @@ impl Group<'_> {
     }
 
     pub(super) fn pressure(&self, samples: &mut Samples) {
-        // Groups of version 1 have none, and looking for it costs as much as reading it.
+        // cgroup v1 has no pressure files, so skip the failing opens.
         if !self.hierarchy.is_unified {
             return;
         }
@@ -414,7 +417,8 @@ impl Group<'_> {
                 };
                 let total = line.split_once("total=");
                 let total = total.and_then(|(_, total)| number(total));
-                let help = "Seconds in which processes of a group waited.";
+                let help =
+                    "Time that tasks in the container were stalled on the resource, in seconds.";
                 samples.counter(name, help, total.map(|microseconds| microseconds / 1e6));
             }
         }
@@ -422,19 +426,27 @@ impl Group<'_> {
 
     pub(super) fn processes(&self, samples: &mut Samples) {
         let threads = self.number("pids", "pids.current");
-        samples.gauge("container_threads", "Threads of a group.", threads);
+        samples.gauge(
+            "container_threads",
+            "Number of threads in the container.",
+            threads,
+        );
         let most = self.text("pids", "pids.max");
         let most = most.map(|most| number(&most).unwrap_or_default());
-        let help = "Threads that a group may have; 0 if there is no bound.";
+        let help = "Thread limit of the container, or 0 if unlimited.";
         samples.gauge("container_threads_max", help, most);
         let processes = self.text("pids", "cgroup.procs");
         let processes = processes.map(|processes| count(processes.lines().count() as u64));
-        samples.gauge("container_processes", "Processes of a group.", processes);
+        samples.gauge(
+            "container_processes",
+            "Number of processes in the container.",
+            processes,
+        );
     }
 }
 
-/// What a file says, without white space around it. A group's files give short texts whole, so nobody has to ask
-/// whether there is more.
+/// Reads and trims a file. cgroup files return short contents in one read, which saves the read
+/// that would find the end.
 fn read(path: &Path) -> Option<String> {
     let mut file = File::open(path).ok()?;
     let mut bytes = vec![0; FILE_BYTES];

@@ -1,10 +1,10 @@
-//! What containers use, by the kernel's control groups, with the names of cAdvisor.
+//! Collects container resource usage from cgroups, named as in cAdvisor.
 //!
-//! A group is a container if its folder is called after one; whoever knows the containers (a Docker engine) is
-//! asked for their names and labels. The other groups are shown by their path alone.
+//! A cgroup is a container if its directory name contains a container ID. The caller supplies names
+//! and labels from the container runtime. Other cgroups are identified by path only.
 //!
-//! Most containers rest most of the time. What was found of one that has used no processor since, and whose memory is the
-//! same, counts for a while: reading all its files again is what costs.
+//! Most containers are idle most of the time, and reading their files is the main cost. While a
+//! cgroup's CPU and memory usage are unchanged, its previous samples are reused for a limited time.
 
 pub mod containerd;
 mod filesystems;
@@ -34,13 +34,14 @@ use crate::{
 };
 use protos::prometheus::exposition::Exposition;
 
-/// How deep groups may lie: far deeper than any system makes them.
+/// Maximum depth of the cgroup tree, far more than any system uses.
 const DEPTH_MAX: usize = 12;
 
-/// How long what was found of a group counts while it rests. cAdvisor, too, looks at such groups once a minute.
+/// How long the samples of an idle cgroup are reused. cAdvisor also reads idle cgroups once a
+/// minute.
 const REST_MAX: Duration = Duration::from_secs(60);
 
-/// Parts of the metrics that can be left out, as cAdvisor calls them.
+/// Metric kinds that can be enabled or disabled, named as in cAdvisor.
 pub const KINDS: [&str; 25] = [
     "advtcp",
     "app",
@@ -69,55 +70,55 @@ pub const KINDS: [&str; 25] = [
     "node_vmstat",
 ];
 
-/// What can be set.
+/// Options of the container collector.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Where the machine's file systems are seen from here.
+    /// Mount points of the host's file systems.
     pub paths: Paths,
-    /// The parts that are shown.
+    /// The enabled metric kinds.
     pub kinds: BTreeSet<&'static str>,
-    /// Whether only containers are shown, and the machine as a whole.
+    /// Whether to expose only containers and the root cgroup.
     pub only_containers: bool,
-    /// Whether the machine as a whole is left out.
+    /// Whether to omit the root cgroup.
     pub without_root: bool,
-    /// Beginnings of the paths of groups that are shown though they are no containers; all if there are none.
+    /// Path prefixes of non-container cgroups to expose. Empty means all.
     pub prefixes: Vec<String>,
 }
 
-/// What is known of a container.
+/// Container metadata from the runtime.
 #[derive(Clone, Debug, Default)]
 pub struct Container {
-    /// Its name.
+    /// The container's name.
     pub name: String,
-    /// Its image.
+    /// The container's image.
     pub image: String,
-    /// Its labels and variables, each with the name that it has as a label of its metrics.
+    /// Metric labels made from the container's labels and environment variables.
     pub labels: Vec<(String, String)>,
-    /// When it was created, in seconds since 1970. It can have been started often since.
+    /// Creation time as a Unix time. The container may have been restarted since.
     pub created: Option<f64>,
-    /// Whether its network is that of another container, with which it is shown.
+    /// Whether it uses another container's network namespace, which then reports the traffic.
     pub shares_network: bool,
-    /// What its health check says: 1 if it is well, 0 if not or not yet, -1 if there is no check.
+    /// Health check status: 1 healthy, 0 unhealthy or starting, -1 no check.
     pub health: Option<f64>,
-    /// Bytes that it has written beside its volumes.
+    /// Size of the writable layer, in bytes.
     pub written_bytes: Option<u64>,
 }
 
-/// Looks at control groups.
+/// The container collector.
 #[derive(Debug)]
 pub struct Containers {
     options: Options,
     mounts: Mounts,
-    /// What was found of the groups of the last look, by their paths.
+    /// Samples from the previous collection, by cgroup path.
     found: Mutex<HashMap<PathBuf, Found>>,
 }
 
-/// What was found of a group, and when.
+/// The cached samples of a cgroup.
 #[derive(Debug)]
 struct Found {
-    /// The number of the group's folder: another one of that name has another.
+    /// Inode of the directory, which detects a recreated cgroup.
     folder: u64,
-    /// In seconds since 1970.
+    /// Creation time as a Unix time.
     made: Option<f64>,
     pulse: Pulse,
     at: Instant,
@@ -131,8 +132,8 @@ impl Found {
     }
 }
 
-/// When a group was made, in seconds since 1970. Its folder tells when a group in it was made or removed last, so what was
-/// found of the same folder before is better.
+/// Estimates when a cgroup was created, as a Unix time. The directory's mtime changes with its
+/// children, so an earlier estimate is preferred.
 fn made(folder: &Metadata, before: Option<&Found>) -> Option<f64> {
     let before = before.filter(|found| found.folder == folder.ino());
     before.and_then(|found| found.made).or_else(|| {
@@ -141,9 +142,9 @@ fn made(folder: &Metadata, before: Option<&Found>) -> Option<f64> {
     })
 }
 
-/// The labels of a group's metrics.
+/// The labels common to a cgroup's metrics.
 struct Labels<'a> {
-    /// Sorted as they were given, the group's own ones first.
+    /// In insertion order, with the cgroup's own labels first.
     own: Vec<(&'a str, &'a str)>,
 }
 
@@ -154,7 +155,7 @@ impl<'a> Labels<'a> {
 }
 
 impl Containers {
-    /// For these settings.
+    /// Creates the collector.
     pub fn new(options: Options) -> Self {
         Self {
             options,
@@ -163,10 +164,11 @@ impl Containers {
         }
     }
 
-    /// Writes what is to be seen now of groups and of the machine. `known` are containers by their id.
+    /// Writes the metrics of all cgroups and of the host. `known` maps container IDs to their
+    /// metadata.
     ///
     /// # Errors
-    /// If there are no control groups where they are looked for.
+    /// Fails if no cgroup hierarchy is mounted.
     pub fn collect(
         &self,
         known: &HashMap<String, Container>,
@@ -175,7 +177,7 @@ impl Containers {
         let root = self.options.paths.sys.join("fs/cgroup");
         let hierarchy = group::Hierarchy::at(&root)?;
         let devices = devices(&self.options.paths);
-        // A look beside this one finds nothing, and looks at everything.
+        // A concurrent collection sees an empty cache and reads everything.
         let mut before = self.swap_found(HashMap::new());
         let mut found = HashMap::with_capacity(before.len());
         let mut page = Page::new(exposition);
@@ -186,7 +188,7 @@ impl Containers {
                 .unwrap_or(Path::new(""));
             let id = format!("/{}", path.to_string_lossy());
             let container = container_id(path);
-            // It may have ended since.
+            // The cgroup may have been removed in the meantime.
             let Ok(about_folder) = fs::metadata(&folder) else {
                 continue;
             };
@@ -204,7 +206,7 @@ impl Containers {
                 };
                 let mut own = vec![("id", &*id), ("name", name), ("image", &*about.image)];
                 own.extend(about.labels.iter().map(|(name, value)| (&**name, &**value)));
-                // Prometheus takes an empty label for none.
+                // Prometheus treats an empty label as absent.
                 own.retain(|(_, value)| !value.is_empty());
                 let group = hierarchy.group(path.to_owned());
                 let pulse = group.pulse();
@@ -250,14 +252,14 @@ impl Containers {
         self.options.kinds.contains(kind)
     }
 
-    /// Reads all that a group tells of itself.
+    /// Reads all enabled statistics of a cgroup.
     fn look(&self, group: &Group, pulse: &Pulse, devices: &BTreeMap<String, String>) -> Samples {
         let mut samples = Samples::default();
         if self.has("cpu") {
             group.cpu(pulse, self.has("percpu"), &mut samples);
         }
         if self.has("memory") {
-            // Above all groups the limit is what there is.
+            // The limit of the root cgroup is the host's total memory.
             let all = || memory(&self.options.paths, "MemTotal:");
             let all = group.is_root().then(all).flatten();
             group.memory(pulse, all, &mut samples);
@@ -277,7 +279,7 @@ impl Containers {
         samples
     }
 
-    /// Shows what others know of a group.
+    /// Writes the metrics that do not come from the cgroup's own files.
     fn show(
         &self,
         page: &mut Page,
@@ -292,31 +294,31 @@ impl Containers {
             .unwrap_or_default();
         page.gauge(
             "container_last_seen",
-            "When a group was there last.",
+            "Unix time at which the container was last seen.",
             own,
             now.as_secs_f64().floor(),
         );
         if let Some(started) = made.or(about.created) {
-            let help = "When a group was started, in seconds since 1970.";
+            let help = "Unix time at which the container started.";
             page.gauge("container_start_time_seconds", help, own, started);
-            let help = "When a group was made first, in seconds since 1970.";
+            let help = "Unix time at which the container was created.";
             let created = about.created.unwrap_or(started);
             page.gauge("container_creation_time_seconds", help, own, created);
         }
         if let Some(health) = about.health {
-            let help = "Whether a container is well: -1 if nobody looks.";
+            let help = "Health check status: 1 healthy, 0 unhealthy or starting, -1 no check.";
             page.gauge("container_health_state", help, own, health);
         }
         if self.has("disk")
             && let Some(written) = about.written_bytes
         {
-            let help = "Bytes that a container has written beside its volumes.";
+            let help = "Size of the container's writable layer, in bytes.";
             page.gauge("container_fs_usage_bytes", help, own, count(written));
         }
         if self.has("disk") && group.is_root() {
             filesystems::show(&self.options.paths, &self.mounts, page, labels);
         }
-        // What is no container is in the network of those inside it.
+        // Other cgroups have no network namespace of their own.
         let has_network = group.is_root() || is_container && !about.shares_network;
         if self.has("network") && has_network {
             network::show(&self.options.paths, group, page, labels);
@@ -324,26 +326,26 @@ impl Containers {
     }
 }
 
-/// Whether there can be folders in a folder: each has a link to the one above it, which has two by itself. Where a file
-/// system does not count them there is one.
+/// Whether a directory can have subdirectories. It has two links plus one per subdirectory, or one
+/// link if the file system does not count them.
 fn may_have_folders(folder: &Metadata) -> bool {
     folder.nlink() != 2
 }
 
-/// The id in the path of a container's group: `docker/<id>`, `system.slice/docker-<id>.scope`,
-/// `kubepods.slice/.../cri-containerd-<id>.scope`, `machine.slice/libpod-<id>.scope`.
+/// Extracts the container ID from a cgroup path: `docker/<id>`, `system.slice/docker-<id>.scope`,
+/// `kubepods.slice/.../cri-containerd-<id>.scope` or `machine.slice/libpod-<id>.scope`.
 fn container_id(path: &Path) -> Option<&str> {
     const DIGITS: usize = 64;
     let name = path.file_name()?.to_str()?;
     let name = name.strip_suffix(".scope").unwrap_or(name);
     let id = name.get(name.len().checked_sub(DIGITS)?..)?;
     let before = &name[..name.len() - DIGITS];
-    // "crio-conmon-<id>" is the container's keeper.
+    // "crio-conmon-<id>" is the container's monitor process.
     let is_one = before.is_empty() || before.ends_with('-') && !before.ends_with("conmon-");
     (is_one && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
 }
 
-/// The names of disks, by their numbers.
+/// Maps device numbers to disk names.
 fn devices(paths: &Paths) -> BTreeMap<String, String> {
     let text = paths.proc("diskstats").unwrap_or_default();
     let lines = text.lines().filter_map(|line| {
@@ -354,7 +356,7 @@ fn devices(paths: &Paths) -> BTreeMap<String, String> {
     lines.collect()
 }
 
-/// Bytes of the machine's memory, by a line of `/proc/meminfo`.
+/// Reads a field of `/proc/meminfo`, in bytes.
 fn memory(paths: &Paths, key: &str) -> Option<f64> {
     let text = paths.proc("meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
@@ -362,7 +364,7 @@ fn memory(paths: &Paths, key: &str) -> Option<f64> {
     Some(kibibytes * 1024.0)
 }
 
-/// The machine on which the containers run.
+/// Writes the `machine_*` metrics.
 fn machine(paths: &Paths, page: &mut Page) {
     let text = |path: &Path| files::text(path).unwrap_or_default().trim().to_owned();
     let id = text(&paths.root.join("etc/machine-id"));
@@ -380,7 +382,7 @@ fn machine(paths: &Paths, page: &mut Page) {
         .count();
     page.gauge(
         "machine_cpu_cores",
-        "Processors of the machine.",
+        "Number of logical CPUs.",
         &labels,
         count(cores as u64),
     );
@@ -391,20 +393,28 @@ fn machine(paths: &Paths, page: &mut Page) {
     let sockets = distinct("physical id").max(1);
     page.gauge(
         "machine_cpu_sockets",
-        "Sockets of the machine.",
+        "Number of CPU sockets.",
         &labels,
         count(sockets as u64),
     );
     let physical = distinct("core id").max(1) * sockets;
     page.gauge(
         "machine_cpu_physical_cores",
-        "Cores of the machine.",
+        "Number of physical CPU cores.",
         &labels,
         count(physical as u64),
     );
     for (key, name, help) in [
-        ("MemTotal:", "machine_memory_bytes", "Bytes of memory."),
-        ("SwapTotal:", "machine_swap_bytes", "Bytes for swapping."),
+        (
+            "MemTotal:",
+            "machine_memory_bytes",
+            "Total memory, in bytes.",
+        ),
+        (
+            "SwapTotal:",
+            "machine_swap_bytes",
+            "Total swap space, in bytes.",
+        ),
     ] {
         if let Some(bytes) = memory(paths, key) {
             page.gauge(name, help, &labels, bytes);
@@ -412,19 +422,19 @@ fn machine(paths: &Paths, page: &mut Page) {
     }
     page.gauge(
         "container_scrape_error",
-        "Whether containers could not be read.",
+        "Whether reading container metrics failed.",
         &[],
         0.0,
     );
     page.gauge(
         "machine_scrape_error",
-        "Whether the machine could not be read.",
+        "Whether reading host metrics failed.",
         &[],
         0.0,
     );
 }
 
-/// A name as a label's: cAdvisor puts underscores for what cannot be in one.
+/// Builds a label name. As in cAdvisor, invalid characters become underscores.
 pub fn label_name(prefix: &str, name: &str) -> String {
     let letters = name
         .chars()
@@ -435,7 +445,7 @@ pub fn label_name(prefix: &str, name: &str) -> String {
     prefix.chars().chain(letters).collect()
 }
 
-/// A folder of one process.
+/// The procfs directory of a process.
 fn process(paths: &Paths, pid: &str) -> Folder {
     Folder::new(PathBuf::from(&paths.proc).join(pid))
 }
@@ -447,7 +457,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_are_known_by_the_names_of_their_groups() {
+    fn extracts_container_id_from_cgroup_path() {
         let id = "ab".repeat(32);
         for (path, is_one) in [
             (format!("docker/{id}"), true),
@@ -468,9 +478,9 @@ mod tests {
         }
     }
 
-    /// The files of a container of Docker, as a machine with control groups of version 2 has them.
+    /// Uses the files of a Docker container on a cgroup v2 host.
     #[test]
-    fn a_container_is_shown_with_its_name() {
+    fn container_metrics_have_name_label() {
         let folder = tempfile::tempdir().unwrap();
         let id = "0123456789abcdef".repeat(4);
         let group = folder
@@ -568,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_rests_is_not_read_again() {
+    fn idle_cgroup_is_not_read_again() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().join("sys/fs/cgroup");
         let group = root.join("web");
@@ -594,7 +604,7 @@ mod tests {
         };
         assert!(shows("} 5"));
         write("memory.stat", "anon 7\n");
-        assert!(shows("} 5"), "nothing says that it did anything");
+        assert!(shows("} 5"), "the cgroup looks idle");
         write("cpu.stat", "usage_usec 2000000\n");
         assert!(shows("} 7"));
         assert!(shows(",cpu=\"total\"} 2"));

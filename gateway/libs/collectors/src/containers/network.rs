@@ -1,4 +1,4 @@
-//! What went through the network of a container: its first process sees that network as its own.
+//! Reads a container's network counters through the procfs entry of its first process.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::{
     page::Page,
 };
 
-/// Columns of `/proc/<pid>/net/dev`, and what they are called.
+/// Columns of `/proc/<pid>/net/dev`, and their metric names.
 const COLUMNS: [(usize, &str); 8] = [
     (0, "receive_bytes_total"),
     (1, "receive_packets_total"),
@@ -20,7 +20,8 @@ const COLUMNS: [(usize, &str); 8] = [
     (11, "transmit_packets_dropped_total"),
 ];
 
-/// Shows the devices of a network that is the group's own, and for the whole machine those of its own.
+/// Writes the device counters of a cgroup with its own network namespace, or of the host for the
+/// root cgroup.
 pub(super) fn show(paths: &Paths, group: &Group, page: &mut Page, labels: &Labels) {
     let of = |pid: &str| fs::read_link(process(paths, pid).path.join("ns/net")).ok();
     let machines = of("1");
@@ -37,7 +38,7 @@ pub(super) fn show(paths: &Paths, group: &Group, page: &mut Page, labels: &Label
             continue;
         };
         let device = device.trim();
-        // A container's way to itself is nobody's traffic.
+        // Skip loopback traffic.
         if device == "lo" {
             continue;
         }
@@ -49,7 +50,7 @@ pub(super) fn show(paths: &Paths, group: &Group, page: &mut Page, labels: &Label
                 .and_then(number)
                 .unwrap_or_default();
             let name = format!("container_network_{name}");
-            let help = "What went through a network device.";
+            let help = "Network device counter of the container.";
             page.counter(&name, help, &labels.with(&[("interface", device)]), value);
         }
     }

@@ -1,14 +1,14 @@
-//! What was found of a group, without the labels that all its samples have: what is known of its container can change
-//! while the group rests.
+//! The samples of a cgroup, stored without its common labels, because container metadata can change
+//! while the samples are cached.
 
 use protos::prometheus::MetricKind;
 
 use crate::page::Page;
 
-/// Labels of one sample.
+/// Labels specific to one sample.
 pub(super) type Own = Vec<(&'static str, String)>;
 
-/// The samples of a group.
+/// The samples of a cgroup.
 #[derive(Debug, Default)]
 pub(super) struct Samples(Vec<Sample>);
 
@@ -22,17 +22,17 @@ struct Sample {
 }
 
 impl Samples {
-    /// A value that goes up and down, if there is one.
+    /// Adds a gauge if it has a value.
     pub(super) fn gauge(&mut self, name: &'static str, help: &'static str, value: Option<f64>) {
         self.add(name, help, MetricKind::Gauge, Own::new(), value);
     }
 
-    /// A value that only grows, if there is one.
+    /// Adds a counter if it has a value.
     pub(super) fn counter(&mut self, name: &'static str, help: &'static str, value: Option<f64>) {
         self.add(name, help, MetricKind::Counter, Own::new(), value);
     }
 
-    /// The same for one of several series.
+    /// Adds a counter with its own labels if it has a value.
     pub(super) fn part(
         &mut self,
         name: &'static str,
@@ -62,7 +62,7 @@ impl Samples {
         }
     }
 
-    /// Writes them with the labels of the group.
+    /// Writes the samples with the cgroup's labels.
     pub(super) fn show(&self, page: &mut Page, labels: &[(&str, &str)]) {
         let mut all = labels.to_vec();
         for sample in &self.0 {

@@ -1,4 +1,4 @@
-//! What a server says of itself at `/`: the cluster's name, and the version.
+//! The cluster name and version, from `/`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,25 +8,25 @@ use tokio::time::Instant;
 use super::rows::text;
 use crate::page::Page;
 
-/// What was last said, and when.
+/// The last response, and when it was requested.
 #[derive(Clone, Debug, Default)]
 pub(super) struct About {
     answer: Option<Value>,
     asked: Option<Instant>,
     is_up: bool,
-    /// Seconds since 1970, of the last answer and of the last silence.
+    /// Unix times of the last success and the last failure.
     succeeded: Option<f64>,
     failed: Option<f64>,
 }
 
 impl About {
-    /// Whether it is time to ask again, `interval` after the last answer or at once after a silence.
+    /// Whether a refresh is due: after `interval`, or immediately after a failure.
     pub(super) fn is_due(&self, interval: Duration) -> bool {
         let is_old = |asked: Instant| !interval.is_zero() && asked.elapsed() >= interval;
         !self.is_up || self.asked.is_none_or(is_old)
     }
 
-    /// Takes an answer, or that there is none.
+    /// Records a response, or a failure if `None`.
     pub(super) fn take(&mut self, answer: Option<Value>) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = Some(now.unwrap_or_default().as_secs_f64().floor());
@@ -58,7 +58,7 @@ impl About {
                     text(answer, &["version", "lucene_version"]),
                 ),
             ];
-            let help = "What the server is.";
+            let help = "Cluster name and server version.";
             page.info("elasticsearch_clusterinfo_version_info", help, &labels);
         }
         let mut gauge = |name: &str, help: &str, value: Option<f64>| {
@@ -68,10 +68,14 @@ impl About {
             }
         };
         let is_up = f64::from(u8::from(self.is_up));
-        gauge("up", "Whether the server said what it is.", Some(is_up));
-        let help = "When the server last said what it is.";
+        gauge(
+            "up",
+            "Whether the last request for cluster information succeeded.",
+            Some(is_up),
+        );
+        let help = "Unix time of the last successful request for cluster information.";
         gauge("last_retrieval_success_ts", help, self.succeeded);
-        let help = "When the server last did not say what it is.";
+        let help = "Unix time of the last failed request for cluster information.";
         gauge("last_retrieval_failure_ts", help, self.failed);
     }
 }

@@ -1,4 +1,4 @@
-//! What Elasticsearch and OpenSearch tell over HTTP, as `elasticsearch_exporter` shows it.
+//! Collects Elasticsearch and OpenSearch metrics, named as in `elasticsearch_exporter`.
 
 mod about;
 mod cluster;
@@ -29,16 +29,16 @@ use crate::{
 use about::About;
 use indices::{Aliases, Indices};
 
-/// What is shown beside the health of the cluster and of its nodes.
+/// Selects the metrics to collect in addition to cluster health and node statistics.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The node that is shown; none for all of them.
+    /// The node to collect statistics from. `None` means all.
     pub node: Option<String>,
     /// Statistics of each index.
     pub indices: bool,
-    /// Those of each shard, and so of each index.
+    /// Statistics of each shard. Implies `indices`.
     pub shards: bool,
-    /// The indices' other names, if there is something to show of them.
+    /// Index aliases. Requires `indices` or `shards`.
     pub aliases: bool,
     /// Settings of each index.
     pub index_settings: bool,
@@ -46,21 +46,21 @@ pub struct Options {
     pub cluster_settings: bool,
     /// Snapshots by repository.
     pub snapshots: bool,
-    /// The policies by which snapshots are made.
+    /// Snapshot lifecycle management policies.
     pub snapshot_policies: bool,
     /// Data streams.
     pub data_streams: bool,
-    /// How often the cluster's name and version are asked for; 0 for once.
+    /// Interval between requests for the cluster name and version. 0 means once.
     pub about_interval: Duration,
-    /// How long each part may take.
+    /// Timeout for each group of metrics.
     pub timeout: Duration,
 }
 
-/// A server, and how it went with it so far.
+/// The Elasticsearch collector.
 #[derive(Debug)]
 pub struct Elasticsearch {
     web: Web,
-    /// Where it is, without names and passwords.
+    /// The server's URL, without credentials.
     url: String,
     options: Options,
     about: Mutex<About>,
@@ -68,7 +68,7 @@ pub struct Elasticsearch {
     said: Said,
 }
 
-/// How often a part was asked for.
+/// Request counters for one group of metrics.
 #[derive(Clone, Copy, Debug, Default)]
 struct Past {
     asked: f64,
@@ -76,7 +76,7 @@ struct Past {
 }
 
 impl Elasticsearch {
-    /// One that has asked nothing yet.
+    /// Creates the collector.
     pub fn new(web: Web, url: String, options: Options) -> Self {
         Self {
             web,
@@ -88,7 +88,7 @@ impl Elasticsearch {
         }
     }
 
-    /// Asks for all parts at once, and shows those that are answered.
+    /// Sends all requests concurrently, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let (options, web) = (&self.options, &self.web);
         let of_nodes = match &options.node {
@@ -150,7 +150,7 @@ impl Elasticsearch {
         }
     }
 
-    /// What a part answers, if it is wanted.
+    /// Runs a request with the timeout, if it is enabled.
     async fn ask<T>(
         &self,
         is_wanted: bool,
@@ -162,7 +162,7 @@ impl Elasticsearch {
         let limit = self.options.timeout;
         let answer = timeout(limit, part).await;
         Some(answer.unwrap_or_else(|_| {
-            let why = format!("no answer within {limit:?}");
+            let why = format!("no response within {limit:?}");
             Err(Failure::Unanswered(why))
         }))
     }
@@ -183,14 +183,14 @@ impl Elasticsearch {
         tokio::try_join!(self.web.json(&stats), aliases)
     }
 
-    /// The snapshots of each repository that tells them.
+    /// Fetches the snapshots of each repository, skipping those that fail.
     async fn snapshots(&self) -> Result<Vec<(String, Value)>, Failure> {
         let repositories: BTreeMap<String, Value> = self.web.json("/_snapshot").await?;
         let answers = repositories.into_keys().map(async |repository| {
             let name = utf8_percent_encode(&repository, PATH);
             let path = format!("/_snapshot/{name}/_all");
             let answer = self.web.json(&path).await;
-            let part = format!("the snapshots in {repository} of {}", self.url);
+            let part = format!("snapshot repository {repository} at {}", self.url);
             self.said.failed(&part, answer.as_ref().err());
             Some((repository, answer.ok()?))
         });
@@ -202,7 +202,7 @@ impl Elasticsearch {
         tokio::try_join!(web.json("/_slm/status"), web.json("/_slm/stats"))
     }
 
-    /// Shows how a part went, and gives what it answered.
+    /// Writes the status metrics of a group, and returns its response.
     fn account<T>(
         &self,
         part: &'static str,
@@ -225,15 +225,20 @@ impl Elasticsearch {
         };
         let name = |what: &str| format!("elasticsearch_{part}_{what}");
         let is_up = f64::from(u8::from(answer.is_ok()));
-        page.gauge(&name("up"), "Whether it was answered.", &[], is_up);
-        let help = "Times that it was asked for.";
+        page.gauge(
+            &name("up"),
+            "Whether the last request succeeded.",
+            &[],
+            is_up,
+        );
+        let help = "Number of requests sent.";
         page.counter(&name("total_scrapes"), help, &[], past.asked);
-        let help = "Times that the answer could not be read.";
+        let help = "Number of responses that could not be parsed.";
         page.counter(&name("json_parse_failures"), help, &[], past.unreadable);
         answer.ok()
     }
 
-    /// What the server says of itself, which is asked for now and then.
+    /// Returns the cluster information, refreshing it if it is due.
     async fn about(&self) -> About {
         let known = {
             let about = self.about.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,12 +1,12 @@
-//! Tables of statistics: where each stands in an answer, and which metric shows it.
+//! Tables that map fields of a JSON response to metrics.
 
 use protos::prometheus::MetricKind;
 use serde_json::Value;
 
 use crate::page::{Labels, Page};
 
-/// A line of a table: the path of a number, its metric, `counter` or `gauge`, a further label such as `area=heap` or
-/// `-`, and what it means.
+/// A table row: JSON path, metric name, `counter` or `gauge`, an extra label such as `area=heap` or
+/// `-`, and HELP text.
 #[derive(Debug)]
 pub(super) struct Row {
     path: Vec<&'static str>,
@@ -14,11 +14,11 @@ pub(super) struct Row {
     kind: MetricKind,
     label: Option<(&'static str, &'static str)>,
     help: &'static str,
-    /// What its number is divided by: times are told in milliseconds and shown in seconds.
+    /// Divisor for the value, which converts milliseconds to seconds.
     unit: f64,
 }
 
-/// The lines of a table.
+/// Parses a table.
 pub(super) fn rows(table: &'static str) -> Vec<Row> {
     table.lines().filter_map(row).collect()
 }
@@ -41,8 +41,8 @@ fn row(line: &'static str) -> Option<Row> {
     })
 }
 
-/// Shows what a table says of `found`. What a server of this version does not tell is zero, as upstream has it: sums
-/// over several clusters go on.
+/// Writes the table's metrics from `found`. As upstream, fields that this server version lacks are
+/// zero, so sums across clusters keep working.
 pub(super) fn show(found: &Value, rows: &[Row], labels: Labels, page: &mut Page) {
     let mut all = labels.to_vec();
     for row in rows {
@@ -62,7 +62,7 @@ pub(super) fn number(found: &Value, path: &[&str]) -> f64 {
     }
 }
 
-/// The text at a path, or none.
+/// The string at a path, or an empty string.
 pub(super) fn text<'a>(found: &'a Value, path: &[&str]) -> &'a str {
     at(found, path).and_then(Value::as_str).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! What is told of snapshots, and of the policies by which they are made.
+//! Metrics of snapshots and snapshot lifecycle policies.
 
 use serde_json::Value;
 
@@ -7,29 +7,29 @@ use crate::page::Page;
 
 const LAST: &str = "\
 shards.total snapshot_stats_snapshot_total_shards gauge - Shards of the last snapshot.
-shards.failed snapshot_stats_snapshot_failed_shards gauge - Shards that the last snapshot lacks.
-shards.successful snapshot_stats_snapshot_successful_shards gauge - Shards that the last snapshot has.
+shards.failed snapshot_stats_snapshot_failed_shards gauge - Failed shards in the last snapshot.
+shards.successful snapshot_stats_snapshot_successful_shards gauge - Successful shards in the last snapshot.
 ";
 
 const ALL_POLICIES: &str = "\
-retention_runs slm_stats_retention_runs_total counter - Times that old snapshots were looked for.
-retention_failed slm_stats_retention_failed_total counter - Times that the search for old snapshots failed.
-retention_timed_out slm_stats_retention_timed_out_total counter - Times that the search for old snapshots took too long.
+retention_runs slm_stats_retention_runs_total counter - Retention runs.
+retention_failed slm_stats_retention_failed_total counter - Retention runs that failed.
+retention_timed_out slm_stats_retention_timed_out_total counter - Retention runs that timed out.
 retention_deletion_time_millis slm_stats_retention_deletion_time_seconds gauge - Seconds spent on deleting old snapshots.
-total_snapshots_taken slm_stats_total_snapshots_taken_total counter - Snapshots that policies made.
-total_snapshots_failed slm_stats_total_snapshots_failed_total counter - Snapshots that policies could not make.
+total_snapshots_taken slm_stats_total_snapshots_taken_total counter - Snapshots that policies created.
+total_snapshots_failed slm_stats_total_snapshots_failed_total counter - Snapshots that policies failed to create.
 total_snapshots_deleted slm_stats_total_snapshots_deleted_total counter - Snapshots that policies deleted.
 total_snapshot_deletion_failures slm_stats_total_snapshot_deletion_failures_total counter - Snapshots that policies could not delete.
 ";
 
 const POLICY: &str = "\
-snapshots_taken slm_stats_snapshots_taken_total counter - Snapshots that a policy made.
-snapshots_failed slm_stats_snapshots_failed_total counter - Snapshots that a policy could not make.
+snapshots_taken slm_stats_snapshots_taken_total counter - Snapshots that a policy created.
+snapshots_failed slm_stats_snapshots_failed_total counter - Snapshots that a policy failed to create.
 snapshots_deleted slm_stats_snapshots_deleted_total counter - Snapshots that a policy deleted.
 snapshot_deletion_failures slm_stats_snapshot_deletion_failures_total counter - Snapshots that a policy could not delete.
 ";
 
-/// Shows an answer to `/_snapshot/REPOSITORY/_all`.
+/// Writes the response of `/_snapshot/REPOSITORY/_all`.
 pub(super) fn write(repository: &str, answer: &Value, page: &mut Page) {
     let snapshots = answer.get("snapshots").and_then(Value::as_array);
     let snapshots = snapshots.map_or(&[][..], Vec::as_slice);
@@ -52,10 +52,10 @@ pub(super) fn write(repository: &str, answer: &Value, page: &mut Page) {
         &labels,
         count(Some(snapshots.len())),
     );
-    let help = "When the oldest snapshot was begun.";
+    let help = "Unix time at which the oldest snapshot started.";
     let oldest = snapshots.first().map_or(0.0, begun);
     gauge("oldest_snapshot_timestamp", help, &labels, oldest);
-    let help = "When the latest snapshot that can be used was begun.";
+    let help = "Unix time at which the latest successful or partial snapshot started.";
     let latest = latest.map_or(0.0, begun);
     gauge("latest_snapshot_timestamp_seconds", help, &labels, latest);
 
@@ -75,31 +75,31 @@ pub(super) fn write(repository: &str, answer: &Value, page: &mut Page) {
         &labels,
         length("indices"),
     );
-    let help = "What went wrong with the last snapshot.";
+    let help = "Number of failures in the last snapshot.";
     gauge(
         "snapshot_number_of_failures",
         help,
         &labels,
         length("failures"),
     );
-    let help = "When the last snapshot was begun.";
+    let help = "Unix time at which the last snapshot started.";
     gauge("snapshot_start_time_timestamp", help, &labels, begun(last));
-    let help = "When the last snapshot was done.";
+    let help = "Unix time at which the last snapshot finished.";
     let ended = seconds(last, "end_time_in_millis");
     gauge("snapshot_end_time_timestamp", help, &labels, ended);
     show(last, &rows(LAST), &labels, page);
 }
 
-/// A time of milliseconds, in whole seconds.
+/// Converts a millisecond field to whole seconds.
 fn seconds(snapshot: &Value, name: &str) -> f64 {
     (number(snapshot, &[name]) / 1e3).trunc()
 }
 
-/// Shows answers to `/_slm/status` and `/_slm/stats`.
+/// Writes the responses of `/_slm/status` and `/_slm/stats`.
 pub(super) fn write_policies(status: &Value, stats: &Value, page: &mut Page) {
     for mode in ["RUNNING", "STOPPING", "STOPPED"] {
         let is_so = text(status, &["operation_mode"]) == mode;
-        let help = "Whether policies are carried out.";
+        let help = "Whether snapshot lifecycle management is in the given mode.";
         let labels = [("operation_mode", mode)];
         let is_so = f64::from(u8::from(is_so));
         page.gauge(

@@ -1,4 +1,4 @@
-//! Answers of servers, shortened, and what is shown of them.
+//! Tests with shortened server responses.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ fn all() -> Options {
 }
 
 #[tokio::test]
-async fn a_cluster_is_shown_as_elasticsearch_exporter_shows_it() {
+async fn metrics_match_elasticsearch_exporter() {
     let web = serving(&[
         ("/", 200, ABOUT),
         ("/_cluster/health", 200, HEALTH),
@@ -127,7 +127,7 @@ async fn a_cluster_is_shown_as_elasticsearch_exporter_shows_it() {
 }
 
 #[tokio::test]
-async fn a_part_that_fails_is_missing_by_itself() {
+async fn failed_request_omits_only_its_metrics() {
     let web = serving(&[
         ("/_cluster/health", 200, "<html>"),
         ("/_nodes/_local/stats", 200, NODES),

@@ -1,4 +1,4 @@
-//! Tokens for an app of GitHub: given out for an hour, to who signs with the app's key.
+//! GitHub App authentication, which exchanges a signed JWT for an installation token.
 
 use std::{
     fmt,
@@ -21,15 +21,15 @@ use tokio::time::Instant;
 
 use crate::web::Web;
 
-/// How long a token is used: it is valid for an hour.
+/// How long a token is reused. It expires after an hour.
 const KEPT: Duration = Duration::from_secs(50 * 60);
 
-/// An app that is installed somewhere.
+/// An installation of a GitHub App.
 pub struct App {
     id: i64,
     installation: i64,
     key: Arc<dyn SigningKey>,
-    /// The present token, and since when it is.
+    /// The cached token and the time it was issued.
     token: Mutex<Option<(HeaderValue, Instant)>>,
 }
 
@@ -39,19 +39,20 @@ struct Given {
 }
 
 impl App {
-    /// The app with this id and private key, in PEM form.
+    /// Creates the authenticator from the App's PEM private key.
     ///
     /// # Errors
-    /// If that is no key for RSA.
+    /// Fails unless the key is an RSA private key.
     pub fn new(id: i64, installation: i64, key: &[u8]) -> Result<Self, String> {
         let key = PrivateKeyDer::from_pem_slice(key);
-        let key = key.map_err(|_| "holds no private key in PEM form".to_owned())?;
-        let key = any_supported_type(&key).map_err(|error| format!("holds no key: {error}"))?;
+        let key = key.map_err(|_| "contains no PEM private key".to_owned())?;
+        let key = any_supported_type(&key)
+            .map_err(|error| format!("contains an invalid key: {error}"))?;
         if key
             .choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256])
             .is_none()
         {
-            return Err("holds no key for RSA, as GitHub gives them out".to_owned());
+            return Err("is not an RSA key, as issued by GitHub".to_owned());
         }
         Ok(Self {
             id,
@@ -61,7 +62,7 @@ impl App {
         })
     }
 
-    /// What stands in the header `Authorization`.
+    /// Returns the `Authorization` header, fetching a new token if needed.
     pub(super) async fn token(&self, web: &Web) -> Result<HeaderValue, String> {
         if let Some(token) = self.present() {
             return Ok(token);
@@ -73,22 +74,23 @@ impl App {
         let request = request.map_err(|error| error.to_string())?;
         let answer = web.send(request).await?;
         if answer.status() != StatusCode::CREATED {
-            let why = "look at the app's id, its key and the id of its installation";
+            let why = "check the App's ID, key and installation ID";
             return Err(format!(
-                "GitHub gives out no token for the app: {}; {why}",
+                "failed to get an installation token: HTTP status {}; {why}",
                 answer.status()
             ));
         }
         let given: Given = super::read(&path, answer.body())?;
         let token = HeaderValue::from_str(&format!("token {}", given.token));
-        let mut token = token.map_err(|_| "GitHub's token cannot stand in a header".to_owned())?;
+        let mut token = token
+            .map_err(|_| "the installation token is not a valid HTTP header value".to_owned())?;
         token.set_sensitive(true);
         let mut kept = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         *kept = Some((token.clone(), Instant::now()));
         Ok(token)
     }
 
-    /// Forgets a token that was refused.
+    /// Discards a token that GitHub rejected.
     pub(super) fn forget(&self) {
         let mut kept = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         *kept = None;
@@ -100,12 +102,12 @@ impl App {
         (since.elapsed() < KEPT).then(|| token.clone())
     }
 
-    /// A JSON Web Token that says who asks.
+    /// Creates a JSON Web Token that identifies the App.
     fn signed(&self) -> Result<String, String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
         let header = json!({"alg": "RS256", "typ": "JWT"});
-        // Clocks differ; ten minutes are the most that GitHub takes.
+        // Allow for clock skew. GitHub accepts a lifetime of at most ten minutes.
         let claims = json!({"iat": now - 60, "exp": now + 480, "iss": self.id.to_string()});
         let [header, claims] =
             [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
@@ -114,7 +116,7 @@ impl App {
         let signature = signer.map(|signer| signer.sign(text.as_bytes()));
         let signature = signature
             .and_then(Result::ok)
-            .ok_or_else(|| "the app's key cannot sign".to_owned())?;
+            .ok_or_else(|| "failed to sign with the App's private key".to_owned())?;
         Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 }

@@ -1,7 +1,7 @@
-//! What GitHub tells of repositories, as `github-exporter` shows it.
+//! Collects GitHub repository metrics, named as in `github-exporter`.
 //!
-//! An answer that did not change since the last time costs nothing of what GitHub allows in an hour, if it is asked
-//! for with the tag of the last one. So the answers are kept.
+//! Responses are cached with their ETags, because a conditional request for an unchanged resource
+//! does not count against the rate limit.
 
 mod app;
 #[cfg(test)]
@@ -25,34 +25,34 @@ use crate::{
     web::{Web, some_at_a_time},
 };
 
-/// Elements of a page: as many as GitHub gives.
+/// The maximum page size that GitHub allows.
 const PER_PAGE: usize = 100;
 
-/// Pages of a list that are asked for at most: ten thousand repositories, or pull requests.
+/// Maximum number of pages per list, which covers 10,000 repositories or pull requests.
 const PAGES: usize = 100;
 
-/// Questions under way at most. GitHub wants few at once.
+/// Maximum number of concurrent requests, which GitHub asks clients to keep low.
 const AT_ONCE: usize = 10;
 
-/// Whose repositories are shown.
+/// Selects the repositories to collect.
 #[derive(Debug, Default)]
 pub struct Options {
-    /// Repositories, `owner/name`.
+    /// Repositories, as `owner/name`.
     pub repositories: Vec<String>,
-    /// Organizations, all of whose repositories are shown.
+    /// Organizations whose repositories are collected.
     pub organizations: Vec<String>,
-    /// Users, likewise.
+    /// Users whose repositories are collected.
     pub users: Vec<String>,
-    /// The app in whose name GitHub is asked, where the client has no token.
+    /// The App to authenticate as, if the client has no token.
     pub app: Option<App>,
 }
 
-/// GitHub, or a server of its kind.
+/// The GitHub collector.
 #[derive(Debug)]
 pub struct GitHub {
     web: Web,
     options: Options,
-    /// Answers by path, with their tags.
+    /// Cached responses by path.
     kept: Mutex<BTreeMap<String, Kept>>,
     said: Said,
 }
@@ -82,7 +82,7 @@ struct Repository {
     stars: f64,
     #[serde(default)]
     open_issues: f64,
-    /// Only told of a repository that is asked for by its name.
+    /// Present only when the repository is fetched individually.
     #[serde(rename = "subscribers_count")]
     watchers: Option<f64>,
     #[serde(default)]
@@ -113,7 +113,7 @@ struct Asset {
     created_at: String,
 }
 
-/// A repository, and what is only asked of those that are named.
+/// A repository. Pull requests and releases are fetched only for those listed by name.
 struct Found {
     repository: Repository,
     pulls: Option<usize>,
@@ -121,7 +121,7 @@ struct Found {
 }
 
 impl GitHub {
-    /// One that has asked nothing yet.
+    /// Creates the collector.
     pub fn new(web: Web, options: Options) -> Self {
         Self {
             web,
@@ -131,10 +131,10 @@ impl GitHub {
         }
     }
 
-    /// Asks for all repositories, and shows those that are told.
+    /// Fetches all repositories, and writes the metrics of those that succeed.
     ///
     /// # Errors
-    /// If there is nobody who answers.
+    /// Fails if the API is unreachable or App authentication fails.
     pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
         let token = match &self.options.app {
             Some(app) => Some(app.token(&self.web).await?),
@@ -173,7 +173,7 @@ impl GitHub {
             found.collect::<Vec<_>>()
         });
         let listed = some_at_a_time(AT_ONCE, listed.collect()).await;
-        // One that is named and in a list is shown as the one that is named: more is known of it.
+        // If a repository is both named and listed, the named result wins because it has more data.
         let mut shown = BTreeSet::new();
         for found in named.into_iter().chain(listed).flatten() {
             let repository = &found.repository;
@@ -200,7 +200,7 @@ impl GitHub {
         })
     }
 
-    /// All elements of a list, page for page.
+    /// Fetches all pages of a list.
     async fn list<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -218,7 +218,7 @@ impl GitHub {
         Ok(all)
     }
 
-    /// An answer that is fine: a new one, or that of the last time if it still holds.
+    /// Sends a conditional request, and returns the new or the cached response.
     async fn get(&self, path: &str, token: Option<&HeaderValue>) -> Result<Kept, String> {
         let kept = {
             let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -244,7 +244,10 @@ impl GitHub {
                 };
                 Ok(found)
             }
-            (status, _) => Err(format!("{path} is answered with {status}{}", answer.hint())),
+            (status, _) => Err(format!(
+                "{path} returned HTTP status {status}{}",
+                answer.hint()
+            )),
         }
     }
 
@@ -283,13 +286,14 @@ impl Answer {
         number(&self.headers, header)
     }
 
-    /// What to do about a refusal.
+    /// Explains an error status.
     fn hint(&self) -> &'static str {
         match self.status {
             StatusCode::UNAUTHORIZED => ": the token is not valid",
-            StatusCode::NOT_FOUND => ": there is none of this name, or the token may not see it",
+            StatusCode::NOT_FOUND => ": it does not exist, or the token has no access to it",
             _ if self.number("x-ratelimit-remaining") == Some(0.0) => {
-                ": no more questions are allowed in this hour; with a token there are more"
+                ": the hourly rate limit is exhausted; authenticated requests have a higher \
+                 limit"
             }
             _ => "",
         }
@@ -314,23 +318,19 @@ impl Found {
         // GitHub counts pull requests as issues.
         let issues = repository.open_issues - pulls.unwrap_or_default();
         for (name, help, value) in [
-            (
-                "stars",
-                "People who starred a repository.",
-                Some(repository.stars),
-            ),
-            ("forks", "Forks of a repository.", Some(repository.forks)),
-            (
-                "watchers",
-                "People who watch a repository.",
-                repository.watchers,
-            ),
+            ("stars", "Number of stars.", Some(repository.stars)),
+            ("forks", "Number of forks.", Some(repository.forks)),
+            ("watchers", "Number of watchers.", repository.watchers),
             (
                 "size_kb",
-                "Kilobytes of a repository.",
+                "Size of the repository, in kilobytes.",
                 Some(repository.size),
             ),
-            ("open_issues", "Open issues.", Some(issues.max(0.0))),
+            (
+                "open_issues",
+                "Number of open issues.",
+                Some(issues.max(0.0)),
+            ),
         ] {
             if let Some(value) = value {
                 page.gauge(&format!("github_repo_{name}"), help, &labels, value);
@@ -338,7 +338,7 @@ impl Found {
         }
         let [repo, user, ..] = labels;
         if let Some(pulls) = pulls {
-            let help = "Open pull requests.";
+            let help = "Number of open pull requests.";
             page.gauge("github_repo_pull_request_count", help, &[repo, user], pulls);
         }
         for release in &self.releases {
@@ -351,7 +351,7 @@ impl Found {
                     ("tag", &release.tag_name),
                     ("created_at", &asset.created_at),
                 ];
-                let help = "Downloads of a file of a release.";
+                let help = "Number of downloads of a release asset.";
                 let name = "github_repo_release_downloads";
                 page.gauge(name, help, &labels, asset.download_count);
             }
@@ -359,15 +359,15 @@ impl Found {
     }
 }
 
-/// Shows how many questions are allowed; nothing if the server does not count them.
+/// Writes the rate limit metrics, if the server has a rate limit.
 fn write_rates(headers: &HeaderMap, page: &mut Page) {
     for (name, help) in [
-        ("limit", "Questions that are allowed in an hour."),
-        ("remaining", "Questions that are still allowed."),
+        ("limit", "Number of API requests allowed per hour."),
         (
-            "reset",
-            "When they are counted anew, in seconds since 1970.",
+            "remaining",
+            "Number of API requests left in the current window.",
         ),
+        ("reset", "Unix time at which the rate limit resets."),
     ] {
         if let Some(value) = number(headers, &format!("x-ratelimit-{name}")) {
             page.gauge(&format!("github_rate_{name}"), help, &[], value);
@@ -381,5 +381,5 @@ fn number(headers: &HeaderMap, name: &str) -> Option<f64> {
 
 fn read<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, String> {
     let read = serde_json::from_slice(body);
-    read.map_err(|error| format!("the answer to {path} cannot be read: {error}"))
+    read.map_err(|error| format!("invalid response from {path}: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Answers as GitHub gives them, shortened.
+//! Tests with shortened GitHub responses.
 
 use std::sync::{
     Arc,
@@ -18,7 +18,7 @@ const LISTED: &str = r#"[{"name": "gateway", "owner": {"login": "shop"}, "licens
 const RELEASES: &str = r#"[{"name": null, "tag_name": "v1", "assets":
     [{"name": "a.tar", "download_count": 7, "created_at": "2026-01-02T00:00:00Z"}]}]"#;
 
-/// Answers like GitHub, and counts what it had to say in full.
+/// A mock of GitHub that counts its responses other than 304.
 fn github(in_full: Arc<AtomicUsize>) -> Web {
     Web::new(move |request| {
         let path = request.uri().to_string();
@@ -58,7 +58,7 @@ fn github(in_full: Arc<AtomicUsize>) -> Web {
 }
 
 #[tokio::test]
-async fn repositories_are_shown_as_github_exporter_shows_them() {
+async fn metrics_match_github_exporter() {
     let in_full = Arc::new(AtomicUsize::new(0));
     let options = Options {
         repositories: vec!["shop/gateway".to_owned(), "shop/none".to_owned()],
@@ -66,7 +66,7 @@ async fn repositories_are_shown_as_github_exporter_shows_them() {
         ..Options::default()
     };
     let github = GitHub::new(github(in_full.clone()), options);
-    // What did not change is not told again: only the rates and the repository that is not there.
+    // The second collection gets full responses only for the rate limit and the missing repository.
     for questions in [7, 9] {
         let mut page = Exposition::new();
         github.collect(&mut page).await.unwrap();
@@ -98,7 +98,7 @@ async fn repositories_are_shown_as_github_exporter_shows_them() {
 }
 
 #[tokio::test]
-async fn an_app_gets_a_token_with_its_key_and_keeps_it() {
+async fn app_fetches_and_caches_installation_token() {
     let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
     let why = App::new(1, 2, key.as_bytes()).unwrap_err();
     assert!(why.contains("RSA"), "{why}");
@@ -134,7 +134,7 @@ async fn an_app_gets_a_token_with_its_key_and_keeps_it() {
     assert_eq!(given.load(Ordering::Relaxed), 1);
 }
 
-/// Made for this test, and known to nobody else.
+/// A key generated for this test only.
 const RSA: &str = "\
 -----BEGIN RSA PRIVATE KEY-----
 MIIEowIBAAKCAQEAslg+OuO3+0QVksOTVprmHUOedXlK+Y/cVtr0m6v6WjE2xELe

@@ -1,24 +1,24 @@
-//! What Percona Backup for MongoDB keeps in the database of its backups and agents.
+//! Metrics of Percona Backup for MongoDB, read from its collections.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::{Look, bson::Document, bson::Value};
 
-/// Seconds after which an agent that is silent is lost.
+/// Seconds without a heartbeat after which an agent counts as lost.
 const SILENCE: f64 = 30.0;
 
-/// Shows whether there are backups, how they went, and how the agents are.
+/// Writes the backup configuration, and the status of backups and agents.
 pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
     let config = find(look, "pbmConfig").await?;
     let is_there = f64::from(u8::from(!config.is_empty()));
-    let help = "Whether backups are set up.";
+    let help = "Whether backups are configured.";
     look.samples
         .gauge("pbm_cluster_backup_configured", help, Vec::new(), is_there);
     let Some(config) = config.first() else {
         return Ok(());
     };
     let is_on = config.at(&["pitr", "enabled"]) == Some(&Value::Bool(true));
-    let help = "Whether changes between backups are kept, too.";
+    let help = "Whether point-in-time recovery is enabled.";
     let name = "pbm_cluster_pitr_backup_enabled";
     look.samples
         .gauge(name, help, Vec::new(), f64::from(u8::from(is_on)));
@@ -44,15 +44,19 @@ pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
                 ("type", text("type")),
             ];
             for (name, help, value) in [
-                ("size_bytes", "Bytes of a backup.", backup.number(&["size"])),
+                (
+                    "size_bytes",
+                    "Size of the backup, in bytes.",
+                    backup.number(&["size"]),
+                ),
                 (
                     "last_transition_ts",
-                    "When a backup came into its present state.",
+                    "Unix time of the backup's last status change.",
                     changed,
                 ),
                 (
                     "duration_seconds",
-                    "Seconds that a backup took, or has taken so far.",
+                    "Duration of the backup so far, in seconds.",
                     ended - backup.number(&["start_ts"]),
                 ),
             ] {
@@ -75,7 +79,7 @@ pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
             ("role", role(&agent).to_owned()),
             ("self", is_self(host)),
         ];
-        let help = "How an agent is: 0 fine, 1 failing, 2 lost.";
+        let help = "Agent status: 0 OK, 1 failing, 2 lost.";
         look.samples.gauge("pbm_agent_status", help, labels, status);
     }
     Ok(())
@@ -86,7 +90,7 @@ async fn find(look: &mut Look<'_, '_>, collection: &str) -> Result<Vec<Document>
     look.server.all("admin", find).await
 }
 
-/// What the member beside an agent is for.
+/// The role of the replica set member that an agent runs on.
 fn role(agent: &Document) -> &str {
     match agent.text(&["str"]) {
         "PRIMARY" => "P",

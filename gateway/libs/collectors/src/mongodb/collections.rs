@@ -1,4 +1,4 @@
-//! Databases, collections and indexes: how large they are, and how much they are used.
+//! Size and usage metrics of databases, collections and indexes.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,13 +9,13 @@ use super::{
     command,
 };
 
-/// Databases of the server's own, whose collections are not shown.
+/// System databases, whose collections are skipped.
 const OWN: [&str; 3] = ["admin", "config", "local"];
 
-/// How far back slow operations are looked for.
+/// Time window for counting slow operations.
 const PROFILED: Duration = Duration::from_secs(30);
 
-/// The names of all databases that the user may see.
+/// Lists the databases that the user can access.
 async fn names(look: &mut Look<'_, '_>) -> Result<Vec<String>, String> {
     let command = command("listDatabases")
         .with("nameOnly", true)
@@ -25,7 +25,7 @@ async fn names(look: &mut Look<'_, '_>) -> Result<Vec<String>, String> {
     Ok(found.map(|it| it.text(&["name"]).to_owned()).collect())
 }
 
-/// All collections, with their databases. Views have no size.
+/// Lists all collections with their databases. Views are skipped because they have no size.
 async fn all(look: &mut Look<'_, '_>) -> Result<Vec<(String, String)>, String> {
     let mut all = Vec::new();
     for database in names(look).await? {
@@ -46,7 +46,7 @@ async fn all(look: &mut Look<'_, '_>) -> Result<Vec<(String, String)>, String> {
     Ok(all)
 }
 
-/// Shows the sizes of databases.
+/// Writes database sizes.
 pub(super) async fn databases(look: &mut Look<'_, '_>) -> Result<(), String> {
     let mut failed = None;
     for database in names(look).await? {
@@ -65,13 +65,13 @@ pub(super) async fn databases(look: &mut Look<'_, '_>) -> Result<(), String> {
     failed.map_or(Ok(()), Err)
 }
 
-/// Shows the sizes of collections, and how fast they answer.
+/// Writes the size and latency of each collection.
 pub(super) async fn sizes(look: &mut Look<'_, '_>) -> Result<(), String> {
     let latency = Document::default().with("histograms", false);
     let what = Document::default()
         .with("latencyStats", latency)
         .with("storageStats", Document::default().with("scale", 1));
-    // Hundreds of numbers for each collection and index.
+    // These fields have hundreds of values per collection and index.
     let without = Document::default()
         .with("storageStats.wiredTiger", 0)
         .with("storageStats.indexDetails", 0);
@@ -86,7 +86,7 @@ pub(super) async fn sizes(look: &mut Look<'_, '_>) -> Result<(), String> {
     .await
 }
 
-/// Shows how often indexes are used.
+/// Writes index usage.
 pub(super) async fn indexes(look: &mut Look<'_, '_>) -> Result<(), String> {
     let steps = vec![step("$indexStats", Document::default())];
     each(look, &steps, |look, labels, found| {
@@ -103,7 +103,7 @@ pub(super) async fn indexes(look: &mut Look<'_, '_>) -> Result<(), String> {
     .await
 }
 
-/// Asks each collection the same, and shows what comes back.
+/// Runs an aggregation on each collection and writes the results.
 async fn each(
     look: &mut Look<'_, '_>,
     steps: &[Value],
@@ -125,12 +125,12 @@ async fn each(
     failed.map_or(Ok(()), Err)
 }
 
-/// Shows how much time is spent on each collection.
+/// Writes the time spent on each collection.
 pub(super) async fn top(look: &mut Look<'_, '_>) -> Result<(), String> {
     let answer = look.server.run("admin", command("top")).await?;
     let totals = answer.get("totals").and_then(Value::document);
     for (place, used) in totals.into_iter().flat_map(Document::iter) {
-        // Beside them stands a note.
+        // Skip the `note` field.
         let Some(used) = used.document() else {
             continue;
         };
@@ -141,7 +141,7 @@ pub(super) async fn top(look: &mut Look<'_, '_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Shows how many slow operations the server has written down in each database.
+/// Writes the number of profiled slow operations in each database.
 pub(super) async fn profile(look: &mut Look<'_, '_>) -> Result<(), String> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.unwrap_or_default().saturating_sub(PROFILED);

@@ -1,4 +1,4 @@
-//! What a server counts: `getDiagnosticData`, and a few commands beside it.
+//! Server statistics from `getDiagnosticData` and related commands.
 
 use std::ops::Add;
 
@@ -12,7 +12,7 @@ use super::{
 };
 use protos::prometheus::MetricKind;
 
-/// Locks: their metric, what is locked and how, and where the number stands if that is elsewhere.
+/// Lock metrics: metric name, resource, lock mode, and the field that holds the value.
 const LOCKS: [(&str, &str, &str, &str); 8] = [
     (
         "acquireCount",
@@ -49,11 +49,11 @@ const LOCKS: [(&str, &str, &str, &str); 8] = [
     ),
 ];
 
-/// Old names for what stands in two numbers now.
+/// Legacy metrics that are the sum of two current fields.
 const SUMS: [(&str, &str, [&[&str]; 2]); 2] = [
     (
         "mongod_locks_time_acquiring_global_microseconds_total",
-        "Microseconds for which the global lock was waited for.",
+        "Time spent waiting for the global lock, in microseconds.",
         [
             &["locks", "Global", "timeAcquiringMicros", "r"],
             &["locks", "Global", "timeAcquiringMicros", "w"],
@@ -61,7 +61,7 @@ const SUMS: [(&str, &str, [&[&str]; 2]); 2] = [
     ),
     (
         "mongod_wiredtiger_cache_evicted_total",
-        "Pages that had to leave the cache.",
+        "Number of pages evicted from the cache.",
         [
             &["wiredTiger", "cache", "modified pages evicted"],
             &["wiredTiger", "cache", "unmodified pages evicted"],
@@ -69,8 +69,8 @@ const SUMS: [(&str, &str, [&[&str]; 2]); 2] = [
     ),
 ];
 
-/// Shows all that the server counts. One that keeps no diagnostic data, or does not show it to this user, is asked for
-/// its status instead.
+/// Writes all server statistics. Falls back to `serverStatus` if diagnostic data is disabled or not
+/// permitted.
 pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
     let role = look.server.role();
     let told = match look.server.run("admin", command("getDiagnosticData")).await {
@@ -81,7 +81,7 @@ pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
             status.map_err(|_| why)
         }
     };
-    // An arbiter shows nobody anything.
+    // Arbiters reject both commands.
     let told = match (told, role) {
         (Err(_), Role::Arbiter) => Ok(Document::default()),
         (told, _) => told,
@@ -100,11 +100,11 @@ pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
     told.map(drop)
 }
 
-/// What stands in an answer to `getDiagnosticData`.
+/// Extracts the data from a `getDiagnosticData` response.
 fn data(answer: &mut Document) -> Document {
     let data = answer.at(&["data"]).and_then(Value::document).cloned();
     let data = data.unwrap_or_default();
-    // Since version 8 it is in several parts.
+    // Since version 8, the data is split into sections.
     match data.get("common") {
         Some(_) => data.flattened(),
         None => data,
@@ -136,7 +136,7 @@ async fn counts(look: &mut Look<'_, '_>, told: &Document) {
     }
     for (name, help, paths) in SUMS {
         let found = paths.map(|path| status(path)?.number());
-        // An arbiter tells nothing of this.
+        // Arbiters do not report these fields.
         if let Some(sum) = found.into_iter().flatten().reduce(Add::add) {
             look.samples.gauge(name, help, Vec::new(), sum);
         }
@@ -146,7 +146,7 @@ async fn counts(look: &mut Look<'_, '_>, told: &Document) {
     }
     if let Some(engine) = status(&["storageEngine", "name"]).and_then(Value::text) {
         let labels = vec![("engine", engine.to_owned())];
-        let help = "What the server keeps its data with.";
+        let help = "Storage engine of the server.";
         look.samples
             .gauge("mongod_storage_engine", help, labels, 1.0);
     }
@@ -155,7 +155,7 @@ async fn counts(look: &mut Look<'_, '_>, told: &Document) {
     }
 }
 
-/// Shows whether data is encrypted on the disk, which Percona's server can do.
+/// Writes whether encryption at rest is enabled, a feature of Percona Server.
 async fn encryption(look: &mut Look<'_, '_>) {
     let options = look.server.run("admin", command("getCmdLineOpts")).await;
     let options = options.unwrap_or_default();
@@ -172,7 +172,7 @@ async fn encryption(look: &mut Look<'_, '_>) {
         .into_iter()
         .find_map(|(name, kind)| security(name).map(|_| kind));
     let labels = vec![("type", kind.unwrap_or_default().to_owned())];
-    let help = "Whether data is encrypted on the disk, and where the key is.";
+    let help = "Whether encryption at rest is enabled, and its key source.";
     look.samples
         .gauge("security_encryption_enabled", help, labels, 1.0);
 }
@@ -206,25 +206,29 @@ async fn version(look: &mut Look<'_, '_>) {
             .to_owned(),
         ),
     ];
-    look.samples
-        .gauge("version_info", "What the server is.", labels, 1.0);
+    look.samples.gauge(
+        "version_info",
+        "Version and edition of the server.",
+        labels,
+        1.0,
+    );
 }
 
-/// Shows by which version's rules data is written.
+/// Writes the feature compatibility version.
 pub(super) async fn compatibility(look: &mut Look<'_, '_>) -> Result<(), String> {
     let command = command("getParameter").with("featureCompatibilityVersion", 1);
     let answer = look.server.run("admin", command).await?;
     let version = answer.text(&["featureCompatibilityVersion", "version"]);
     if let Ok(number) = version.parse() {
         let labels = vec![("version", version.to_owned())];
-        let help = "The version by whose rules data is written.";
+        let help = "Feature compatibility version.";
         let name = "fcv_feature_compatibility_version";
         look.samples.gauge(name, help, labels, number);
     }
     Ok(())
 }
 
-/// Shows operations that have run for long.
+/// Writes long-running operations.
 pub(super) async fn operations(look: &mut Look<'_, '_>) -> Result<(), String> {
     let slow = look.options.slow_operations.unwrap_or_default();
     let slow = i64::try_from(slow.as_micros()).unwrap_or(i64::MAX);
@@ -245,7 +249,7 @@ pub(super) async fn operations(look: &mut Look<'_, '_>) -> Result<(), String> {
         let place = text("ns");
         let (database, collection) = place.split_once('.').unwrap_or((&place, ""));
         let id = match operation.get("opid") {
-            // On a shard's member it has the shard's name before it.
+            // In a sharded cluster, the ID is a string prefixed with the shard name.
             Some(Value::Text(id)) => id.clone(),
             id => id.and_then(Value::number).unwrap_or_default().to_string(),
         };
@@ -258,7 +262,7 @@ pub(super) async fn operations(look: &mut Look<'_, '_>) -> Result<(), String> {
             ("ns", &place),
         ];
         let labels = look.labels_with(&more);
-        let help = "Microseconds for which an operation has run.";
+        let help = "Running time of the operation, in microseconds.";
         let running = operation.number(&["microsecs_running"]);
         look.samples
             .gauge("currentop_query_uptime", help, labels, running);

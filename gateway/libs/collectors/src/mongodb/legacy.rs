@@ -1,9 +1,9 @@
-//! The names that metrics had in the exporter's first version, by which many dashboards go.
+//! Metric names from the first version of `mongodb_exporter`, which many dashboards still use.
 
 use super::samples::Sample;
 
-/// A metric's name, its old one, what its label was called (`new=old` or `-`), and values of labels that had other
-/// words.
+/// Each row has a metric name, its legacy name, a label rename (`new=old` or `-`), and label value
+/// renames.
 const RENAMED: &str = "\
 ss_asserts asserts_total assert_type=type
 ss_connections connections conn_type=state
@@ -62,7 +62,8 @@ dbstats_indexes mongod_db_indexes_total -
 dbstats_objects mongod_db_objects_total -
 ";
 
-/// Metrics that were one with a label: how their names begin, the old name, the label, and its value for each end.
+/// Metrics that the first version merged under a label. Each row has the name prefix, the legacy
+/// name, the label, and its value for each suffix.
 const JOINED: &str = "\
 ss_globalLock_activeClients mongod_global_lock_client type readers=reader writers=writer total=total
 ss_mem memory type mapped=mapped mappedWithJournal=mapped_with_journal resident=resident virtual=virtual
@@ -81,7 +82,7 @@ ss_wt_txn_transaction_checkpoint mongod_wiredtiger_transactions_checkpoint_milli
 ss_wt_checkpoint mongod_wiredtiger_transactions_checkpoint_milliseconds type min_time_msecs=min max_time_msecs=max
 ";
 
-/// The same for metrics that are no longer there by the name that their path has.
+/// Like [`JOINED`], but the merged metric replaces the original.
 const REPLACED: &str = "\
 ss_opLatencies ss_opLatencies_ops op_type commands_ops=commands reads_ops=reads transactions_ops=transactions writes_ops=writes
 ss_opLatencies ss_opLatencies_latency op_type commands_latency=commands reads_latency=reads transactions_latency=transactions writes_latency=writes
@@ -90,13 +91,13 @@ ss_wt_concurrentTransactions ss_wt_concurrentTransactions_available txn_rw read_
 ss_wt_concurrentTransactions ss_wt_concurrentTransactions_totalTickets txn_rw read_totalTickets=read write_totalTickets=write
 ";
 
-/// A sample by the name that it has in place of that of its path.
+/// Applies [`REPLACED`] to a sample.
 pub(super) fn replaced(sample: Sample) -> Sample {
     let replaced = joined(REPLACED, &sample).next();
     replaced.unwrap_or(sample)
 }
 
-/// A sample by its old names.
+/// Returns the legacy equivalents of a sample.
 pub(super) fn old(sample: &Sample) -> Vec<Sample> {
     renamed(sample).chain(joined(JOINED, sample)).collect()
 }

@@ -1,7 +1,7 @@
-//! What MongoDB tells of itself, as `mongodb_exporter` shows it.
+//! Collects MongoDB metrics, named as in `mongodb_exporter`.
 //!
-//! What is asked for is a dozen commands, so the protocol is spoken here: the official client would bring a second
-//! library for encryption. One connection is kept from one look to the next.
+//! Only about a dozen commands are needed, so this module implements the wire protocol. The
+//! official driver would add a second TLS library. One connection is reused across collections.
 
 mod address;
 mod auth;
@@ -34,65 +34,65 @@ use bson::Document;
 use client::{Role, Server};
 use samples::{Labels, Samples};
 
-/// What is shown.
+/// Selects the metrics to collect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Whether only the server that is named is asked, whatever its part in a set.
+    /// Whether to query the named server regardless of its replica set role.
     pub is_direct: bool,
-    /// Whether metrics have their old names, too.
+    /// Whether to also expose legacy metric names.
     pub has_old_names: bool,
     /// Sizes of databases.
     pub databases: bool,
-    /// Room in them that is free, which takes the server some time.
+    /// Free storage per database, which is slow to compute.
     pub free_storage: bool,
-    /// What the server counts.
+    /// Server statistics.
     pub diagnostics: bool,
-    /// How the members of a set are.
+    /// Status of replica set members.
     pub replica_status: bool,
-    /// How a set is set up.
+    /// The replica set configuration.
     pub replica_config: bool,
-    /// Operations that take long: those that have run for as long as this.
+    /// Operations that have run for at least this long.
     pub slow_operations: Option<Duration>,
     /// Time spent on each collection.
     pub top: bool,
     /// Use of indexes.
     pub indexes: bool,
-    /// Sizes of collections, and how fast they answer.
+    /// Size and latency of each collection.
     pub collections: bool,
-    /// Slow operations that the server has written down.
+    /// Slow operations recorded by the profiler.
     pub profile: bool,
-    /// What routers know of chunks.
+    /// Chunk distribution, from mongos.
     pub shards: bool,
-    /// The version by whose rules data is written.
+    /// The feature compatibility version.
     pub compatibility: bool,
-    /// Backups of Percona's tool.
+    /// Percona Backup for MongoDB.
     pub backups: bool,
-    /// How long a look may take.
+    /// Timeout for a whole collection.
     pub limit: Duration,
 }
 
-/// A server, or a set of them.
+/// The MongoDB collector.
 #[derive(Debug)]
 pub struct MongoDb {
     address: Address,
     dialer: Dialer,
     options: Options,
-    /// One look after the other: they share a connection.
+    /// The shared connection, which serializes collections.
     kept: Mutex<Option<Server>>,
     said: Said,
 }
 
-/// A look at a server.
+/// The state of one collection.
 struct Look<'a, 'b> {
     server: &'a mut Server,
     samples: Samples<'a, 'b>,
-    /// Where the server belongs, on nearly all metrics.
+    /// Cluster and replica set labels, used on almost all metrics.
     labels: Labels,
     options: Options,
 }
 
 impl MongoDb {
-    /// One that has asked nothing yet.
+    /// Creates the collector.
     pub fn new(address: Address, dialer: Dialer, options: Options) -> Self {
         let is_direct = options.is_direct || address.is_direct;
         Self {
@@ -107,7 +107,7 @@ impl MongoDb {
         }
     }
 
-    /// Asks for all that is wanted, one after the other, and shows what is answered in time.
+    /// Runs the enabled collectors in order, and writes the results that arrive before the timeout.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let end = Instant::now() + self.options.limit;
         let mut kept = self.kept.lock().await;
@@ -121,7 +121,7 @@ impl MongoDb {
         let role = server.as_ref().map_or("", |server| server.role().word());
         let labels = vec![("cluster_role", role.to_owned())];
         let is_up = f64::from(u8::from(server.is_ok()));
-        samples.gauge("up", "Whether the server answers.", labels, is_up);
+        samples.gauge("up", "Whether the server is reachable.", labels, is_up);
         took("general", begun, &mut samples);
         let Ok(mut server) = server else {
             return;
@@ -132,18 +132,18 @@ impl MongoDb {
             labels: Labels::new(),
             options: self.options,
         };
-        // What is under way then leaves the connection in between.
+        // A timeout leaves a response unread, so the connection cannot be reused.
         let is_whole = timeout_at(end, look.all(&place, &self.said)).await.is_ok();
         let late = (!is_whole).then(|| {
             let limit = self.options.limit;
-            format!("not all of it was told within {limit:?}")
+            format!("collection did not finish within {limit:?}")
         });
         self.said
-            .failed(&format!("{part} (the rest)"), late.as_ref());
+            .failed(&format!("{part} (remaining collectors)"), late.as_ref());
         *kept = Some(server).filter(|_| is_whole);
     }
 
-    /// The server of the last look, if it still is the right one, or another.
+    /// Reuses the previous connection if its server is still suitable, or selects another.
     async fn server(&self, kept: Option<Server>, end: Instant) -> Result<Server, String> {
         let is_direct = self.options.is_direct;
         if let Some(server) = kept
@@ -161,7 +161,7 @@ impl Look<'_, '_> {
         let options = self.options;
         let role = self.server.role();
         let (is_router, is_arbiter) = (role == Role::Mongos, role == Role::Arbiter);
-        // Arbiters have no data, and routers none of their own.
+        // Arbiters and routers store no data.
         let has_data = !is_router && !is_arbiter;
         macro_rules! part {
             ($wanted:expr, $name:literal, $collect:expr) => {
@@ -203,7 +203,7 @@ impl Look<'_, '_> {
         part!(options.profile && has_data, "profile", collections::profile);
         part!(options.shards && is_router, "shards", shards::all);
         part!(options.backups && !is_arbiter, "pbm", backups::all);
-        // Last, as there can be thousands.
+        // These run last because there can be thousands of collections.
         part!(
             options.collections && !is_arbiter,
             "collstats",
@@ -216,7 +216,7 @@ impl Look<'_, '_> {
         );
     }
 
-    /// The labels of all, and these.
+    /// The common labels plus `more`.
     fn labels_with(&self, more: &[(&'static str, &str)]) -> Labels {
         let more = more
             .iter()
@@ -225,11 +225,11 @@ impl Look<'_, '_> {
     }
 }
 
-/// Shows how long a part took.
+/// Writes the duration of a collector.
 fn took(part: &str, begun: Instant, samples: &mut Samples) {
     samples.write(samples::Sample {
         name: "collector_scrape_time_ms".to_owned(),
-        help: "Milliseconds that a part took.".to_owned(),
+        help: "Duration of the collector, in milliseconds.".to_owned(),
         kind: protos::prometheus::MetricKind::Gauge,
         labels: vec![
             ("collector", part.to_owned()),
@@ -239,7 +239,7 @@ fn took(part: &str, begun: Instant, samples: &mut Samples) {
     });
 }
 
-/// A command that has no arguments.
+/// Builds a command without arguments.
 fn command(name: &str) -> Document {
     Document::default().with(name, 1)
 }

@@ -1,6 +1,6 @@
-//! What the numbers in MongoDB's documents are called as metrics.
+//! Derives metric names from field paths in MongoDB documents.
 
-/// Beginnings of paths, and what stands for them in names. The first that fits counts.
+/// Path prefixes and their abbreviations. The first match wins.
 const SHORT: &[(&str, &str)] = &[
     ("serverStatus.wiredTiger.transaction", "ss_wt_txn"),
     ("serverStatus.wiredTiger", "ss_wt"),
@@ -19,7 +19,7 @@ const SHORT: &[(&str, &str)] = &[
     ("local.oplog.rs.stats", "oplog_stats"),
 ];
 
-/// Places whose numbers are one metric each, told apart by a label.
+/// Paths whose numeric fields form one metric, with the field name as a label.
 const COUNTED_BY: &[(&str, &str)] = &[
     ("collStats.storageStats.indexDetails.", "index_name"),
     ("globalLock.activeQueue.", "count_type"),
@@ -53,7 +53,7 @@ const COUNTED_BY: &[(&str, &str)] = &[
     ),
 ];
 
-/// Places whose documents are told apart by a label, and have the same metrics.
+/// Paths whose subdocuments share metrics, with the field name as a label.
 const GROUPED_BY: &[(&str, &str)] = &[
     ("storageStats.indexDetails.", "index_name"),
     (
@@ -67,12 +67,12 @@ const GROUPED_BY: &[(&str, &str)] = &[
     ("collstats.storageStats.indexDetails.", "index_name"),
 ];
 
-/// The label by which numbers at a place, which ends with a point, are told apart.
+/// Returns the label for the numeric fields under a path, which ends with a dot.
 pub(super) fn counted_by(place: &str) -> Option<&'static str> {
     find(COUNTED_BY, place)
 }
 
-/// The label by which documents at a place are told apart.
+/// Returns the label for the subdocuments under a path.
 pub(super) fn grouped_by(place: &str) -> Option<&'static str> {
     find(GROUPED_BY, place)
 }
@@ -82,7 +82,7 @@ fn find(table: &[(&str, &'static str)], place: &str) -> Option<&'static str> {
     rows.find_map(|(known, label)| (*known == place).then_some(*label))
 }
 
-/// The metric for a path such as `serverStatus.wiredTiger.cache.bytes read into cache`.
+/// Builds the metric name for a path such as `serverStatus.wiredTiger.cache.bytes read into cache`.
 pub(super) fn metric(path: &str) -> String {
     let short = SHORT.iter().find_map(|(long, short)| {
         let rest = path.strip_prefix(long)?;
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_shortened_as_people_know_them() {
+    fn abbreviates_paths_like_mongodb_exporter() {
         for (path, expected) in [
             ("serverStatus.uptime", "mongodb_ss_uptime"),
             ("serverStatus.opcounters.", "mongodb_ss_opcounters"),

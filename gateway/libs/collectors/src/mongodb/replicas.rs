@@ -1,4 +1,4 @@
-//! What the members of a replica set know of each other.
+//! Replica set metrics.
 
 use super::{
     Look,
@@ -8,13 +8,13 @@ use super::{
     samples::Labels,
 };
 
-/// What a member without a known state is.
+/// The state number of `UNKNOWN`.
 const UNKNOWN: f64 = 6.0;
 
-/// What an arbiter is.
+/// The state number of `ARBITER`.
 const ARBITER: f64 = 7.0;
 
-/// Labels that say where a server belongs.
+/// Builds the labels that identify a server's cluster and replica set.
 pub(super) async fn place(server: &mut Server) -> Labels {
     let options = server.run("admin", command("getCmdLineOpts")).await;
     let options = options.unwrap_or_default();
@@ -36,7 +36,7 @@ pub(super) async fn place(server: &mut Server) -> Labels {
     labels
 }
 
-/// The id of the sharded cluster that a server belongs to, or of its set.
+/// Returns the ID of the server's sharded cluster, or else of its replica set.
 async fn cluster(server: &mut Server, config: &Document) -> String {
     let shard = Document::default().with("_id", "shardIdentity");
     for (place, filter) in [
@@ -51,7 +51,7 @@ async fn cluster(server: &mut Server, config: &Document) -> String {
             .with("singleBatch", true);
         let found = server.all(database, find).await.unwrap_or_default();
         if let Some(found) = found.first() {
-            // One without an id belongs to no cluster, as far as anybody knows.
+            // A missing ID is reported as all zeros.
             return id(found.get("clusterId")).unwrap_or_else(|| "0".repeat(24));
         }
     }
@@ -65,12 +65,12 @@ fn id(value: Option<&Value>) -> Option<String> {
     }
 }
 
-/// Whether a server has no set, which is nothing to complain of.
+/// Whether an error only means that the server is not in a replica set.
 fn is_alone(why: &str) -> bool {
     why.ends_with("(NoReplicationEnabled)") || why.ends_with("(NotYetInitialized)")
 }
 
-/// Shows how the members of the set are.
+/// Writes the status of the replica set members.
 pub(super) async fn status(look: &mut Look<'_, '_>) -> Result<(), String> {
     match look.server.run("admin", command("replSetGetStatus")).await {
         Ok(status) => {
@@ -83,7 +83,7 @@ pub(super) async fn status(look: &mut Look<'_, '_>) -> Result<(), String> {
     }
 }
 
-/// Shows how the set is set up.
+/// Writes the replica set configuration.
 pub(super) async fn config(look: &mut Look<'_, '_>) -> Result<(), String> {
     match look.server.run("admin", command("replSetGetConfig")).await {
         Ok(answer) => {
@@ -93,13 +93,13 @@ pub(super) async fn config(look: &mut Look<'_, '_>) -> Result<(), String> {
             look.samples.document("rs_cfg", &config, &labels);
             Ok(())
         }
-        // Arbiters do not tell it to everybody.
+        // Arbiters reject the command without authentication.
         Err(why) if is_alone(&why) || look.server.role() == Role::Arbiter => Ok(()),
         Err(why) => Err(why),
     }
 }
 
-/// Shows by their old names what an arbiter knows.
+/// Writes the legacy replica set metrics of an arbiter.
 pub(super) fn arbiter(look: &mut Look<'_, '_>) {
     let hello = &look.server.hello;
     let set = vec![("set", hello.text(&["setName"]).to_owned())];
@@ -116,11 +116,11 @@ pub(super) fn arbiter(look: &mut Look<'_, '_>) {
 }
 
 const STATE_AND_NUMBER: (&str, &str) = (
-    "What the member is: 1 primary, 2 secondary, 7 arbiter.",
-    "Members of the set.",
+    "Replica set state of this member: 1 primary, 2 secondary, 7 arbiter.",
+    "Number of replica set members.",
 );
 
-/// Shows by their old names how the set is, and how far its log goes back.
+/// Writes the legacy metrics for replica set state and the oplog window.
 pub(super) async fn state(look: &mut Look<'_, '_>, told: &Document) {
     let own = look.server.run("admin", command("replSetGetStatus")).await;
     let own = own.unwrap_or_default();
@@ -135,8 +135,8 @@ pub(super) async fn state(look: &mut Look<'_, '_>, told: &Document) {
         members(look, status, number);
     }
     for (order, name, help) in [
-        (-1, "head", "When the newest change in the log was made."),
-        (1, "tail", "When the oldest change in the log was made."),
+        (-1, "head", "Unix time of the newest oplog entry."),
+        (1, "tail", "Unix time of the oldest oplog entry."),
     ] {
         let find = Document::default()
             .with("find", "oplog.rs")
@@ -164,7 +164,7 @@ fn members(look: &mut Look<'_, '_>, status: &Document, help: &str) {
     let of_set = vec![("set", set.to_owned())];
     gauge("number_of_members", help, &of_set, count);
     let state = |member: &Document| member.text(&["stateStr"]).to_owned();
-    // Seconds since 1970; none if the member never said it.
+    // Returns a Unix time, or `None` if the member never reported it.
     let seconds = |member: &Document, name: &str| {
         let at = (member.get(name)?.number()? / 1e3).floor();
         (at != 0.0).then_some(at)
@@ -180,34 +180,34 @@ fn members(look: &mut Look<'_, '_>, status: &Document, help: &str) {
             ("self", u8::from(is_self).to_string()),
         ];
         if is_self {
-            gauge("my_name", "The member that is asked.", &labels, 1.0);
+            gauge("my_name", "Name of this member.", &labels, 1.0);
         }
         let elected = member.number(&["electionTime"]);
         if elected > 0.0 {
-            let help = "When the member became the primary.";
+            let help = "Unix time at which the member was elected primary.";
             gauge("member_election_date", help, &labels, elected);
         }
         if let (Some(newest), Some(own)) = (newest, seconds(member, "optimeDate"))
             && state(member) != "PRIMARY"
         {
-            let help = "Seconds that the member lags behind the primary.";
+            let help = "Replication lag behind the primary, in seconds.";
             let lag = (newest - own).abs();
             gauge("member_replication_lag", help, &labels, lag);
         }
         if let Some(ping) = member.get("pingMs").and_then(Value::number) {
-            let help = "Milliseconds that the member takes to answer this one.";
+            let help = "Round-trip time to the member, in milliseconds.";
             gauge("member_ping_ms", help, &labels, ping);
         }
         for (field, name, help) in [
             (
                 "lastHeartbeat",
                 "member_last_heartbeat",
-                "When the member last answered this one.",
+                "Unix time of the last heartbeat response from the member.",
             ),
             (
                 "lastHeartbeatRecv",
                 "member_last_heartbeat_recv",
-                "When the member last asked this one.",
+                "Unix time of the last heartbeat request from the member.",
             ),
         ] {
             if let Some(at) = seconds(member, field) {
@@ -216,7 +216,7 @@ fn members(look: &mut Look<'_, '_>, status: &Document, help: &str) {
         }
         let version = member.number(&["configVersion"]);
         if version > 0.0 {
-            let help = "The version of the set's configuration that the member has.";
+            let help = "Replica set configuration version of the member.";
             gauge("member_config_version", help, &labels, version);
         }
     }

@@ -1,4 +1,4 @@
-//! Documents as metrics: each number in them is one, named by its path.
+//! Converts each numeric field of a document to a metric named after its path.
 
 use std::collections::HashSet;
 
@@ -10,10 +10,10 @@ use super::{
 };
 use crate::page::Page;
 
-/// Labels, each of whose names is known beforehand.
+/// Labels with static names.
 pub(super) type Labels = Vec<(&'static str, String)>;
 
-/// One number.
+/// One sample.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Sample {
     pub(super) name: String,
@@ -23,10 +23,10 @@ pub(super) struct Sample {
     pub(super) value: f64,
 }
 
-/// Writes samples, each series once: different paths can come out at the same name.
+/// Writes samples and drops duplicates, because different paths can give the same name.
 pub(super) struct Samples<'a, 'b> {
     page: &'a mut Page<'b>,
-    /// Whether they are shown by their old names, too.
+    /// Whether to also write legacy names.
     has_old_names: bool,
     seen: HashSet<(String, Labels)>,
 }
@@ -40,7 +40,7 @@ impl<'a, 'b> Samples<'a, 'b> {
         }
     }
 
-    /// One that is not named by a path.
+    /// Writes a gauge with an explicit name.
     pub(super) fn gauge(&mut self, name: &str, help: &str, labels: Labels, value: f64) {
         self.write(Sample {
             name: format!("mongodb_{name}"),
@@ -51,7 +51,7 @@ impl<'a, 'b> Samples<'a, 'b> {
         });
     }
 
-    /// All numbers in a document. `place` is where it stands: nothing, or a path.
+    /// Writes all numeric fields of a document. `place` is its path, and can be empty.
     pub(super) fn document(&mut self, place: &str, document: &Document, labels: &Labels) {
         let place = match place {
             "" => String::new(),
@@ -60,7 +60,7 @@ impl<'a, 'b> Samples<'a, 'b> {
         self.all(&place, document, labels, self.has_old_names);
     }
 
-    /// The same for what had no names in the first version.
+    /// Like [`Self::document`], for metrics that have no legacy names.
     pub(super) fn new_document(&mut self, place: &str, document: &Document, labels: &Labels) {
         self.all(&format!("{place}."), document, labels, false);
     }
@@ -137,7 +137,7 @@ impl<'a, 'b> Samples<'a, 'b> {
     }
 }
 
-/// Labels with the name and the state of a set's member.
+/// Adds the name and state of a replica set member to `labels`.
 fn with_member(labels: &Labels, member: &Document) -> Labels {
     let mut labels = labels.clone();
     let name = ["host", "name"].map(|name| member.get(name).and_then(Value::text));

@@ -1,4 +1,4 @@
-//! What a router knows of a sharded cluster.
+//! Sharding metrics, collected from mongos.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use super::{
     command,
 };
 
-/// How far back changes of the cluster are counted.
+/// Time window for counting changelog events.
 const CHANGES: Duration = Duration::from_secs(600);
 
 fn count_by(key: impl Into<Value>) -> Value {
@@ -18,17 +18,17 @@ fn count_by(key: impl Into<Value>) -> Value {
     step("$group", group)
 }
 
-/// Shows where chunks are.
+/// Writes the chunk distribution.
 pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
     let chunks = ("config", "chunks");
     let all = look.server.count(chunks, Document::default()).await?;
-    let help = "Chunks in the cluster.";
+    let help = "Number of chunks in the cluster.";
     look.samples
         .gauge("mongos_sharding_chunks_total", help, Vec::new(), all);
     let by_shard = vec![count_by("$shard")];
     for found in look.server.aggregate(chunks, by_shard).await? {
         let labels = vec![("shard", found.text(&["_id"]).to_owned())];
-        let help = "Chunks that a shard has.";
+        let help = "Number of chunks on the shard.";
         let name = "mongos_sharding_shard_chunks_total";
         look.samples
             .gauge(name, help, labels, found.number(&["count"]));
@@ -38,7 +38,7 @@ pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
         .with("find", "collections")
         .with("filter", Document::default());
     for collection in look.server.all("config", find).await? {
-        // Since version 5 chunks name their collection by its id.
+        // Since version 5, chunks refer to their collection by UUID.
         let key = match (collection.get("timestamp"), collection.get("uuid")) {
             (Some(_), Some(id)) => Document::default().with("uuid", id.clone()),
             _ => Document::default().with("ns", collection.text(&["_id"])),
@@ -60,31 +60,31 @@ pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Shows the cluster by its old names, as far as this user may see it.
+/// Writes the legacy sharding metrics that the user is permitted to read.
 pub(super) async fn summary(look: &mut Look<'_, '_>) {
     let is = |name: &str, value: bool| Document::default().with(name, value);
     let kind = |kind: &str| vec![("type", kind.to_owned())];
     for (name, help, labels, collection, filter) in [
         (
             "databases_total",
-            "Databases, by whether they may be sharded.",
+            "Number of databases, by whether sharding is enabled.",
             kind("partitioned"),
             "databases",
             is("partitioned", true),
         ),
         (
             "databases_total",
-            "Databases, by whether they may be sharded.",
+            "Number of databases, by whether sharding is enabled.",
             kind("unpartitioned"),
             "databases",
             is("partitioned", false),
         ),
         (
             "collections_total",
-            "Sharded collections.",
+            "Number of sharded collections.",
             Vec::new(),
             "collections",
-            // Servers since version 5 do not keep those that are gone.
+            // Since version 5, dropped collections are not listed at all.
             Document::default().with("dropped", Document::default().with("$ne", true)),
         ),
         (
@@ -96,7 +96,7 @@ pub(super) async fn summary(look: &mut Look<'_, '_>) {
         ),
         (
             "shards_draining_total",
-            "Shards that are being emptied.",
+            "Number of draining shards.",
             Vec::new(),
             "shards",
             is("draining", true),
@@ -109,12 +109,12 @@ pub(super) async fn summary(look: &mut Look<'_, '_>) {
     }
     if let Ok(balancer) = look.server.run("admin", command("balancerStatus")).await {
         let is_on = f64::from(u8::from(balancer.text(&["mode"]) == "full"));
-        let help = "Whether chunks are moved between shards.";
+        let help = "Whether the balancer is enabled.";
         look.samples
             .gauge("mongos_sharding_balancer_enabled", help, Vec::new(), is_on);
-        // Upstream shows 1 while the balancer rests, and alerts go by it.
+        // Upstream reports 1 while the balancer is idle, and alerts rely on that.
         let rests = balancer.get("inBalancerRound") != Some(&Value::Bool(true));
-        let help = "0 while chunks are being moved.";
+        let help = "0 during a balancer round, otherwise 1.";
         let name = "mongos_sharding_chunks_is_balancer_running";
         look.samples
             .gauge(name, help, Vec::new(), f64::from(u8::from(rests)));
@@ -141,7 +141,7 @@ async fn changes(look: &mut Look<'_, '_>) {
             "" => change.text(&["_id", "event"]).to_owned(),
             note => format!("{}.{note}", change.text(&["_id", "event"])),
         };
-        let help = "Changes of the cluster in the last ten minutes.";
+        let help = "Number of changelog events in the last ten minutes.";
         let (name, count) = (
             "mongos_sharding_changelog_10min_total",
             change.number(&["count"]),
@@ -151,7 +151,7 @@ async fn changes(look: &mut Look<'_, '_>) {
     }
 }
 
-/// Shows what each shard has of each database.
+/// Writes the size of each database on each shard.
 async fn databases(look: &mut Look<'_, '_>) {
     let listed = command("listDatabases").with("nameOnly", true);
     let listed = look.server.run("admin", listed).await.unwrap_or_default();
@@ -173,22 +173,22 @@ async fn databases(look: &mut Look<'_, '_>) {
                 (
                     "dataSize",
                     "data_size_bytes",
-                    "Bytes of a database, on a shard.",
+                    "Data size of the database on the shard, in bytes.",
                 ),
                 (
                     "indexes",
                     "indexes_total",
-                    "Indexes of a database, on a shard.",
+                    "Number of indexes of the database on the shard.",
                 ),
                 (
                     "indexSize",
                     "index_size_bytes",
-                    "Bytes of the indexes of a database, on a shard.",
+                    "Index size of the database on the shard, in bytes.",
                 ),
                 (
                     "collections",
                     "collections_total",
-                    "Collections of a database, on a shard.",
+                    "Number of collections of the database on the shard.",
                 ),
             ] {
                 let name = format!("mongos_db_{name}");

@@ -1,4 +1,4 @@
-//! A set of servers that answer from a table, and what is shown of them.
+//! Tests against mock servers.
 
 use std::{
     collections::BTreeMap,
@@ -18,14 +18,14 @@ use super::{
 };
 use crate::dial::{Dialer, Dialling, Stream};
 
-/// What a server answers to a command, by its name and where it goes.
+/// Returns a mock server's response, given the command's name and document.
 type Answers = Arc<dyn Fn(&str, &Document) -> Option<Document> + Send + Sync>;
 
 fn empty() -> Document {
     Document::default()
 }
 
-/// Reads commands and answers them, as long as somebody asks.
+/// Responds to commands until the client disconnects.
 async fn serve(mut stream: DuplexStream, answers: Answers) {
     let mut head = [0; 21];
     while stream.read_exact(&mut head).await.is_ok() {
@@ -47,7 +47,7 @@ async fn serve(mut stream: DuplexStream, answers: Answers) {
     }
 }
 
-/// Connections to servers by their place, and how many were made.
+/// Returns a dialer for mock servers by address, and a counter of connections.
 fn dialer(servers: &[(&str, Answers)]) -> (Dialer, Arc<AtomicUsize>) {
     let servers: BTreeMap<String, Answers> = servers
         .iter()
@@ -59,7 +59,7 @@ fn dialer(servers: &[(&str, Answers)]) -> (Dialer, Arc<AtomicUsize>) {
         let answers = servers.get(place).cloned();
         count.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
-            let answers = answers.ok_or_else(|| "nobody is there".to_owned())?;
+            let answers = answers.ok_or_else(|| "connection refused".to_owned())?;
             let (server, client) = duplex(1 << 12);
             tokio::spawn(serve(server, answers));
             Ok(Box::new(client) as Stream)
@@ -137,7 +137,7 @@ fn primary(name: &str, asked: &Document) -> Option<Document> {
                 .with("wiredTiger", empty().with("cache", cache));
             let common = empty().with("start", Value::Date(1000));
             let common = common.with("serverStatus", status);
-            // As since version 8.
+            // The format since version 8.
             let router = empty().with("connPoolStats", empty());
             empty().with(
                 "data",
@@ -186,7 +186,7 @@ fn primary(name: &str, asked: &Document) -> Option<Document> {
             let operation = operation.with("microsecs_running", 70_000_000_i64);
             empty().with("inprog", vec![operation.into()])
         }
-        // Two changes in the log, and nothing else to find.
+        // Only the oplog has entries.
         "find" if asked.text(&["find"]) == "oplog.rs" => {
             cursor(vec![empty().with("ts", Value::Timestamp(1234)).into()])
         }
@@ -196,7 +196,7 @@ fn primary(name: &str, asked: &Document) -> Option<Document> {
 }
 
 #[tokio::test]
-async fn a_set_s_primary_is_shown_as_mongodb_exporter_shows_it() {
+async fn primary_metrics_match_mongodb_exporter() {
     let secondary = |name: &str, _: &Document| {
         let hello = empty().with("ismaster", false).with("primary", "a:1");
         (name == "isMaster").then_some(hello)
@@ -247,13 +247,13 @@ async fn a_set_s_primary_is_shown_as_mongodb_exporter_shows_it() {
             let line = format!("\nmongodb_{line}\n");
             assert!(text.contains(&line), "{line} is missing in {text}");
         }
-        // Nobody was there, then came the secondary, then the primary, which is kept.
+        // One failed connection, then the secondary, then the primary, which is reused.
         assert_eq!(made.load(Ordering::Relaxed), 3);
     }
 }
 
 #[tokio::test]
-async fn a_server_without_diagnostic_data_shows_its_status() {
+async fn falls_back_to_server_status() {
     let answers = |name: &str, _: &Document| match name {
         "isMaster" => Some(empty().with("ismaster", true)),
         "serverStatus" => Some(empty().with("uptime", 3)),
@@ -267,7 +267,7 @@ async fn a_server_without_diagnostic_data_shows_its_status() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_or_does_not_know_the_name_is_down() {
+async fn unreachable_server_or_failed_login_is_down() {
     let answers =
         |name: &str, _: &Document| (name == "isMaster").then(|| empty().with("ismaster", true));
     let (dialer, _) = dialer(&[("a:27017", Arc::new(answers))]);

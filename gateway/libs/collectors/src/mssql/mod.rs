@@ -1,6 +1,8 @@
-//! What Microsoft SQL Server tells, as Alloy shows it with `sql_exporter`, and what users' own queries find.
+//! Collects Microsoft SQL Server metrics, named as in Alloy's `sql_exporter` configuration, and the
+//! results of custom queries.
 //!
-//! The protocol is spoken here: the client that there is for it would bring a second library for encryption.
+//! This module implements the TDS protocol, because the available client crate would add a second
+//! TLS library.
 
 mod connection;
 mod packets;
@@ -27,25 +29,26 @@ use crate::{
 };
 use connection::{Connection, Login};
 
-/// Which server is asked, and for what.
+/// Options of the SQL Server collector.
 pub struct Options {
-    /// The server and how to log in there.
+    /// The server's address and credentials.
     pub source: Source,
-    /// Makes the connections.
+    /// Opens connections.
     pub dialer: Dialer,
-    /// Encrypts them.
+    /// TLS settings, unless encryption is disabled.
     pub tls: Option<Arc<ClientConfig>>,
-    /// For how long a connection is used; 0 for as long as it holds.
+    /// Maximum time to reuse a connection. 0 means no limit.
     pub lifetime: Duration,
-    /// What the server is called in metrics that say whether it is there; none for no such metrics.
+    /// Value of the `target` label of `up` and `scrape_duration_seconds`. If empty, they are
+    /// omitted.
     pub name: String,
-    /// What is asked.
+    /// The queries to run.
     pub queries: Queries,
-    /// How long a look may take.
+    /// Timeout for a whole collection.
     pub limit: Duration,
 }
 
-/// A server.
+/// The SQL Server collector.
 #[derive(Debug)]
 pub struct SqlServer {
     server: Server<Connection>,
@@ -56,7 +59,7 @@ pub struct SqlServer {
 }
 
 impl SqlServer {
-    /// One that has asked nothing yet.
+    /// Creates the collector.
     pub fn new(options: Options) -> Self {
         let login = Login {
             source: options.source,
@@ -73,10 +76,10 @@ impl SqlServer {
         }
     }
 
-    /// Asks all that is wanted, and shows what is answered.
+    /// Runs all queries, and writes the results of those that succeed.
     ///
     /// # Errors
-    /// If nobody lets us in.
+    /// Fails if connecting or logging in fails.
     pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
         let begun = Instant::now();
         let plan = |_: &Connection| {
@@ -93,8 +96,11 @@ impl SqlServer {
             let labels = [("target", &*self.name)];
             let is_up = f64::from(u8::from(looked.is_ok()));
             let mut page = Page::new(exposition);
-            page.gauge("up", "Whether the server lets us in.", &labels, is_up);
-            let (name, help) = ("scrape_duration_seconds", "How long all queries took.");
+            page.gauge("up", "Whether the login succeeded.", &labels, is_up);
+            let (name, help) = (
+                "scrape_duration_seconds",
+                "Duration of all queries, in seconds.",
+            );
             page.gauge(name, help, &labels, begun.elapsed().as_secs_f64());
         }
         let server = &self.server;

@@ -1,4 +1,4 @@
-//! Which queries become which metrics, in the form that `sql_exporter` has for it.
+//! Parses query and metric definitions in the collector format of `sql_exporter`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,7 +8,7 @@ use syntax::parse_duration;
 
 use crate::sql::{Query, Rows, number};
 
-/// What is shown where nobody says otherwise.
+/// The default queries.
 const STANDARD: &str = include_str!("standard.yml");
 
 /// Queries, each with its metrics.
@@ -41,7 +41,7 @@ struct Collector {
 struct Text {
     query_name: String,
     query: String,
-    /// All queries are sent as they are.
+    /// Accepted for compatibility: queries are never prepared.
     #[serde(default, rename = "no_prepared_statement")]
     _is_plain: bool,
 }
@@ -76,20 +76,20 @@ struct Metric {
 
 impl Default for Queries {
     fn default() -> Self {
-        // A test reads it.
+        // A test checks that this parses.
         Self::parse(STANDARD).unwrap_or(Self(Vec::new()))
     }
 }
 
 impl Queries {
-    /// Reads what users write.
+    /// Parses a `query_config`.
     ///
     /// # Errors
-    /// A sentence that says what is wrong, to be read behind the argument's name.
+    /// Returns a message that continues after the argument's name.
     pub fn parse(text: &str) -> Result<Self, String> {
         let collector: Collector = serde_saphyr::from_str(text).map_err(|error| {
-            // The text may be a secret.
-            format!("cannot be read: {}", error.without_snippet())
+            // Omit the snippet, because the text may be a secret.
+            format!("is invalid: {}", error.without_snippet())
         })?;
         if collector.metrics.is_empty() {
             return Err("has no metrics".to_owned());
@@ -112,7 +112,7 @@ impl Queries {
                     let query = queries.find(|query| query.query_name == wanted);
                     let query = query.ok_or_else(|| {
                         let name = &metric.name;
-                        format!("has a metric {name:?} with a query_ref {wanted:?} that is none of its queries")
+                        format!("has a metric {name:?} with the undefined query_ref {wanted:?}")
                     })?;
                     (&query.query_name, &query.query)
                 }
@@ -141,17 +141,17 @@ impl Named {
         }
     }
 
-    /// Shows the rows that it gave.
+    /// Writes the query's result rows as metrics.
     ///
     /// # Errors
-    /// If a column is missing.
+    /// Fails if a column is missing.
     pub(super) fn write(&self, rows: &Rows, page: &mut Exposition) -> Result<(), String> {
         for metric in &self.metrics {
             let columns = metric.key_labels.iter().chain(&metric.values);
             let time = Some(&metric.timestamp_value).filter(|name| !name.is_empty());
             for column in columns.chain(time) {
                 if !rows.columns.contains(column) {
-                    return Err(format!("the query gives no column {column}"));
+                    return Err(format!("the result has no column {column}"));
                 }
             }
             for row in &rows.rows {
@@ -168,10 +168,10 @@ impl Metric {
         match () {
             () if !is_known => Err("whose type is neither counter nor gauge"),
             () if self.query.is_empty() == self.query_ref.is_empty() => {
-                Err("that needs one of query and query_ref")
+                Err("that needs exactly one of query and query_ref")
             }
             () if self.values.is_empty() == self.static_value.is_none() => {
-                Err("that needs one of values and static_value")
+                Err("that needs exactly one of values and static_value")
             }
             () if self.values.len() > 1 && self.value_label.is_empty() => {
                 Err("with several values and no value_label")
@@ -226,7 +226,7 @@ impl Metric {
     }
 }
 
-/// A time that the server told without saying where: it is taken as UTC.
+/// Parses a timestamp to Unix milliseconds, assuming UTC if it has no offset.
 fn milliseconds(text: &str) -> Option<i64> {
     if let Ok(time) = text.parse::<jiff::Timestamp>() {
         return Some(time.as_millisecond());
@@ -240,7 +240,7 @@ fn milliseconds(text: &str) -> Option<i64> {
 mod tests {
     use super::*;
 
-    /// What Alloy 1.19 asks for where nobody says otherwise: names, types and labels.
+    /// Names, types and labels of the default metrics in Alloy 1.19.
     const ORIGINAL: &str = "\
 mssql_available_commit_memory_bytes gauge
 mssql_batch_requests_total counter
@@ -264,7 +264,7 @@ mssql_user_errors_total counter
 mssql_virtual_memory_bytes gauge";
 
     #[test]
-    fn the_standard_queries_have_all_of_alloy_s_metrics() {
+    fn default_queries_cover_alloy_metrics() {
         let queries = Queries::parse(STANDARD).unwrap();
         let metrics = queries.0.iter().flat_map(|query| &query.metrics);
         let mut found: Vec<String> = metrics
@@ -279,12 +279,12 @@ mssql_virtual_memory_bytes gauge";
             .collect();
         found.sort();
         assert_eq!(found.join("\n"), ORIGINAL);
-        // Several metrics share one question.
+        // Several metrics share a query.
         assert_eq!(queries.0.len(), 9);
     }
 
     #[test]
-    fn rows_become_metrics_as_sql_exporter_has_them() {
+    fn rows_become_metrics_as_in_sql_exporter() {
         let text = "
 metrics:
   - {metric_name: a, type: Counter, help: A, key_labels: [db], value_label: op, values: [r, w], query_ref: q}
@@ -312,7 +312,7 @@ queries: [{query_name: q, query: SELECT 1}]
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn rejects_invalid_metric_definitions() {
         let metric = |rest: &str| {
             let text = format!("metrics: [{{metric_name: a, help: A, {rest}}}]");
             Queries::parse(&text).unwrap_err()
@@ -324,7 +324,7 @@ queries: [{query_name: q, query: SELECT 1}]
             ("type: gauge, values: [a, b], query: x", "value_label"),
             (
                 "type: gauge, values: [a], query_ref: x",
-                "none of its queries",
+                "undefined query_ref",
             ),
             ("type: gauge, values: [a], query: x, colour: red", "colour"),
         ] {

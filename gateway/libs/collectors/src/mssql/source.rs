@@ -1,6 +1,7 @@
-//! Connection strings, as Go's driver has them: `sqlserver://user:password@host:1433?database=master`.
+//! Parses connection strings in the format of the Go driver:
+//! `sqlserver://user:password@host:1433?database=master`.
 //!
-//! A string has a password in it, so no error repeats any part of it.
+//! Errors never quote the string, because it contains a password.
 
 use std::fmt;
 
@@ -8,14 +9,14 @@ use syntax::Secret;
 
 use crate::dial::decoded;
 
-/// The port of a server's first instance.
+/// The port of the default instance.
 const PORT: u16 = 1433;
 
-/// A server and how to log in there.
+/// A server's address and credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Source {
     pub(super) host: String,
-    /// None where an instance's port has to be asked for.
+    /// `None` if the port must be looked up by instance name.
     pub(super) port: Option<u16>,
     pub(super) instance: String,
     pub(super) database: String,
@@ -23,34 +24,34 @@ pub struct Source {
     pub(super) password: Secret,
     pub(super) application: String,
     pub(super) is_read_only: bool,
-    /// How connections are encrypted.
+    /// The encryption mode.
     pub encryption: Encryption,
-    /// Whether any server is believed to be the right one.
+    /// Whether to skip verification of the server certificate.
     pub trusts_all: bool,
-    /// Path of a file with the authorities that may vouch for the server.
+    /// Path to the CA certificates to verify the server with.
     pub certificate_file: String,
-    /// The name that the server's certificate must carry, if not the host.
+    /// Name to verify the certificate against, if not the host.
     pub(super) server_name: String,
 }
 
-/// How connections are encrypted.
+/// The encryption mode of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encryption {
-    /// Not at all.
+    /// Never use TLS.
     Never,
-    /// If the server can.
+    /// Use TLS if the server supports it.
     Preferred,
-    /// Always.
+    /// Require TLS.
     Required,
-    /// From the first byte on, as servers since 2022 can.
+    /// Require TLS from the first byte, as supported since SQL Server 2022.
     Strict,
 }
 
 impl Source {
-    /// Reads a connection string.
+    /// Parses a connection string.
     ///
     /// # Errors
-    /// A sentence, to be read behind the argument's name.
+    /// Returns a message that continues after the argument's name.
     pub fn parse(text: &str) -> Result<Self, String> {
         let rest = text
             .strip_prefix("sqlserver://")
@@ -61,7 +62,7 @@ impl Source {
         let (place, instance) = place.split_once('/').unwrap_or((place, ""));
         let (host, port) = match place.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => {
-                let port = port.parse().map_err(|_| "has a port that is no number")?;
+                let port = port.parse().map_err(|_| "has an invalid port")?;
                 (host, Some(port))
             }
             _ => (place, None),
@@ -86,7 +87,7 @@ impl Source {
             source.set(&plain(name).to_lowercase(), plain(value))?;
         }
         if source.host.is_empty() {
-            return Err("lacks the host".to_owned());
+            return Err("has no host".to_owned());
         }
         if source.port.is_none() && source.instance.is_empty() {
             source.port = Some(PORT);
@@ -94,7 +95,7 @@ impl Source {
         Ok(source)
     }
 
-    /// The host as it stands in the string, for the label `instance`.
+    /// Returns the host and port as written, for the `instance` label.
     pub fn place(text: &str) -> String {
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let rest = rest.split('?').next().unwrap_or_default();
@@ -102,7 +103,7 @@ impl Source {
         rest.split('/').next().unwrap_or_default().to_owned()
     }
 
-    /// What this driver has no use for is passed by, as Go's does.
+    /// Applies a parameter. Like the Go driver, this ignores unknown ones.
     fn set(&mut self, name: &str, value: String) -> Result<(), String> {
         match name {
             "database" => self.database = value,
@@ -110,7 +111,7 @@ impl Source {
             "password" => self.password = Secret::new(value),
             "port" => {
                 let port = value.parse();
-                self.port = Some(port.map_err(|_| "has a port that is no number")?);
+                self.port = Some(port.map_err(|_| "has an invalid port")?);
             }
             "app name" => self.application = value,
             "applicationintent" => self.is_read_only = value.eq_ignore_ascii_case("readonly"),
@@ -121,8 +122,8 @@ impl Source {
                     "true" | "1" | "t" | "mandatory" | "yes" => Encryption::Required,
                     "strict" => Encryption::Strict,
                     _ => {
-                        let why =
-                            "has an encrypt that there is not: use true, false, disable or strict";
+                        let why = "has an invalid encrypt value: expected true, false, disable or \
+                             strict";
                         return Err(why.to_owned());
                     }
                 };
@@ -134,13 +135,13 @@ impl Source {
             "certificate" => self.certificate_file = value,
             "hostnameincertificate" => self.server_name = value,
             "authenticator" if !value.is_empty() => {
-                let why = "has an authenticator: only logins of the server itself are there, and not \
-                           those of Windows";
+                let why = "sets authenticator, but only SQL Server authentication is supported, not \
+                     Windows authentication";
                 return Err(why.to_owned());
             }
             "fedauth" if !value.is_empty() => {
-                let why = "has a fedauth: only logins of the server itself are there, and not those of \
-                           Entra";
+                let why = "sets fedauth, but only SQL Server authentication is supported, not \
+                     Microsoft Entra";
                 return Err(why.to_owned());
             }
             _ => {}
@@ -164,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connection_strings_are_read_as_go_s_driver_reads_them() {
+    fn parses_connection_strings_like_go_driver() {
         let text = "sqlserver://me:p%40ss%2F@db:1500?database=shop&encrypt=true&App+Name=x";
         let source = Source::parse(text).unwrap();
         assert_eq!((&*source.host, source.port), ("db", Some(1500)));

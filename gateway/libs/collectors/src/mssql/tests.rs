@@ -1,4 +1,4 @@
-//! A server that speaks the protocol, with and without encryption.
+//! Tests against a mock TDS server, with and without TLS.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio_rustls::TlsAcceptor;
 use super::{packets::Wrapped, *};
 use crate::dial::{Dialling, Stream};
 
-/// What an answer is, with one packet around it.
+/// Sends a message as one packet.
 async fn reply(stream: &mut Stream, message: &[u8]) {
     let length = u16::try_from(message.len() + 8).unwrap().to_be_bytes();
     let head = [4, 1, length[0], length[1], 0, 0, 1, 0];
@@ -29,7 +29,7 @@ fn letters(text: &str) -> Vec<u8> {
 
 const DONE: [u8; 13] = [0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
-/// One column `n`, a number, with one row.
+/// A result with the numeric column `n` and one row.
 fn seven() -> Vec<u8> {
     let column = [&[0x81, 1, 0, 0, 0, 0, 0, 0, 0, 0x38, 1][..], &letters("n")].concat();
     [&column[..], &[0xd1, 7, 0, 0, 0], &DONE].concat()
@@ -48,7 +48,7 @@ fn refusal(why: &str) -> Vec<u8> {
     [&[0xaa, length, 0][..], &error, &DONE].concat()
 }
 
-/// Greets, lets `me` in, and answers `SELECT 7` and `SELECT 1`.
+/// Handles pre-login, accepts the user `me`, and responds to `SELECT 7` and `SELECT 1`.
 async fn serve(mut stream: Stream, tls: Option<TlsAcceptor>) {
     let can = if tls.is_some() { 1 } else { 2 };
     let greeted = packets::receive(&mut stream).await.unwrap();
@@ -87,7 +87,7 @@ fn server(user: &str, is_encrypted: bool, parameters: &str) -> SqlServer {
         .with_root_certificates(roots)
         .with_no_client_auth();
     let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    // As the server has it where the handshake is in packets of its own.
+    // A handshake wrapped in TDS packets is limited to TLS 1.2.
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
@@ -116,7 +116,7 @@ fn server(user: &str, is_encrypted: bool, parameters: &str) -> SqlServer {
 }
 
 #[tokio::test]
-async fn queries_are_answered_with_encryption_and_without() {
+async fn queries_succeed_with_and_without_tls() {
     for (is_encrypted, parameters) in [(false, ""), (true, ""), (true, "?encrypt=true")] {
         let server = server("me", is_encrypted, parameters);
         for _ in 0..2 {
@@ -131,7 +131,7 @@ async fn queries_are_answered_with_encryption_and_without() {
 }
 
 #[tokio::test]
-async fn who_is_not_let_in_is_told_why() {
+async fn login_failures_name_the_cause() {
     for (user, is_encrypted, parameters, expected) in [
         ("you", false, "", "Login failed."),
         ("me", false, "?encrypt=true", "cannot encrypt"),

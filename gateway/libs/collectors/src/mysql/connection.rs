@@ -1,4 +1,4 @@
-//! One connection to a server, and queries that end in time.
+//! A MySQL connection with query deadlines.
 
 use mysql_async::{Conn, DriverError, Error, Row, ServerError, Value, prelude::Queryable};
 use tokio::time::{Instant, timeout_at};
@@ -6,21 +6,21 @@ use tokio::time::{Instant, timeout_at};
 use super::source::{Encryption, Source};
 use crate::sql::{self, Fault, Query, Rows, Version};
 
-/// MariaDB's versions are counted from here on, as they have nothing to do with those of MySQL.
+/// Added to MariaDB's major version, because its versions are unrelated to MySQL's.
 pub(crate) const MARIADB: u32 = 100;
 
-/// Errors that say that this server has no such table or variable, or no binary log.
+/// Error codes for a missing table, variable or binary log.
 const ABSENT: [u16; 3] = [1109, 1193, 1381];
 
-/// What the user of this component has chosen for all connections.
+/// Settings applied to every connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
     pub source: Source,
-    /// Seconds that a query waits for a lock of a table's structure.
+    /// Timeout for metadata locks, in seconds.
     pub lock_wait_timeout: Option<i64>,
-    /// Whether our queries are kept out of the log of slow ones.
+    /// Whether to keep the exporter's queries out of the slow query log.
     pub is_not_logged: bool,
-    /// Seconds after which the server ends a query by itself.
+    /// Server-side statement timeout, in seconds.
     pub statement_seconds: u32,
 }
 
@@ -34,7 +34,7 @@ impl sql::Connection for Connection {
 
     async fn open(login: &Login, deadline: Instant) -> Result<Self, String> {
         let opened = timeout_at(deadline, Self::log_in(login)).await;
-        opened.unwrap_or_else(|_| Err("it did not let us in within a few seconds".to_owned()))
+        opened.unwrap_or_else(|_| Err("timed out while connecting".to_owned()))
     }
 
     async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
@@ -71,16 +71,12 @@ impl Connection {
                 .map_or("", |text| text),
         );
         for setting in settings(login, version) {
-            // A proxy or an old server may not know one of them; what it is for is then not there.
+            // A proxy or an old server may not support a setting, so continue without it.
             if let Err(error) = connection
                 .query_drop(format!("SET SESSION {setting}"))
                 .await
             {
-                tracing::debug!(
-                    "{:?} does not take {setting}: {}",
-                    login.source,
-                    said(&error)
-                );
+                tracing::debug!("{:?} rejected {setting}: {}", login.source, said(&error));
             }
         }
         Ok(Self {
@@ -136,9 +132,9 @@ fn said(error: &Error) -> String {
     }
 }
 
-/// The numbers in a text such as `8.0.36-28.1` or `10.11.6-MariaDB-0+deb12u1`.
+/// Parses a version such as `8.0.36-28.1` or `10.11.6-MariaDB-0+deb12u1`.
 fn version(banner: &str) -> Version {
-    // Old clients are told 5.5.5 before the version of MariaDB.
+    // MariaDB adds the prefix 5.5.5 for old clients.
     let number = banner.strip_prefix("5.5.5-").unwrap_or(banner);
     let mut parts = number.split(['.', '-']).map(|part| {
         part.chars()
@@ -158,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mariadb_has_versions_of_its_own() {
+    fn parses_mysql_and_mariadb_versions() {
         for (banner, expected) in [
             ("8.0.36-28.1", [8, 0, 36]),
             ("8.4.2", [8, 4, 2]),

@@ -1,7 +1,8 @@
-//! MySQL from version 5.7 on, and MariaDB from 10.5 on, with the names of mysqld_exporter.
+//! Collects metrics from MySQL 5.7 or later and MariaDB 10.5 or later, named as in
+//! `mysqld_exporter`.
 //!
-//! A server has one connection, which is kept, and queries go over it one after the other. One that takes too
-//! long is ended, and comes last from then on, so that it keeps nothing from the others.
+//! Queries run in sequence on one persistent connection. A query that times out is cancelled and
+//! runs last from then on, so that it does not starve the others.
 
 mod connection;
 mod performance;
@@ -30,50 +31,50 @@ use crate::{
     sql::{Answer, Ask, Query, Rows, Said, Server, Table, Version, quoted},
 };
 
-/// How long all may take: less than a scrape, which has ten seconds where nobody has chosen.
+/// Timeout for a whole collection, just below the default scrape timeout of ten seconds.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// Seconds after which the server ends a query by itself: we have given up by then.
+/// Server-side statement timeout in seconds. The client has timed out by then.
 const STATEMENT_SECONDS: u32 = 5;
 
-/// What is shown.
+/// Options of the MySQL collector.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The server.
     pub source: Source,
-    /// The collectors that run.
+    /// The enabled collectors.
     pub collectors: BTreeSet<&'static str>,
-    /// Seconds that a query waits for a lock of a table's structure; as the server has it if there is none.
+    /// Timeout for metadata locks, in seconds. `None` keeps the server's setting.
     pub lock_wait_timeout: Option<i64>,
-    /// Whether the exporter's queries are kept out of the log of slow ones, which only MariaDB can.
+    /// Whether to keep the exporter's queries out of the slow query log (MariaDB only).
     pub log_slow_filter: bool,
-    /// `info_schema.processlist`: seconds for which a thread has done the same, at least.
+    /// `info_schema.processlist`: minimum time in the current state, in seconds.
     pub process_seconds: i64,
-    /// Whether threads are counted by users.
+    /// Whether to count threads by user.
     pub processes_by_user: bool,
-    /// Whether threads are counted by hosts.
+    /// Whether to count threads by host.
     pub processes_by_host: bool,
-    /// `info_schema.tables`: the databases; all of users if there is none.
+    /// `info_schema.tables`: the databases to include. Empty means all non-system databases.
     pub databases: Vec<String>,
-    /// `perf_schema.eventsstatements`: how many statements: those that took the most time.
+    /// `perf_schema.eventsstatements`: number of statements to expose, by total time.
     pub statements: i64,
-    /// Seconds since when a statement has run.
+    /// Maximum time since a statement last ran, in seconds.
     pub statement_seconds: i64,
-    /// How many letters of a statement are shown.
+    /// Maximum length of the statement text, in characters.
     pub statement_letters: i64,
-    /// Databases whose statements are left out, beside the server's own.
+    /// Databases to exclude in addition to the system databases.
     pub excluded_schemas: Vec<String>,
-    /// `perf_schema.file_instances`: a pattern for the files.
+    /// `perf_schema.file_instances`: regular expression that selects files.
     pub files: String,
-    /// What is left out of files' names, at the beginning.
+    /// Prefix to remove from file names.
     pub file_prefix: String,
-    /// `perf_schema.memory_events`: what is left out of events' names, at the beginning.
+    /// `perf_schema.memory_events`: prefix to remove from event names.
     pub memory_prefix: String,
     /// `heartbeat`: the database and the table.
     pub heartbeat: [String; 2],
-    /// Whether the times in that table are UTC.
+    /// Whether the heartbeat timestamps are UTC.
     pub heartbeat_utc: bool,
-    /// `mysql.user`: whether privileges are shown.
+    /// `mysql.user`: whether to collect privileges.
     pub privileges: bool,
 }
 
@@ -104,7 +105,8 @@ impl Default for Options {
 
 type Write = fn(&Options, &Rows, &mut Exposition);
 
-/// A collector whose answer is more than a table: its name, its statement, and what becomes of the rows.
+/// A collector whose result needs custom code: its name, its SQL, and the function that writes its
+/// rows.
 struct Statement {
     collector: &'static str,
     sql: fn(Version) -> &'static str,
@@ -175,7 +177,8 @@ const STATEMENTS: &[Statement] = &[
             );
         },
     ),
-    // The names of these tables have to be in capital letters: some servers show the first for all of them otherwise.
+    // These table names must be uppercase. Otherwise some servers return the first table for all
+    // three.
     statement(
         "info_schema.query_response_time",
         |_| {
@@ -237,7 +240,7 @@ const STATEMENTS: &[Statement] = &[
     ),
 ];
 
-/// Whether the old words for replication are gone.
+/// Whether the server has removed the master/slave commands.
 fn is_renamed(version: Version) -> bool {
     ([8, 4, 0]..[MARIADB, 0, 0]).contains(&version)
 }
@@ -246,7 +249,7 @@ fn tables() -> impl Iterator<Item = &'static Table> {
     TABLES.iter().chain(PERFORMANCE)
 }
 
-/// The names of all collectors that there are.
+/// The names of all collectors.
 pub fn collectors() -> impl Iterator<Item = &'static str> {
     let tables = tables().map(|table| table.collector);
     let statements = STATEMENTS.iter().map(|statement| statement.collector);
@@ -257,7 +260,7 @@ pub fn collectors() -> impl Iterator<Item = &'static str> {
     all.into_iter()
 }
 
-/// The names of those that run where nobody has chosen.
+/// The names of the default collectors.
 pub fn default_collectors() -> impl Iterator<Item = &'static str> {
     let names = [
         "global_status",
@@ -270,14 +273,14 @@ pub fn default_collectors() -> impl Iterator<Item = &'static str> {
     names.into_iter()
 }
 
-/// What an answer is about.
+/// The collector that a query belongs to.
 #[derive(Debug)]
 enum Part {
     Table(&'static Table),
     Statement(&'static str, Write),
 }
 
-/// Looks at a server.
+/// The MySQL collector.
 #[derive(Debug)]
 pub struct Mysql {
     options: Options,
@@ -286,7 +289,7 @@ pub struct Mysql {
 }
 
 impl Mysql {
-    /// For these settings. Connects when it is asked.
+    /// Creates the collector. It connects on first use.
     pub fn new(options: Options) -> Self {
         let login = Login {
             source: options.source.clone(),
@@ -301,7 +304,7 @@ impl Mysql {
         }
     }
 
-    /// Writes what is to be seen now.
+    /// Collects and writes all metrics.
     pub async fn collect(&self, page: &mut Exposition) {
         let begun = Instant::now();
         let plan = |connection: &Connection| {
@@ -314,7 +317,7 @@ impl Mysql {
         self.said
             .failed(&format!("{:?}", self.options.source), look.as_ref().err());
         let is_up = f64::from(u8::from(look.is_ok()));
-        Page::new(page).gauge("mysql_up", "Whether the server let us in.", &[], is_up);
+        Page::new(page).gauge("mysql_up", "Whether the login succeeded.", &[], is_up);
         if let Ok(((version, connecting), answers)) = look {
             self.write(version, connecting, &answers, page);
         }
@@ -361,7 +364,7 @@ impl Mysql {
         statements.chain(tables).collect()
     }
 
-    /// What stands in the tables' queries for names in braces.
+    /// Values for the `{placeholders}` in table queries.
     fn values(&self) -> [(&'static str, String); 10] {
         let options = &self.options;
         let text = |text: &str| quoted(&text.replace('\\', r"\\"));
@@ -434,7 +437,7 @@ impl Mysql {
         let mut took = |collector: &str, took: Duration| {
             page.gauge(
                 "mysql_exporter_collector_duration_seconds",
-                "How long a collector took.",
+                "Duration of the collector, in seconds.",
                 &[("collector", collector)],
                 took.as_secs_f64(),
             );
@@ -446,7 +449,7 @@ impl Mysql {
         for (collector, (is_good, _)) in &collectors {
             page.gauge(
                 "mysql_exporter_collector_success",
-                "Whether a collector has found what it looks for.",
+                "Whether the collector succeeded.",
                 &[("collector", &format!("collect.{collector}"))],
                 f64::from(u8::from(*is_good)),
             );

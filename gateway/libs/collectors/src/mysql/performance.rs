@@ -1,4 +1,4 @@
-//! The tables of `performance_schema`.
+//! Metric definitions for the `performance_schema` tables.
 
 use super::connection::MARIADB;
 use crate::sql::{TABLE, Table, counter, gauge, summary};
@@ -11,43 +11,45 @@ const OF_A_STATEMENT: &[(&str, &str)] = &[
 
 const OF_AN_OBJECT: &[(&str, &str)] = &[("schema", "object_schema"), ("name", "object_name")];
 
-const LATENCY: &str = "Seconds that a statement took.";
-const WAITS: &str = "How often an operation waited.";
-const WAIT_SECONDS: &str = "Seconds for which an operation waited.";
+const LATENCY: &str = "Statement latency, in seconds.";
+const WAITS: &str = "Number of wait events.";
+const WAIT_SECONDS: &str = "Time spent in wait events, in seconds.";
 
 const LOCKS: &str = "performance_schema.table_lock_waits_summary_by_table
     WHERE object_schema NOT IN ('mysql', 'performance_schema', 'information_schema')";
 
-/// By collectors.
+/// Ordered by collector.
 pub(super) const PERFORMANCE: &[Table] = &[
     Table {
         collector: "perf_schema.eventsstatements",
         prefixes: &["mysql_perf_schema_events_statements_"],
         labels: OF_A_STATEMENT,
         metrics: &[
-            counter("total", "How often the statement ran.").of("count_star"),
-            counter("seconds_total", "Seconds that the statement took.")
+            counter("total", "Number of executions.").of("count_star"),
+            counter("seconds_total", "Total execution time, in seconds.")
                 .of("sum_timer_wait / 1e12"),
             counter(
                 "lock_time_seconds_total",
-                "Seconds for which the statement waited for locks.",
+                "Time spent waiting for locks, in seconds.",
             )
             .of("sum_lock_time / 1e12"),
-            counter("cpu_time_seconds_total", "Seconds of processors.")
+            counter("cpu_time_seconds_total", "CPU time, in seconds.")
                 .of("sum_cpu_time / 1e12")
                 .since([8, 0, 28])
                 .until([MARIADB, 0, 0]),
             counter("errors_total", "Errors.").of("sum_errors"),
             counter("warnings_total", "Warnings.").of("sum_warnings"),
-            counter("rows_affected_total", "Rows that were changed.").of("sum_rows_affected"),
-            counter("rows_sent_total", "Rows that were sent.").of("sum_rows_sent"),
-            counter("rows_examined_total", "Rows that were looked at.").of("sum_rows_examined"),
-            counter("tmp_tables_total", "Temporary tables.").of("sum_created_tmp_tables"),
-            counter("tmp_disk_tables_total", "Temporary tables on the disk.")
+            counter("rows_affected_total", "Rows affected.").of("sum_rows_affected"),
+            counter("rows_sent_total", "Rows returned.").of("sum_rows_sent"),
+            counter("rows_examined_total", "Rows examined.").of("sum_rows_examined"),
+            counter("tmp_tables_total", "Temporary tables created.").of("sum_created_tmp_tables"),
+            counter("tmp_disk_tables_total", "On-disk temporary tables created.")
                 .of("sum_created_tmp_disk_tables"),
-            counter("sort_merge_passes_total", "Rounds for sorting.").of("sum_sort_merge_passes"),
-            counter("sort_rows_total", "Rows that were sorted.").of("sum_sort_rows"),
-            counter("no_index_used_total", "How often no index was used.").of("sum_no_index_used"),
+            counter("sort_merge_passes_total", "Merge passes of sorts.")
+                .of("sum_sort_merge_passes"),
+            counter("sort_rows_total", "Rows sorted.").of("sum_sort_rows"),
+            counter("no_index_used_total", "Executions that used no index.")
+                .of("sum_no_index_used"),
             summary("latency", "", LATENCY)
                 .of("quantile_95 / 1e12")
                 .with("quantile", "95")
@@ -77,41 +79,46 @@ pub(super) const PERFORMANCE: &[Table] = &[
         prefixes: &["mysql_perf_schema_events_statements_sum_"],
         metrics: &[
             counter("total", "Statements.").of("sum(count_star)"),
-            counter("created_tmp_disk_tables", "Temporary tables on the disk.")
-                .of("sum(sum_created_tmp_disk_tables)"),
-            counter("created_tmp_tables", "Temporary tables.").of("sum(sum_created_tmp_tables)"),
-            counter("errors", "Errors.").of("sum(sum_errors)"),
             counter(
-                "lock_time",
-                "Picoseconds for which statements waited for locks.",
+                "created_tmp_disk_tables",
+                "On-disk temporary tables created.",
             )
-            .of("sum(sum_lock_time)"),
-            counter("no_good_index_used", "How often there was no good index.")
+            .of("sum(sum_created_tmp_disk_tables)"),
+            counter("created_tmp_tables", "Temporary tables created.")
+                .of("sum(sum_created_tmp_tables)"),
+            counter("errors", "Errors.").of("sum(sum_errors)"),
+            counter("lock_time", "Time spent waiting for locks, in picoseconds.")
+                .of("sum(sum_lock_time)"),
+            counter("no_good_index_used", "Executions that found no good index.")
                 .of("sum(sum_no_good_index_used)"),
-            counter("no_index_used", "How often no index was used.").of("sum(sum_no_index_used)"),
-            counter("rows_affected", "Rows that were changed.").of("sum(sum_rows_affected)"),
-            counter("rows_examined", "Rows that were looked at.").of("sum(sum_rows_examined)"),
-            counter("rows_sent", "Rows that were sent.").of("sum(sum_rows_sent)"),
+            counter("no_index_used", "Executions that used no index.").of("sum(sum_no_index_used)"),
+            counter("rows_affected", "Rows affected.").of("sum(sum_rows_affected)"),
+            counter("rows_examined", "Rows examined.").of("sum(sum_rows_examined)"),
+            counter("rows_sent", "Rows returned.").of("sum(sum_rows_sent)"),
             counter("select_full_join", "Joins without an index.").of("sum(sum_select_full_join)"),
             counter(
                 "select_full_range_join",
-                "Joins by a range of another table.",
+                "Joins that used a range search on a reference table.",
             )
             .of("sum(sum_select_full_range_join)"),
-            counter("select_range", "Joins by a range of the first table.")
-                .of("sum(sum_select_range)"),
+            counter(
+                "select_range",
+                "Joins that used a range on the first table.",
+            )
+            .of("sum(sum_select_range)"),
             counter(
                 "select_range_check",
-                "Joins that looked for an index at each row.",
+                "Joins that checked for a usable index at each row.",
             )
             .of("sum(sum_select_range_check)"),
             counter("select_scan", "Joins that scanned the first table.")
                 .of("sum(sum_select_scan)"),
-            counter("sort_merge_passes", "Rounds for sorting.").of("sum(sum_sort_merge_passes)"),
-            counter("sort_range", "Sorts of a range.").of("sum(sum_sort_range)"),
-            counter("sort_rows", "Rows that were sorted.").of("sum(sum_sort_rows)"),
-            counter("sort_scan", "Sorts of a whole table.").of("sum(sum_sort_scan)"),
-            counter("timer_wait", "Seconds that statements took.").of("sum(sum_timer_wait) / 1e12"),
+            counter("sort_merge_passes", "Merge passes of sorts.").of("sum(sum_sort_merge_passes)"),
+            counter("sort_range", "Sorts that used a range.").of("sum(sum_sort_range)"),
+            counter("sort_rows", "Rows sorted.").of("sum(sum_sort_rows)"),
+            counter("sort_scan", "Sorts that scanned the table.").of("sum(sum_sort_scan)"),
+            counter("timer_wait", "Total execution time, in seconds.")
+                .of("sum(sum_timer_wait) / 1e12"),
             counter("warnings", "Warnings.").of("sum(sum_warnings)"),
         ],
         from: "performance_schema.events_statements_summary_by_digest",
@@ -122,12 +129,9 @@ pub(super) const PERFORMANCE: &[Table] = &[
         prefixes: &["mysql_perf_schema_events_waits_"],
         labels: &[("event_name", "event_name")],
         metrics: &[
-            counter("total", "How often something was waited for.").of("count_star"),
-            counter(
-                "seconds_total",
-                "Seconds for which something was waited for.",
-            )
-            .of("sum_timer_wait / 1e12"),
+            counter("total", "Number of wait events.").of("count_star"),
+            counter("seconds_total", "Time spent in wait events, in seconds.")
+                .of("sum_timer_wait / 1e12"),
         ],
         from: "performance_schema.events_waits_summary_global_by_event_name",
         ..TABLE
@@ -177,16 +181,16 @@ pub(super) const PERFORMANCE: &[Table] = &[
             ("event_name", "event_name"),
         ],
         metrics: &[
-            counter("total", "How often the file was read or written.")
+            counter("total", "Number of read or write operations on the file.")
                 .of("count_read")
                 .with("mode", "read"),
-            counter("total", "How often the file was read or written.")
+            counter("total", "Number of read or write operations on the file.")
                 .of("count_write")
                 .with("mode", "write"),
-            counter("bytes", "Bytes that were read or written.")
+            counter("bytes", "Bytes read or written.")
                 .of("sum_number_of_bytes_read")
                 .with("mode", "read"),
-            counter("bytes", "Bytes that were read or written.")
+            counter("bytes", "Bytes read or written.")
                 .of("sum_number_of_bytes_write")
                 .with("mode", "write"),
         ],
@@ -243,9 +247,8 @@ pub(super) const PERFORMANCE: &[Table] = &[
                 1 + if(locate({memory_prefix}, event_name) = 1, char_length({memory_prefix}), 0))",
         )],
         metrics: &[
-            counter("alloc_bytes_total", "Bytes that were allocated.")
-                .of("sum_number_of_bytes_alloc"),
-            counter("free_bytes_total", "Bytes that were freed.").of("sum_number_of_bytes_free"),
+            counter("alloc_bytes_total", "Bytes allocated.").of("sum_number_of_bytes_alloc"),
+            counter("free_bytes_total", "Bytes freed.").of("sum_number_of_bytes_free"),
             gauge("used_bytes", "Bytes in use.").of("current_number_of_bytes_used"),
         ],
         from: "performance_schema.memory_summary_global_by_event_name WHERE count_alloc > 0",
@@ -258,37 +261,39 @@ pub(super) const PERFORMANCE: &[Table] = &[
         metrics: &[
             gauge(
                 "last_applied_transaction_original_commit_timestamp_seconds",
-                "When the last transaction was committed where it began.",
+                "Unix time at which the last applied transaction committed on its original \
+                 source.",
             )
             .of("unix_timestamp(last_applied_transaction_original_commit_timestamp)"),
             gauge(
                 "last_applied_transaction_immediate_commit_timestamp_seconds",
-                "When the last transaction was committed at the source.",
+                "Unix time at which the last applied transaction committed on the immediate \
+                 source.",
             )
             .of("unix_timestamp(last_applied_transaction_immediate_commit_timestamp)"),
             gauge(
                 "last_applied_transaction_start_apply_timestamp_seconds",
-                "When applying the last transaction began.",
+                "Unix time at which the worker started applying the last transaction.",
             )
             .of("unix_timestamp(last_applied_transaction_start_apply_timestamp)"),
             gauge(
                 "last_applied_transaction_end_apply_timestamp_seconds",
-                "When the last transaction was applied.",
+                "Unix time at which the worker finished applying the last transaction.",
             )
             .of("unix_timestamp(last_applied_transaction_end_apply_timestamp)"),
             gauge(
                 "applying_transaction_original_commit_timestamp_seconds",
-                "When the present transaction was committed where it began.",
+                "Unix time at which the current transaction committed on its original source.",
             )
             .of("unix_timestamp(applying_transaction_original_commit_timestamp)"),
             gauge(
                 "applying_transaction_immediate_commit_timestamp_seconds",
-                "When the present transaction was committed at the source.",
+                "Unix time at which the current transaction committed on the immediate source.",
             )
             .of("unix_timestamp(applying_transaction_immediate_commit_timestamp)"),
             gauge(
                 "applying_transaction_start_apply_timestamp_seconds",
-                "When applying the present transaction began.",
+                "Unix time at which the worker started applying the current transaction.",
             )
             .of("unix_timestamp(applying_transaction_start_apply_timestamp)"),
         ],
@@ -302,12 +307,12 @@ pub(super) const PERFORMANCE: &[Table] = &[
         metrics: &[
             gauge(
                 "transactions_in_queue",
-                "Transactions that wait for a look at conflicts.",
+                "Transactions queued for conflict detection.",
             )
             .of("count_transactions_in_queue"),
             counter(
                 "transactions_checked_total",
-                "Transactions that were looked at for conflicts.",
+                "Transactions checked for conflicts.",
             )
             .of("count_transactions_checked"),
             counter(
@@ -317,30 +322,30 @@ pub(super) const PERFORMANCE: &[Table] = &[
             .of("count_conflicts_detected"),
             counter(
                 "transactions_rows_validating_total",
-                "Rows that are kept for finding conflicts.",
+                "Rows retained for conflict detection.",
             )
             .of("count_transactions_rows_validating"),
             gauge(
                 "transactions_remote_in_applier_queue",
-                "Transactions of others that wait.",
+                "Remote transactions waiting to be applied.",
             )
             .of("count_transactions_remote_in_applier_queue")
             .since([8, 0, 0]),
             counter(
                 "transactions_remote_applied_total",
-                "Transactions of others that were applied.",
+                "Remote transactions applied.",
             )
             .of("count_transactions_remote_applied")
             .since([8, 0, 0]),
             counter(
                 "transactions_local_proposed_total",
-                "Transactions that began here.",
+                "Local transactions sent to the group.",
             )
             .of("count_transactions_local_proposed")
             .since([8, 0, 0]),
             counter(
                 "transactions_local_rollback_total",
-                "Transactions that began here and were rolled back.",
+                "Local transactions rolled back by the group.",
             )
             .of("count_transactions_local_rollback")
             .since([8, 0, 0]),

@@ -1,17 +1,18 @@
-//! Replication: what a server says of its sources and replicas, whose columns change with the version.
+//! Replication metrics. Their column names depend on the server version.
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use super::status::number;
 use crate::{page::Page, sql::Rows};
 
-/// The value in the first of these columns that has one.
+/// Returns the first non-empty value among these columns.
 fn column<'a>(rows: &Rows, row: &'a [Option<String>], names: &[&str]) -> &'a str {
     let mut values = names.iter().filter_map(|name| rows.value(row, name));
     values.find(|value| !value.is_empty()).unwrap_or_default()
 }
 
-/// `SHOW SLAVE STATUS`, or `SHOW REPLICA STATUS` from MySQL 8.4 on. The latter's values are shown by both names.
+/// Writes `SHOW SLAVE STATUS`, or `SHOW REPLICA STATUS` since MySQL 8.4. The latter is exposed
+/// under both old and new names.
 pub(super) fn sources(rows: &Rows, page: &mut Exposition) {
     const HELP: &str = "A value of SHOW SLAVE STATUS.";
     for row in &rows.rows {
@@ -58,7 +59,7 @@ pub(super) fn sources(rows: &Rows, page: &mut Exposition) {
     }
 }
 
-/// `SHOW SLAVE HOSTS`, or `SHOW REPLICAS` from MySQL 8.4 on.
+/// Writes `SHOW SLAVE HOSTS`, or `SHOW REPLICAS` since MySQL 8.4.
 pub(super) fn hosts(rows: &Rows, page: &mut Exposition) {
     for row in &rows.rows {
         let labels = [
@@ -73,13 +74,13 @@ pub(super) fn hosts(rows: &Rows, page: &mut Exposition) {
         ];
         Page::new(page).info(
             "mysql_heartbeat_mysql_slave_hosts_info",
-            "A replica.",
+            "A replica that is registered with this server.",
             &labels,
         );
     }
 }
 
-/// The members of a replication group, with all that the server says of them.
+/// Writes the members of a replication group, with all columns as labels.
 pub(super) fn members(rows: &Rows, page: &mut Exposition) {
     for row in &rows.rows {
         let names: Vec<String> = rows
@@ -112,19 +113,19 @@ pub(super) fn binary_logs(rows: &Rows, page: &mut Exposition) {
     let mut page = Page::new(page);
     page.gauge(
         "mysql_binlog_size_bytes",
-        "What the binary logs have on the disk.",
+        "Total size of the binary logs, in bytes.",
         &[],
         sizes.sum(),
     );
     page.gauge(
         "mysql_binlog_files",
-        "Files of the binary log.",
+        "Number of binary log files.",
         &[],
         rows.rows.len() as f64,
     );
     page.gauge(
         "mysql_binlog_file_number",
-        "The number of the last file.",
+        "Sequence number of the current binary log file.",
         &[],
         number.unwrap_or(0.0),
     );
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_is_shown_by_the_names_of_all_versions() {
+    fn replica_status_uses_old_and_new_names() {
         let columns = [
             "Source_Host",
             "Replica_IO_Running",
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn mariadb_has_positions_by_domains() {
+    fn mariadb_gtid_positions_by_domain() {
         let columns = [
             "Connection_name",
             "Master_Host",
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn binary_logs_are_added_up() {
+    fn sums_binary_log_sizes() {
         let rows = Rows::of(
             &["Log_name", "File_size"],
             &[&["binlog.000009", "100"], &["binlog.000010", "50"]],

@@ -1,13 +1,14 @@
-//! Names of data sources, as Go's driver has them: `user:password@tcp(host:3306)/database?tls=true`.
+//! Parses data source names in the format of the Go driver:
+//! `user:password@tcp(host:3306)/database?tls=true`.
 //!
-//! A name has a password in it, so no error repeats any part of it.
+//! Errors never quote the name, because it contains a password.
 
 use std::fmt;
 
 use mysql_async::{Opts, OptsBuilder, SslOpts};
 use percent_encoding::percent_decode_str;
 
-/// Parameters that tell Go's driver how to hand over values, which is nothing to us.
+/// Parameters that only configure the Go driver. They are ignored.
 const OF_DRIVERS: [&str; 22] = [
     "allowAllFiles",
     "allowFallbackToPlaintext",
@@ -33,7 +34,7 @@ const OF_DRIVERS: [&str; 22] = [
     "writeTimeout",
 ];
 
-/// A server and how to log in there.
+/// A server's address and credentials.
 #[derive(Clone, Default, PartialEq)]
 pub struct Source {
     user: String,
@@ -42,7 +43,7 @@ pub struct Source {
     database: String,
     pub(super) encryption: Encryption,
     sends_plain_password: bool,
-    /// Settings of the session, with their values in SQL.
+    /// Session variables, with their values as SQL.
     settings: Vec<(String, String)>,
 }
 
@@ -56,9 +57,9 @@ enum Place {
 pub(super) enum Encryption {
     #[default]
     Never,
-    /// If the server can, whoever it is.
+    /// Use TLS if the server supports it, without verification.
     Preferred,
-    /// Whoever the server is.
+    /// Require TLS, without verification.
     Unverified,
     Verified,
 }
@@ -73,15 +74,15 @@ impl Default for Place {
 }
 
 impl Source {
-    /// Reads a name. An empty one is the server of this machine.
+    /// Parses a data source name. An empty one means the local server.
     ///
     /// # Errors
-    /// A sentence that goes on behind the source's name.
+    /// Returns a message that continues after the argument's name.
     pub fn parse(name: &str) -> Result<Self, String> {
         if name.is_empty() {
             return Ok(Self::default());
         }
-        // A password and a socket's path can have slashes.
+        // Passwords and socket paths can contain slashes.
         let (before, behind) = name
             .rsplit_once('/')
             .ok_or("has no slash before the database: write user:password@tcp(host:3306)/")?;
@@ -111,10 +112,13 @@ impl Source {
                     "0" | "false" | "" => Encryption::Never,
                     "skip-verify" => Encryption::Unverified,
                     "preferred" => Encryption::Preferred,
-                    _ => return Err(
-                        "has a tls that there is not: use true, false, skip-verify or preferred"
-                            .to_owned(),
-                    ),
+                    _ => {
+                        return Err(
+                            "has an invalid tls value: expected true, false, skip-verify or \
+                         preferred"
+                                .to_owned(),
+                        );
+                    }
                 };
             }
             "allowCleartextPasswords" => {
@@ -128,12 +132,12 @@ impl Source {
         Ok(())
     }
 
-    /// What Alloy shows as `instance`.
+    /// Value of the `instance` label, as in Alloy.
     pub fn instance(&self) -> String {
         format!("{}/{}", self.place, self.database)
     }
 
-    /// The server's host; none if it is reached by a socket.
+    /// The server's host, or `None` for a Unix socket.
     pub(crate) fn host(&self) -> Option<&str> {
         match &self.place {
             Place::Tcp { host, .. } => Some(host),
@@ -141,7 +145,7 @@ impl Source {
         }
     }
 
-    /// What the driver is told.
+    /// Builds the driver's options.
     pub(super) fn options(&self, is_encrypted: bool) -> Opts {
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let settings = self.settings.iter();
@@ -179,9 +183,10 @@ impl Source {
 }
 
 impl Place {
-    /// Reads `tcp(host:port)` or `unix(path)`, where what is usual can be left out.
+    /// Parses `tcp(host:port)` or `unix(path)`. Omitted parts get their defaults.
     fn parse(text: &str) -> Result<Self, String> {
-        const WRONG: &str = "has a place that is neither tcp(host:3306) nor unix(/path/to/socket)";
+        const WRONG: &str =
+            "has an invalid address: expected tcp(host:3306) or unix(/path/to/socket)";
         let (protocol, address) = match text.split_once('(') {
             Some((protocol, rest)) => (protocol, rest.strip_suffix(')').ok_or(WRONG)?),
             None => (text, ""),
@@ -189,7 +194,7 @@ impl Place {
         match protocol {
             "unix" if address.is_empty() => Ok(Self::Unix("/tmp/mysql.sock".to_owned())),
             "unix" => Ok(Self::Unix(address.to_owned())),
-            // Go's driver would take the path for a host.
+            // The Go driver would treat this path as a host.
             "" if address.starts_with('/') => Ok(Self::Unix(address.to_owned())),
             "" | "tcp" if address.is_empty() => Ok(Self::default()),
             "" | "tcp" => {
@@ -233,7 +238,7 @@ fn decoded(text: &str) -> Result<String, String> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(|text| text.into_owned())
-        .map_err(|_| "has an escaped character that is not in UTF-8".to_owned())
+        .map_err(|_| "has a percent-encoded sequence that is not valid UTF-8".to_owned())
 }
 
 #[cfg(test)]
@@ -241,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_read_as_go_s_driver_does() {
+    fn parses_data_source_names_like_go_driver() {
         for (name, instance) in [
             (
                 "user:pass@tcp(host01:3306)/dbname?timeout=5s",
@@ -277,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_shows_no_secret() {
+    fn errors_do_not_reveal_secrets() {
         for name in [
             "user:secret@tcp(db)",
             "user:secret@db:3306/",

@@ -1,4 +1,4 @@
-//! Tables of `information_schema` whose columns or rows depend on the server.
+//! Metrics from `information_schema` tables whose columns or rows vary by server.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::{
     sql::{Rows, bound},
 };
 
-/// Columns of statistics whose metrics are not the column's name with `_total`.
+/// Columns whose metric name is not the column name plus `_total`.
 const NAMES: [(&str, &str, MetricKind); 5] = [
     (
         "total_connections",
@@ -31,7 +31,7 @@ const NAMES: [(&str, &str, MetricKind); 5] = [
     ("cpu_time", "cpu_time_seconds_total", MetricKind::Counter),
 ];
 
-/// Columns of statistics that only grow.
+/// Columns that are counters.
 const COUNTERS: [&str; 21] = [
     "access_denied",
     "binlog_bytes_written",
@@ -66,7 +66,7 @@ pub(super) fn users(rows: &Rows, page: &mut Exposition) {
     statistics(rows, "user", page);
 }
 
-/// The first column says whose values the others are.
+/// Writes a statistics table. The first column becomes the label.
 fn statistics(rows: &Rows, label: &str, page: &mut Exposition) {
     for row in &rows.rows {
         let Some((Some(whose), values)) = row.split_first() else {
@@ -77,7 +77,7 @@ fn statistics(rows: &Rows, label: &str, page: &mut Exposition) {
                 continue;
             };
             let column = column.to_lowercase();
-            // The original has this one for clients only.
+            // mysqld_exporter treats this column as a counter only for clients.
             let is_odd = label == "user" && column == "max_statement_time_exceeded";
             let (name, kind) = match NAMES.iter().find(|(known, ..)| *known == column) {
                 Some((_, name, kind)) => ((*name).to_owned(), *kind),
@@ -87,14 +87,14 @@ fn statistics(rows: &Rows, label: &str, page: &mut Exposition) {
                 None => (column, MetricKind::Unknown),
             };
             let name = format!("mysql_info_schema_{label}_statistics_{name}");
-            let help = format!("What the server has counted for a {label}.");
+            let help = format!("Statistic per {label}.");
             page.family(&name, &help, kind)
                 .sample("", &[(label, whose)], value);
         }
     }
 }
 
-/// `innodb_metrics`: name, subsystem, type, comment, count, and whether it is counted.
+/// Writes `innodb_metrics`: name, subsystem, type, comment, count and enabled status.
 pub(super) fn innodb_metrics(rows: &Rows, page: &mut Exposition) {
     const PREFIX: &str = "mysql_info_schema_innodb_metrics";
     let mut page = Page::new(page);
@@ -120,7 +120,7 @@ pub(super) fn innodb_metrics(rows: &Rows, page: &mut Exposition) {
                 let name = format!("{PREFIX}_buffer_page_{way}_total");
                 page.counter(
                     &name,
-                    "Pages that were read or written.",
+                    "Buffer pages read or written.",
                     &[("type", kind)],
                     value,
                 );
@@ -143,7 +143,7 @@ pub(super) fn innodb_metrics(rows: &Rows, page: &mut Exposition) {
     }
 }
 
-/// `query_response_time`: upper bounds, queries between them, and their seconds.
+/// Writes `query_response_time`: upper bound, query count and total seconds per bucket.
 pub(super) fn response_times(rows: &Rows, name: &str, page: &mut Exposition) {
     if rows.rows.is_empty() {
         return;
@@ -152,14 +152,14 @@ pub(super) fn response_times(rows: &Rows, name: &str, page: &mut Exposition) {
     let name = format!("mysql_info_schema_{name}query_response_time_seconds");
     let mut family = page.family(
         &name,
-        "Queries by the time that they took.",
+        "Histogram of query response times, in seconds.",
         MetricKind::Histogram,
     );
     for row in &rows.rows {
         let number = |at: usize| row.get(at)?.as_deref()?.trim().parse::<f64>().ok();
         count += number(1).unwrap_or(0.0);
         sum += number(2).unwrap_or(0.0);
-        // The last row is for all that took longer, and has a text.
+        // The overflow row has text instead of a bound.
         if let Some(longest) = number(0) {
             family.sample("_bucket", &[("le", &bound(longest))], count);
         }
@@ -191,13 +191,13 @@ pub(super) fn processes(rows: &Rows, by_user: bool, by_host: bool, page: &mut Ex
         let labels: &[(&str, &str)] = &[("command", command), ("state", state)];
         page.gauge(
             "mysql_info_schema_processlist_threads",
-            "Threads by what they do.",
+            "Number of threads by command and state.",
             labels,
             *threads,
         );
         page.gauge(
             "mysql_info_schema_processlist_seconds",
-            "For how long threads do it.",
+            "Total time that threads have been in the state, in seconds.",
             labels,
             *seconds,
         );
@@ -207,7 +207,7 @@ pub(super) fn processes(rows: &Rows, by_user: bool, by_host: bool, page: &mut Ex
         for (value, threads) in found.into_iter().filter(|_| wanted) {
             page.gauge(
                 &name,
-                "Threads by who has them.",
+                "Number of threads by user or host.",
                 &[(label, value)],
                 threads,
             );
@@ -217,7 +217,7 @@ pub(super) fn processes(rows: &Rows, by_user: bool, by_host: bool, page: &mut Ex
     each(by_host, "host", "client_host", hosts);
 }
 
-/// A state as the original writes it in labels.
+/// Converts a state to a label value as mysqld_exporter does.
 fn plain_state(state: &str) -> String {
     match state
         .to_lowercase()
@@ -249,7 +249,7 @@ pub(super) fn rocksdb(rows: &Rows, page: &mut Exposition) {
             );
             Page::new(page).counter(
                 &name,
-                "What RocksDB has counted for a table.",
+                "RocksDB performance counter of a table.",
                 &labels,
                 value,
             );
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn statistics_have_the_types_of_the_original() {
+    fn statistic_types_match_mysqld_exporter() {
         let columns = [
             "USER",
             "TOTAL_CONNECTIONS",
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn innodb_metrics_are_sorted_into_families() {
+    fn innodb_metrics_are_grouped_into_families() {
         let columns = ["NAME", "SUBSYSTEM", "COUNT", "TYPE", "COMMENT", "STATUS"];
         let rows = Rows::of(
             &columns,

@@ -1,4 +1,4 @@
-//! `SHOW GLOBAL STATUS` and `SHOW GLOBAL VARIABLES`: what there is depends on the server.
+//! Metrics from `SHOW GLOBAL STATUS` and `SHOW GLOBAL VARIABLES`, whose contents vary by server.
 
 use std::collections::HashSet;
 
@@ -7,7 +7,7 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use crate::{page::Page, sql::Rows};
 
-/// Families that many values of the status are parts of: how their names begin, the family, and its label.
+/// Status variables that are grouped under a label: name prefix, metric name and label.
 const PARTS: [(&str, &str, &str); 5] = [
     ("com_", "commands_total", "command"),
     ("handler_", "handlers_total", "handler"),
@@ -20,7 +20,7 @@ const PARTS: [(&str, &str, &str); 5] = [
     ),
 ];
 
-/// What Galera says of latencies, in this order, with slashes between them.
+/// The slash-separated fields of Galera's latency variable.
 const LATENCIES: [&str; 5] = [
     "min_seconds",
     "avg_seconds",
@@ -29,8 +29,8 @@ const LATENCIES: [&str; 5] = [
     "sample_size",
 ];
 
-/// Names with their values. Two can have the same name here: the component `validate_password` has variables with a full
-/// stop where those of the plugin have an underscore. The first counts.
+/// Returns sanitized names and their values. The first duplicate wins: the `validate_password`
+/// component and plugin have variables that differ only by `.` and `_`.
 fn pairs(rows: &Rows) -> impl Iterator<Item = (String, &str)> {
     let pairs = rows.rows.iter().filter_map(|row| match &row[..] {
         [Some(name), Some(value), ..] => Some((name, value)),
@@ -42,7 +42,7 @@ fn pairs(rows: &Rows) -> impl Iterator<Item = (String, &str)> {
         .filter(move |(name, _)| seen.insert(name.clone()))
 }
 
-/// A name as metrics have them.
+/// Sanitizes a variable name for use in a metric name.
 pub(super) fn plain_name(name: &str) -> String {
     let letter = |letter: char| match letter.is_ascii_alphanumeric() {
         true => letter.to_ascii_lowercase(),
@@ -51,7 +51,7 @@ pub(super) fn plain_name(name: &str) -> String {
     name.chars().map(letter).collect()
 }
 
-/// The value of that name, if it is not empty.
+/// Returns a variable's value, unless it is empty.
 fn text<'a>(rows: &'a Rows, name: &str) -> Option<&'a str> {
     let value = pairs(rows).find(|(known, _)| known == name);
     value
@@ -59,7 +59,7 @@ fn text<'a>(rows: &'a Rows, name: &str) -> Option<&'a str> {
         .filter(|value| !value.is_empty())
 }
 
-/// A number of a text: words such as `ON`, and times, are numbers as well.
+/// Parses a value as a number, including words such as `ON` and timestamps.
 pub(super) fn number(text: &str) -> Option<f64> {
     match text.to_lowercase().as_str() {
         "yes" | "on" | "primary" => return Some(1.0),
@@ -119,7 +119,11 @@ pub(super) fn status(rows: &Rows, page: &mut Exposition) {
                 text(rows, "wsrep_provider_version").unwrap_or_default(),
             ),
         ];
-        page.info("mysql_galera_status_info", "What Galera is.", &labels);
+        page.info(
+            "mysql_galera_status_info",
+            "State UUIDs and provider version of Galera.",
+            &labels,
+        );
     }
     let latencies = text(rows, "wsrep_evs_repl_latency")
         .unwrap_or_default()
@@ -130,7 +134,7 @@ pub(super) fn status(rows: &Rows, page: &mut Exposition) {
             let name = format!("mysql_galera_evs_repl_latency_{name}");
             page.gauge(
                 &name,
-                "How long the nodes take to hear from each other.",
+                "Replication latency between Galera nodes.",
                 &[],
                 value,
             );
@@ -138,27 +142,28 @@ pub(super) fn status(rows: &Rows, page: &mut Exposition) {
     }
 }
 
-/// Pages of the buffer pool. Dirty ones are counted in the others, and the total is their sum.
+/// Writes buffer pool pages. Dirty pages overlap the other states and the total is their sum, so
+/// neither is a `state`.
 pub(super) fn pages(page: &mut Page<'_>, prefix: &str, state: &str, value: f64) {
     match state {
         "total" => {}
         "dirty" => page.gauge(
             &format!("{prefix}_dirty_pages"),
-            "Pages that are not written yet.",
+            "Number of dirty buffer pool pages.",
             &[],
             value,
         ),
         "data" | "free" | "misc" | "old" => {
             page.gauge(
                 &format!("{prefix}_pages"),
-                "Pages by their state.",
+                "Number of buffer pool pages by state.",
                 &[("state", state)],
                 value,
             );
         }
         operation => page.counter(
             &format!("{prefix}_page_changes_total"),
-            "What was done with pages.",
+            "Number of buffer pool page operations.",
             &[("operation", operation)],
             value,
         ),
@@ -180,26 +185,26 @@ pub(super) fn variables(rows: &Rows, page: &mut Exposition) {
             .unwrap_or_default()
     };
     let labels = ["innodb_version", "version", "version_comment"].map(|name| (name, shown(name)));
-    page.info("mysql_version_info", "What the server is.", &labels);
+    page.info("mysql_version_info", "Version of the server.", &labels);
     let isolation = ["transaction_isolation", "tx_isolation"]
         .into_iter()
         .find_map(|name| text(rows, name));
     if let Some(level) = isolation {
         page.info(
             "mysql_transaction_isolation",
-            "How transactions see each other.",
+            "Default transaction isolation level.",
             &[("level", level)],
         );
     }
     if let Some(name) = text(rows, "wsrep_cluster_name") {
         page.info(
             "mysql_galera_variables_info",
-            "The cluster.",
+            "Name of the Galera cluster.",
             &[("wsrep_cluster_name", name)],
         );
     }
     if let Some(options) = text(rows, "wsrep_provider_options") {
-        let help = "The size of Galera's cache.";
+        let help = "Size of the Galera write-set cache, in bytes.";
         page.gauge(
             "mysql_galera_gcache_size_bytes",
             help,
@@ -209,7 +214,7 @@ pub(super) fn variables(rows: &Rows, page: &mut Exposition) {
     }
 }
 
-/// The size in a text such as `...; gcache.size = 128M; ...`.
+/// Extracts the size from options such as `...; gcache.size = 128M; ...`.
 fn cache_bytes(options: &str) -> f64 {
     let size = options
         .split(';')
@@ -223,7 +228,7 @@ fn cache_bytes(options: &str) -> f64 {
     digits.parse::<f64>().map_or(0.0, |value| value * unit)
 }
 
-/// The values that `SHOW ENGINE INNODB STATUS` has in its text.
+/// Extracts values from the text of `SHOW ENGINE INNODB STATUS`.
 pub(super) fn innodb(rows: &Rows, page: &mut Exposition) {
     let text = rows
         .rows
@@ -236,17 +241,17 @@ pub(super) fn innodb(rows: &Rows, page: &mut Exposition) {
         (
             "queries inside InnoDB",
             "queries_inside_innodb",
-            "Queries that are in InnoDB.",
+            "Number of queries running in InnoDB.",
         ),
         (
             "queries in queue",
             "queries_in_queue",
-            "Queries that wait for InnoDB.",
+            "Number of queries queued for InnoDB.",
         ),
         (
             "read views open inside InnoDB",
             "read_views_open_inside_innodb",
-            "Views that are open in InnoDB.",
+            "Number of open read views in InnoDB.",
         ),
     ] {
         let value = text
@@ -282,7 +287,7 @@ pub(super) fn tokudb(rows: &Rows, page: &mut Exposition) {
 mod tests {
     use super::*;
 
-    /// The samples that become of rows.
+    /// Returns the samples written for `rows`.
     fn samples(write: fn(&Rows, &mut Exposition), rows: &[&[&str]]) -> Vec<String> {
         let mut page = Exposition::new();
         write(&Rows::of(&[], rows), &mut page);
@@ -310,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_sorted_into_families() {
+    fn status_is_grouped_into_families() {
         let rows: &[&[&str]] = &[
             &["Com_select", "5"],
             &["Handler_read_rnd_next", "7"],
@@ -356,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_say_what_the_server_is() {
+    fn variables_give_version_and_settings() {
         let rows: &[&[&str]] = &[
             &["max_connections", "151"],
             &["read_only", "OFF"],
@@ -391,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn innodb_says_some_of_it_in_a_text() {
+    fn parses_innodb_status_text() {
         let text = "ROW OPERATIONS\n0 queries inside InnoDB, 3 queries in queue\n\
                     1 read views open inside InnoDB\n";
         let values = samples(innodb, &[&["InnoDB", "", text]]);

@@ -1,24 +1,24 @@
-//! What is asked of MySQL and MariaDB in SQL alone, and the metrics that the answers become.
+//! Declarative metric definitions for MySQL and MariaDB tables.
 
 use super::connection::MARIADB;
 use crate::sql::{Metric, TABLE, Table, counter, gauge};
 
-/// Databases of users.
+/// Condition that excludes the system databases.
 pub(super) const USERS: &str =
     "table_schema NOT IN ('mysql', 'performance_schema', 'information_schema', 'sys')";
 
 const OF_A_USER: &[(&str, &str)] = &[("mysql_user", "user"), ("hostmask", "host")];
 
-/// The privileges of `mysql.user`, which are asked for by a switch.
+/// The optional privileges part of the `mysql.user` collector.
 pub(super) const PRIVILEGES: &str = "mysql.user.privileges";
 
 const fn privilege(name: &'static str, sql: &'static str) -> Metric {
-    gauge(name, "Whether the user has this privilege everywhere.").of(sql)
+    gauge(name, "Whether the user has this global privilege.").of(sql)
 }
 
 const TABLESPACES: Table = Table {
     prefixes: &["mysql_info_schema_innodb_tablespace_"],
-    metrics: &[gauge("space_info", "The number of the tablespace.").of("space")],
+    metrics: &[gauge("space_info", "ID of the tablespace.").of("space")],
     ..TABLE
 };
 
@@ -26,13 +26,21 @@ const TABLESPACE_SIZES: Table = Table {
     prefixes: &["mysql_info_schema_innodb_tablespace_"],
     labels: &[("tablespace_name", "name")],
     metrics: &[
-        gauge("file_size_bytes", "The size of the file.").of("file_size"),
-        gauge("allocated_size_bytes", "What the file has on the disk.").of("allocated_size"),
+        gauge(
+            "file_size_bytes",
+            "Apparent size of the tablespace file, in bytes.",
+        )
+        .of("file_size"),
+        gauge(
+            "allocated_size_bytes",
+            "Disk space allocated to the tablespace file, in bytes.",
+        )
+        .of("allocated_size"),
     ],
     ..TABLE
 };
 
-/// By collectors.
+/// Ordered by collector.
 pub(super) const TABLES: &[Table] = &[
     Table {
         collector: "auto_increment.columns",
@@ -43,10 +51,14 @@ pub(super) const TABLES: &[Table] = &[
             ("column", "c.column_name"),
         ],
         metrics: &[
-            gauge("auto_increment_column", "The next number of the column.").of("t.auto_increment"),
+            gauge(
+                "auto_increment_column",
+                "Next auto-increment value of the column.",
+            )
+            .of("t.auto_increment"),
             gauge(
                 "auto_increment_column_max",
-                "The largest number that the column can have.",
+                "Maximum value of the auto-increment column.",
             )
             .of(
                 "pow(2, CASE c.data_type WHEN 'tinyint' THEN 7 WHEN 'smallint' THEN 15
@@ -65,8 +77,13 @@ pub(super) const TABLES: &[Table] = &[
         prefixes: &["mysql_heartbeat_"],
         labels: &[("server_id", "server_id")],
         metrics: &[
-            gauge("now_timestamp_seconds", "The server's time.").of("unix_timestamp({now})"),
-            gauge("stored_timestamp_seconds", "The time in the table.").of("unix_timestamp(ts)"),
+            gauge("now_timestamp_seconds", "Current Unix time on the server.")
+                .of("unix_timestamp({now})"),
+            gauge(
+                "stored_timestamp_seconds",
+                "Unix time stored in the heartbeat table.",
+            )
+            .of("unix_timestamp(ts)"),
         ],
         from: "{heartbeat}",
         ..TABLE
@@ -76,21 +93,17 @@ pub(super) const TABLES: &[Table] = &[
         prefixes: &["mysql_info_schema_innodb_cmp_"],
         labels: &[("page_size", "page_size")],
         metrics: &[
-            counter("compress_ops_total", "Pages that were compressed.").of("compress_ops"),
-            counter(
-                "compress_ops_ok_total",
-                "Pages that were compressed and fit.",
-            )
-            .of("compress_ops_ok"),
+            counter("compress_ops_total", "Page compression attempts.").of("compress_ops"),
+            counter("compress_ops_ok_total", "Successful page compressions.").of("compress_ops_ok"),
             counter(
                 "compress_time_seconds_total",
-                "Seconds for compressing pages.",
+                "Time spent compressing pages, in seconds.",
             )
             .of("compress_time"),
-            counter("uncompress_ops_total", "Pages that were uncompressed.").of("uncompress_ops"),
+            counter("uncompress_ops_total", "Page decompressions.").of("uncompress_ops"),
             counter(
                 "uncompress_time_seconds_total",
-                "Seconds for uncompressing pages.",
+                "Time spent decompressing pages, in seconds.",
             )
             .of("uncompress_time"),
         ],
@@ -106,11 +119,11 @@ pub(super) const TABLES: &[Table] = &[
         ],
         metrics: &[
             counter("pages_used_total", "Blocks in use.").of("pages_used"),
-            counter("pages_free_total", "Blocks that are free.").of("pages_free"),
-            counter("relocation_ops_total", "Blocks that were moved.").of("relocation_ops"),
+            counter("pages_free_total", "Free blocks.").of("pages_free"),
+            counter("relocation_ops_total", "Block relocations.").of("relocation_ops"),
             counter(
                 "relocation_time_seconds_total",
-                "Seconds for moving blocks.",
+                "Time spent relocating blocks, in seconds.",
             )
             .of("relocation_time / 1000"),
         ],
@@ -166,17 +179,17 @@ pub(super) const TABLES: &[Table] = &[
             ),
         ],
         metrics: &[
-            gauge("cpu_percent", "Use of the processors.").of("cpu"),
+            gauge("cpu_percent", "CPU usage, in percent.").of("cpu"),
             gauge(
                 "replica_latency_seconds",
-                "Seconds between the source and the replica.",
+                "Latency between the source and the replica, in seconds.",
             )
             .of("master_slave_latency_in_microseconds / 1e6"),
-            gauge("lag_seconds", "Seconds that the replica is behind.")
+            gauge("lag_seconds", "Replica lag, in seconds.")
                 .of("replica_lag_in_milliseconds / 1e3"),
-            gauge("log_stream_speed", "Kilobytes of the log in a second.")
+            gauge("log_stream_speed", "Log stream speed, in KiB per second.")
                 .of("log_stream_speed_in_kib_per_second"),
-            gauge("replay_latency_seconds", "Seconds for replaying.")
+            gauge("replay_latency_seconds", "Replay latency, in seconds.")
                 .of("current_replay_latency_in_microseconds / 1e6"),
         ],
         from: "information_schema.replica_host_status",
@@ -187,11 +200,11 @@ pub(super) const TABLES: &[Table] = &[
         prefixes: &["mysql_info_schema_schema_statistics_"],
         labels: &[("schema", "table_schema")],
         metrics: &[
-            counter("rows_read_total", "Rows that were read.").of("sum(rows_read)"),
-            counter("rows_changed_total", "Rows that were changed.").of("sum(rows_changed)"),
+            counter("rows_read_total", "Rows read.").of("sum(rows_read)"),
+            counter("rows_changed_total", "Rows changed.").of("sum(rows_changed)"),
             counter(
                 "rows_changed_x_indexes_total",
-                "Rows that were changed, times the indexes that had to be.",
+                "Rows changed, multiplied by the number of indexes changed.",
             )
             .of("sum(rows_changed_x_indexes)"),
         ],
@@ -218,14 +231,14 @@ pub(super) const TABLES: &[Table] = &[
         prefixes: &["mysql_info_schema_"],
         labels: &[("schema", "table_schema"), ("table", "table_name")],
         metrics: &[
-            gauge("table_rows", "Rows, as estimated."),
-            gauge("table_size", "Bytes of a part of the table.")
+            gauge("table_rows", "Estimated number of rows."),
+            gauge("table_size", "Size of a table component, in bytes.")
                 .of("data_length")
                 .with("component", "data_length"),
-            gauge("table_size", "Bytes of a part of the table.")
+            gauge("table_size", "Size of a table component, in bytes.")
                 .of("index_length")
                 .with("component", "index_length"),
-            gauge("table_size", "Bytes of a part of the table.")
+            gauge("table_size", "Size of a table component, in bytes.")
                 .of("data_free")
                 .with("component", "data_free"),
         ],
@@ -237,11 +250,11 @@ pub(super) const TABLES: &[Table] = &[
         prefixes: &["mysql_info_schema_table_statistics_"],
         labels: &[("schema", "table_schema"), ("table", "table_name")],
         metrics: &[
-            counter("rows_read_total", "Rows that were read.").of("rows_read"),
-            counter("rows_changed_total", "Rows that were changed.").of("rows_changed"),
+            counter("rows_read_total", "Rows read.").of("rows_read"),
+            counter("rows_changed_total", "Rows changed.").of("rows_changed"),
             counter(
                 "rows_changed_x_indexes_total",
-                "Rows that were changed, times the indexes that had to be.",
+                "Rows changed, multiplied by the number of indexes changed.",
             )
             .of("rows_changed_x_indexes"),
         ],
@@ -255,19 +268,19 @@ pub(super) const TABLES: &[Table] = &[
         metrics: &[
             gauge(
                 "max_questions",
-                "Queries that the user may send in an hour; 0 for any number.",
+                "The user's limit on queries per hour, or 0 if unlimited.",
             ),
             gauge(
                 "max_updates",
-                "Changes that the user may make in an hour; 0 for any number.",
+                "The user's limit on updates per hour, or 0 if unlimited.",
             ),
             gauge(
                 "max_connections",
-                "Times that the user may connect in an hour; 0 for any number.",
+                "The user's limit on connections per hour, or 0 if unlimited.",
             ),
             gauge(
                 "max_user_connections",
-                "Connections that the user may have; 0 for any number.",
+                "The user's limit on concurrent connections, or 0 if unlimited.",
             ),
         ],
         from: "mysql.user",
@@ -317,20 +330,27 @@ pub(super) const TABLES: &[Table] = &[
         labels: &[("user", "user")],
         metrics: &[
             counter("statements_total", "Statements.").of("statements"),
-            counter("statement_latency", "Seconds that statements took.")
-                .of("statement_latency / 1e12"),
-            counter("table_scans_total", "Scans of whole tables.").of("table_scans"),
-            counter("file_ios_total", "Reads and writes of files.").of("file_ios"),
+            counter(
+                "statement_latency",
+                "Total statement execution time, in seconds.",
+            )
+            .of("statement_latency / 1e12"),
+            counter("table_scans_total", "Full table scans.").of("table_scans"),
+            counter("file_ios_total", "File I/O operations.").of("file_ios"),
             counter(
                 "file_io_seconds_total",
-                "Seconds for reading and writing files.",
+                "Time spent on file I/O, in seconds.",
             )
             .of("file_io_latency / 1e12"),
             gauge("current_connections", "Connections."),
-            counter("connections_total", "Connections that were made.").of("total_connections"),
-            counter("unique_hosts_total", "Hosts that the user came from.").of("unique_hosts"),
+            counter("connections_total", "Connections opened.").of("total_connections"),
+            counter(
+                "unique_hosts_total",
+                "Distinct hosts that the user connected from.",
+            )
+            .of("unique_hosts"),
             gauge("current_memory_bytes", "Bytes in use.").of("current_memory"),
-            counter("memory_allocated_bytes_total", "Bytes that were allocated.")
+            counter("memory_allocated_bytes_total", "Bytes allocated.")
                 .of("total_memory_allocated"),
         ],
         from: "sys.x$user_summary",
@@ -343,14 +363,14 @@ mod tests {
     use super::{super::performance::PERFORMANCE, *};
     use crate::sql::missing;
 
-    /// What mysqld_exporter 0.20 shows of MariaDB 10.11, without what `SHOW` statements and tables with columns of
-    /// their own give.
+    /// The metrics of mysqld_exporter 0.20 for MariaDB 10.11, except those from `SHOW` statements
+    /// and tables with variable columns.
     const ORIGINAL: &str = include_str!("original.txt");
 
     #[test]
-    fn nothing_of_the_original_is_missing() {
+    fn covers_all_mysqld_exporter_metrics() {
         let missing = missing(ORIGINAL, &[TABLES, PERFORMANCE], [MARIADB + 10, 11, 0]);
-        // MariaDB does not have it; the original shows zero.
+        // MariaDB lacks this column, and mysqld_exporter reports zero.
         assert_eq!(
             missing,
             ["mysql_perf_schema_events_statements_cpu_time_seconds_total counter"]

@@ -1,14 +1,15 @@
-//! A number for what a statement does, whatever values, spaces, comments and letter case are written into it. The log has
-//! statements with their values, `pg_stat_statements` has places in their stead, and both have the same number.
+//! Computes a fingerprint of a statement that ignores literals, whitespace, comments and case. It
+//! matches statements in the server log, which have literals, with those in `pg_stat_statements`,
+//! which have placeholders.
 
 use sha2::{Digest, Sha256};
 
 use super::lexer::{Dialect, Kind, Token, tokens};
 
-/// What stands for a value.
+/// Replaces a literal or placeholder.
 const VALUE: &str = "?";
 
-/// Words behind which a minus belongs to the number that follows. Behind a name it takes something away.
+/// Keywords after which a minus sign is part of a number. After an identifier, it is a subtraction.
 const BEFORE_VALUES: [&str; 24] = [
     "ALL",
     "AND",
@@ -36,7 +37,7 @@ const BEFORE_VALUES: [&str; 24] = [
     "WHERE",
 ];
 
-/// The number, as 16 hexadecimal digits. None if nothing is asked.
+/// Returns the fingerprint as 16 hexadecimal digits, or `None` for an empty statement.
 pub(super) fn fingerprint(statement: &str) -> Option<String> {
     let parts = parts(statement);
     if parts.is_empty() {
@@ -52,7 +53,7 @@ pub(super) fn fingerprint(statement: &str) -> Option<String> {
     )
 }
 
-/// A statement's parts in small letters, with one value for each list of them.
+/// Returns the lowercase tokens of a statement, with each list of values collapsed to one.
 fn parts(statement: &str) -> Vec<String> {
     let is_said = |token: &Token<'_>| !matches!(token.kind, Kind::Comment | Kind::Rest);
     let tokens: Vec<Token<'_>> = tokens(statement, Dialect::PostgreSql)
@@ -84,7 +85,7 @@ fn parts(statement: &str) -> Vec<String> {
     parts
 }
 
-/// Whether a word is a value, as in `a = NULL`, and no test, as in `a IS NOT NULL`.
+/// Whether a keyword is a literal, as in `a = NULL`, and not part of a test, as in `a IS NOT NULL`.
 fn is_constant(word: &Token<'_>, before: &[String]) -> bool {
     let is_one = ["FALSE", "NULL", "TRUE"].iter().any(|name| word.is(name));
     let is_test = match before {
@@ -103,13 +104,13 @@ fn push_value(parts: &mut Vec<String>) {
         parts.pop();
     }
     match &parts[..] {
-        // One more of a list.
+        // Collapse a list of values.
         [.., value, comma] if value == VALUE && comma == "," => parts.truncate(parts.len() - 1),
         _ => parts.push(VALUE.to_owned()),
     }
 }
 
-/// Whether a value begins behind this, and nothing ends there.
+/// Whether an operand is expected after this token.
 fn begins_value(part: &str) -> bool {
     let is_sign = !part
         .starts_with(|letter: char| letter.is_alphanumeric() || letter == '_' || letter == '"');
@@ -120,7 +121,7 @@ fn begins_value(part: &str) -> bool {
             .any(|word| part.eq_ignore_ascii_case(word))
 }
 
-/// Leaves out a row of values behind another one: `VALUES (?), (?)`.
+/// Collapses repeated rows, as in `VALUES (?), (?)`.
 fn shorten(parts: &mut Vec<String>) {
     const ROW: [&str; 7] = ["(", VALUE, ")", ",", "(", VALUE, ")"];
     let before = parts.len().checked_sub(ROW.len());
@@ -134,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_statement_has_one_number_with_and_without_values() {
+    fn literals_and_placeholders_have_same_fingerprint() {
         for (logged, counted) in [
             (
                 "SELECT * FROM orders WHERE id = 5 AND name = 'it''s' -- why",
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_something_else_has_another_one() {
+    fn different_statements_have_different_fingerprints() {
         let statements = [
             "SELECT a FROM t WHERE b IS NULL",
             "SELECT a FROM t WHERE b IS NOT NULL",

@@ -1,6 +1,6 @@
-//! What a database does: the statements that it runs, what they wait for, how it goes about them, and its tables. All
-//! of it is lines for Loki, with the names that Alloy's `database_observability.*` gives them, so that who reads those
-//! reads these.
+//! Database observability: collects statements, wait events, query plans and table schemas as log
+//! lines for Loki. Field names match Alloy's `database_observability.*` components, so the same
+//! consumers work.
 
 #[cfg(feature = "postgres")]
 mod fingerprint;
@@ -38,23 +38,24 @@ use crate::{
     sql::{self, Pool},
 };
 
-/// What is long and hardly changes, as a table's columns or a plan, is told once in this time.
+/// Minimum interval between repeats of large, rarely changing data such as schemas and plans.
 const REPEAT: Duration = Duration::from_secs(30 * 60);
 
-/// Lines that are told together, at most about.
+/// Approximate maximum number of lines per batch.
 const LINES: usize = 1000;
 
-/// Connections to a server: one for what hangs, and two for the others.
+/// Connections per server: one can be stuck while two serve the other collectors.
 const CONNECTIONS: usize = 3;
 
-/// The collector that sees whether the server is there.
+/// Name of the collector that checks connectivity.
 pub const CONNECTION_INFO: &str = "connection_info";
 
-/// How often a server is asked whether it is there, and after how many questions without an answer it is not.
+/// Interval between pings, and the number of consecutive failures after which the server counts as
+/// down.
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const MISSES: u32 = 3;
 
-/// Databases and schemas of those who run databases for others.
+/// Administrative databases and schemas of cloud providers.
 pub const EXCLUDED: [&str; 6] = [
     "alloydbadmin",
     "alloydbmetadata",
@@ -64,17 +65,17 @@ pub const EXCLUDED: [&str; 6] = [
     "rdsadmin",
 ];
 
-/// Who a server is.
+/// The identity of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The same for as long as its data is.
+    /// Stable for the lifetime of the server's data.
     pub id: String,
-    /// Its version, in its own words.
+    /// The version, as the server reports it.
     pub version: String,
 }
 
 impl Identity {
-    /// The identity of these parts, of which no reader can tell what they were.
+    /// Hashes `parts`, so that the ID does not reveal them.
     fn of(parts: &str, version: String) -> Self {
         let digest = Sha256::digest(parts);
         Self {
@@ -84,43 +85,44 @@ impl Identity {
     }
 }
 
-/// A line for Loki.
+/// A log line for Loki.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// What it is about: the label `op`.
+    /// Value of the `op` label.
     pub op: &'static str,
-    /// When it was, in nanoseconds since 1970; none for now.
+    /// Timestamp in Unix nanoseconds. `None` means now.
     pub time: Option<i64>,
-    /// Names and values.
+    /// The line in logfmt.
     pub text: String,
 }
 
-/// What is told of a database.
+/// Output of an observer.
 #[derive(Debug)]
 pub enum Told {
-    /// Something of it.
+    /// Log lines to forward.
     Lines(Vec<Line>),
-    /// How a look at it went.
+    /// The outcome of a collector run.
     Looked {
-        /// Whose look it was.
+        /// The collector's name.
         collector: &'static str,
-        /// Why it has failed.
+        /// The error, if the run failed.
         error: Option<String>,
     },
 }
 
-/// A server that is looked at.
+/// Observes one database server.
 pub trait Observer: Debug + Send + Sync + 'static {
-    /// Asks the server who it is.
+    /// Queries the server's identity.
     ///
     /// # Errors
-    /// If it does not say.
+    /// Fails if the query fails.
     fn identify(&self) -> impl Future<Output = Result<Identity, String>> + Send;
 
-    /// Looks again and again, for as long as somebody listens.
+    /// Runs the collectors periodically until the receiver is dropped.
     fn run(&self, identity: &Identity, teller: Teller) -> impl Future<Output = ()> + Send;
 
-    /// Writes the metrics that belong to it; those of who it is once that is known.
+    /// Writes the observer's metrics. Connection information is included once the identity is
+    /// known.
     fn write(
         &self,
         identity: Option<&Identity>,
@@ -128,25 +130,25 @@ pub trait Observer: Debug + Send + Sync + 'static {
     ) -> impl Future<Output = ()> + Send;
 }
 
-/// Tells somebody, who may take their time.
+/// Sends an observer's output, with backpressure.
 #[derive(Clone, Debug)]
 pub struct Teller(mpsc::Sender<Told>);
 
 impl Teller {
-    /// Somebody who tells, and where that is heard.
+    /// Creates a sink and its receiver.
     pub fn new() -> (Self, mpsc::Receiver<Told>) {
         let (sender, receiver) = mpsc::channel(1);
         (Self(sender), receiver)
     }
 
-    /// Whoever does not listen any more has ended the run.
+    /// Sends lines. A closed receiver is ignored, because it means the run is ending.
     async fn tell(&self, lines: Vec<Line>) {
         if !lines.is_empty() {
             let _ = self.0.send(Told::Lines(lines)).await;
         }
     }
 
-    /// The same where there are many: what is there is told, and room made for more.
+    /// Sends and clears `lines` if the batch is full.
     async fn tell_full(&self, lines: &mut Vec<Line>) {
         if lines.len() >= LINES {
             self.tell(std::mem::take(lines)).await;
@@ -154,22 +156,22 @@ impl Teller {
     }
 }
 
-/// Looks at one side of a database.
+/// Collects one kind of data from a database.
 trait Collector: Send {
-    /// Its name for people.
+    /// The name used in logs and health reports.
     const NAME: &'static str;
 
-    /// How often it looks.
+    /// Interval between runs.
     fn interval(&self) -> Duration;
 
-    /// Looks, and tells what it finds.
+    /// Runs once and sends the results.
     ///
     /// # Errors
-    /// Why it has not found all.
+    /// Fails if any part could not be collected.
     fn look(&mut self, teller: &Teller) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// Lets a collector look now, and at its intervals, for as long as somebody listens.
+/// Runs a collector immediately and then at its interval, until the receiver is dropped.
 fn keep_looking<'c, C: Collector + 'c>(mut collector: C, teller: &Teller) -> BoxFuture<'c, ()> {
     let teller = teller.clone();
     Box::pin(async move {
@@ -187,15 +189,15 @@ fn keep_looking<'c, C: Collector + 'c>(mut collector: C, teller: &Teller) -> Box
     })
 }
 
-/// Whether a server answers.
+/// Tracks whether a server is reachable.
 #[derive(Debug, Default)]
 struct Presence {
-    /// Questions in a row without an answer.
+    /// Number of consecutive failed pings.
     misses: AtomicU32,
 }
 
 impl Presence {
-    /// Says which server is there, if one is.
+    /// Writes the connection info metric, unless the server is down.
     fn write(&self, engine: &str, version: &str, provider: Option<&Provider>, page: &mut Page<'_>) {
         if self.misses.load(Ordering::Relaxed) >= MISSES {
             return;
@@ -215,12 +217,12 @@ impl Presence {
             ("engine", engine),
             ("engine_version", version),
         ];
-        let help = "Which server is looked at.";
+        let help = "Provider, engine and version of the observed database.";
         page.info("database_observability_connection_info", help, &labels);
     }
 }
 
-/// Asks a server now and then whether it is there.
+/// Pings a server periodically.
 struct Ping<'o, C: sql::Connection> {
     server: &'o Pool<C>,
     presence: &'o Presence,
@@ -245,12 +247,12 @@ impl<C: sql::Connection> Collector for Ping<'_, C> {
     }
 }
 
-/// What was told, and when.
+/// Records when each key was last sent.
 #[derive(Debug, Default)]
 struct Throttle(HashMap<String, Instant>);
 
 impl Throttle {
-    /// Whether something is to be told again.
+    /// Whether a key is due to be sent again.
     fn is_due(&self, key: &str) -> bool {
         self.0.get(key).is_none_or(|told| told.elapsed() >= REPEAT)
     }
@@ -259,19 +261,19 @@ impl Throttle {
         self.0.insert(key, Instant::now());
     }
 
-    /// Forgets what is not there any more.
+    /// Evicts keys that no longer exist.
     fn keep(&mut self, is_there: impl Fn(&str) -> bool) {
         self.0.retain(|key, _| is_there(key));
     }
 }
 
-/// How a check of the server's settings went: whether they are as they should be, and what they are.
+/// The result of a health check: whether it passed, and the observed value.
 type Checked = Result<(bool, String), String>;
 
-/// Tells how checks went.
+/// Sends the results of health checks.
 ///
 /// # Errors
-/// Which of them could not be made.
+/// Lists the checks that could not run.
 async fn tell_checks<const N: usize>(
     checks: [(&'static str, Checked); N],
     teller: &Teller,
@@ -298,13 +300,13 @@ async fn tell_checks<const N: usize>(
     }
 }
 
-/// Names as a list in SQL, which cannot be empty.
+/// Formats a non-empty SQL list.
 fn list<'n>(names: impl IntoIterator<Item = &'n str>, quoted: impl Fn(&str) -> String) -> String {
     let names: Vec<String> = names.into_iter().map(quoted).collect();
     format!("({})", names.join(", "))
 }
 
-/// The values of a row, one after the other.
+/// Reads the columns of a row in order.
 struct Fields<'r>(std::slice::Iter<'r, Option<String>>);
 
 impl<'r> Fields<'r> {
@@ -312,7 +314,7 @@ impl<'r> Fields<'r> {
         Self(row.iter())
     }
 
-    /// The next one; none if the database has no value there.
+    /// Returns the next column, or `None` if it is NULL.
     fn next(&mut self) -> Option<&'r str> {
         self.0.next()?.as_deref()
     }

@@ -1,11 +1,11 @@
-//! How a server goes about a statement: a tree that is the same for all kinds of servers, as JSON in Base64.
+//! The query plan format common to all databases: a tree, sent as Base64-encoded JSON.
 
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::{Line, table::encoded, text::Text};
 
-/// A step of a plan, with those that it needs.
+/// A plan node and its inputs.
 #[derive(Clone, Debug, Default, Serialize, PartialEq)]
 pub(super) struct Step {
     pub(super) operation: String,
@@ -14,7 +14,7 @@ pub(super) struct Step {
     pub(super) children: Vec<Self>,
 }
 
-/// What a server says of a step.
+/// The attributes of a plan node.
 #[derive(Clone, Debug, Default, Serialize, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Details {
@@ -39,17 +39,17 @@ pub(super) struct Details {
     pub(super) sort_keys: Vec<String>,
 }
 
-/// The plan of a statement, or why it was not asked for.
+/// A statement's plan, or the reason it was skipped.
 pub(super) type Outcome = Result<Step, &'static str>;
 
-/// Whose plan it is.
+/// Identifies the statement that a plan belongs to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct About<'a> {
     pub(super) engine: &'static str,
     pub(super) version: &'a str,
     /// The database, or schema, in which the statement runs.
     pub(super) database: &'a str,
-    /// What the server calls the statement.
+    /// The statement's digest or query ID.
     pub(super) statement: &'a str,
 }
 
@@ -71,7 +71,7 @@ struct Metadata<'a> {
 }
 
 impl About<'_> {
-    /// The line that says it.
+    /// Builds the log line for a plan.
     pub(super) fn line(self, outcome: &Outcome) -> Line {
         let nothing = Step::default();
         let (plan, result, reason) = match outcome {

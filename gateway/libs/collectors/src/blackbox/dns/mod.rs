@@ -1,4 +1,4 @@
-//! Probes of name servers: whether they answer a question, and with what.
+//! The DNS prober.
 
 mod names;
 mod records;
@@ -26,32 +26,35 @@ use super::{
 
 const DURATION: Gauge = Gauge::new(
     "probe_dns_duration_seconds",
-    "Duration of DNS request by phase",
+    "Time spent in each phase of the DNS query, in seconds.",
 );
 const ANSWERS: Gauge = Gauge::new(
     "probe_dns_answer_rrs",
-    "Returns number of entries in the answer resource record list",
+    "Number of records in the answer section.",
 );
 const AUTHORITIES: Gauge = Gauge::new(
     "probe_dns_authority_rrs",
-    "Returns number of entries in the authority resource record list",
+    "Number of records in the authority section.",
 );
 const ADDITIONALS: Gauge = Gauge::new(
     "probe_dns_additional_rrs",
-    "Returns number of entries in the additional resource record list",
+    "Number of records in the additional section.",
 );
 const SUCCEEDED: Gauge = Gauge::new(
     "probe_dns_query_succeeded",
-    "Displays whether or not the query was executed successfully",
+    "Whether the DNS server responded to the query.",
 );
-const SERIAL: Gauge = Gauge::new("probe_dns_serial", "Returns the serial number of the zone");
+const SERIAL: Gauge = Gauge::new(
+    "probe_dns_serial",
+    "Serial number in the zone's SOA record.",
+);
 
 const SOA: u16 = 6;
 
-/// Bytes that an answer can have.
+/// Maximum size of a DNS message.
 const MESSAGE_BYTES: usize = 65_535;
 
-/// How a name server is probed.
+/// The `dns` section of a module.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct DnsSettings {
@@ -142,7 +145,8 @@ impl DnsSettings {
         self.judge(&answer?, report)
     }
 
-    /// Only asked when a probe runs, as in the original: one module that cannot work must not stop the others.
+    /// Checked at probe time, as in blackbox_exporter, so that one broken module does not
+    /// invalidate the others.
     fn check_transport(&self) -> Result<(), String> {
         match (&*self.transport_protocol, self.dns_over_tls) {
             ("" | "udp", false) | ("tcp", _) => Ok(()),
@@ -158,7 +162,12 @@ impl DnsSettings {
             "" => usual,
             text => number(text).unwrap_or(usual),
         };
-        let wrong = |error| format!("query_name {:?} is no name: {error}", self.query_name);
+        let wrong = |error| {
+            format!(
+                "query_name {:?} is not a valid domain name: {error}",
+                self.query_name
+            )
+        };
         let mut name = Name::from_str_relaxed(&self.query_name).map_err(wrong)?;
         name.set_fqdn(true);
         let mut query = Query::query(
@@ -172,7 +181,7 @@ impl DnsSettings {
         Ok(question)
     }
 
-    /// Asks, and says how long that took once there was a connection.
+    /// Sends the query. Returns the response and the round-trip time, excluding connection setup.
     async fn ask(
         &self,
         address: SocketAddr,
@@ -196,7 +205,7 @@ impl DnsSettings {
     }
 
     fn judge(&self, answer: &Message, report: &mut Report) -> Result<(), String> {
-        // What hickory keeps apart is one more record.
+        // hickory stores the EDNS record separately, but it counts as an additional record.
         let options = usize::from(answer.edns.is_some());
         report.set(&ANSWERS, answer.answers.len() as f64);
         report.set(&AUTHORITIES, answer.authorities.len() as f64);
@@ -216,15 +225,14 @@ impl DnsSettings {
         let mut is_valid = self.valid_rcodes.is_empty() && code == 0;
         for name in &self.valid_rcodes {
             let valid = names::code_number(name);
-            let valid =
-                valid.ok_or_else(|| format!("valid_rcodes has {name:?}, which is no code"))?;
+            let valid = valid.ok_or_else(|| {
+                format!("valid_rcodes contains the unknown response code {name:?}")
+            })?;
             is_valid |= valid == code;
         }
         if !is_valid {
             let name = names::code_name(code);
-            return Err(format!(
-                "the answer has the code {name}, which is not valid"
-            ));
+            return Err(format!("response code {name} is not in valid_rcodes"));
         }
         let sections = [
             ("answer", &answer.answers, &self.validate_answer_rrs),
@@ -259,7 +267,7 @@ async fn ask_udp(
         SocketAddr::V6(_) => ([0; 16], 0).into(),
     };
     let from = source_address(source)?.map_or(any, |source| SocketAddr::new(source, 0));
-    let failed = |error: std::io::Error| format!("cannot ask {address}: {error}");
+    let failed = |error: std::io::Error| format!("failed to query {address}: {error}");
     let socket = UdpSocket::bind(from).await.map_err(failed)?;
     socket.connect(address).await.map_err(failed)?;
     let begun = Instant::now();
@@ -268,7 +276,7 @@ async fn ask_udp(
     loop {
         let length = socket.recv(&mut bytes).await.map_err(failed)?;
         let answer = read(&bytes[..length])?;
-        // An answer to somebody else's question, or to an older one.
+        // Ignore responses to other or earlier queries.
         if answer.metadata.id == id {
             return Ok((answer, begun.elapsed()));
         }
@@ -292,19 +300,19 @@ async fn ask_tcp(
         Ok(bytes)
     };
     let exchanged: std::io::Result<Vec<u8>> = exchange.await;
-    let bytes = exchanged.map_err(|error| format!("the connection broke: {error}"))?;
+    let bytes = exchanged.map_err(|error| format!("connection failed: {error}"))?;
     let answer = read(&bytes)?;
     match answer.metadata.id == id {
         true => Ok((answer, begun.elapsed())),
-        false => Err("the answer belongs to another question".to_owned()),
+        false => Err("the response ID does not match the query".to_owned()),
     }
 }
 
 fn read(bytes: &[u8]) -> Result<Message, String> {
-    Message::from_vec(bytes).map_err(|error| format!("the answer cannot be read: {error}"))
+    Message::from_vec(bytes).map_err(|error| format!("invalid DNS response: {error}"))
 }
 
-/// What must or must not stand in the records of a section.
+/// Regular expression checks for the records of one section.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Rules {
@@ -337,10 +345,10 @@ impl Rules {
         ];
         for (rule, patterns) in wanted {
             if records.is_empty() && !patterns.is_empty() {
-                return Err(format!("there are none, and {rule} is set"));
+                return Err(format!("the section is empty, but {rule} is set"));
             }
         }
-        // For each pattern, how many records match.
+        // Counts the matching records for each expression.
         let count = |patterns: &[String]| -> Result<Vec<usize>, String> {
             let count = |pattern: &String| {
                 let pattern = Pattern::new(pattern)?;
@@ -354,23 +362,26 @@ impl Rules {
         let some = |counts: Vec<usize>| counts.iter().any(|count| *count > 0);
         let all = |counts: Vec<usize>| counts.iter().all(|count| *count == records.len());
         if some(count(&self.fail_if_matches_regexp)?) {
-            return Err(format!("one matches fail_if_matches_regexp: {records:?}"));
+            return Err(format!(
+                "a record matches fail_if_matches_regexp: {records:?}"
+            ));
         }
         if !all(count(&self.fail_if_not_matches_regexp)?) {
             return Err(format!(
-                "one does not match fail_if_not_matches_regexp: {records:?}"
+                "a record does not match fail_if_not_matches_regexp: {records:?}"
             ));
         }
-        // Whatever its name says: the original fails where not all match, and modules are written for that.
+        // Despite the name, blackbox_exporter fails unless all records match, and existing modules
+        // rely on that.
         if !all(count(&self.fail_if_all_match_regexp)?) {
             return Err(format!(
-                "not all match fail_if_all_match_regexp: {records:?}"
+                "not all records match fail_if_all_match_regexp: {records:?}"
             ));
         }
         let any = &self.fail_if_none_matches_regexp;
         if !any.is_empty() && !some(count(any)?) {
             return Err(format!(
-                "none matches fail_if_none_matches_regexp: {records:?}"
+                "no record matches fail_if_none_matches_regexp: {records:?}"
             ));
         }
         Ok(())
@@ -382,7 +393,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_judged_as_the_original_judges_them() {
+    fn record_checks_match_blackbox_exporter() {
         let records = ["a\t1\tIN\tA\t127.0.0.1", "a\t1\tIN\tA\t127.0.0.2"].map(str::to_owned);
         let patterns = |text: &str| match text {
             "" => Vec::new(),

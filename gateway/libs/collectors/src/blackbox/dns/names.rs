@@ -1,6 +1,6 @@
-//! The names that DNS's numbers have, as they are written in modules and as records are shown.
+//! Names of DNS record types, classes and response codes.
 
-/// Types of records (IANA's registry, as far as it has names that are in use).
+/// Record types in use, from the IANA registry.
 const TYPES: [(&str, u16); 86] = [
     ("A", 1),
     ("NS", 2),
@@ -99,7 +99,7 @@ const CLASSES: [(&str, u16); 6] = [
     ("ANY", 255),
 ];
 
-/// Codes of answers.
+/// Response codes.
 const CODES: [(&str, u16); 21] = [
     ("NOERROR", 0),
     ("FORMERR", 1),

@@ -1,4 +1,5 @@
-//! Records as texts, which patterns look at: as in the original, with tabs between the parts of their heads.
+//! Formats DNS records for regular expression checks. As in blackbox_exporter, tabs separate the
+//! header fields.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hickory_resolver::proto::{
@@ -43,7 +44,7 @@ fn data(data: &RData) -> String {
     }
 }
 
-/// Bytes of which nobody knows the meaning (RFC 3597).
+/// Formats data of an unknown type (RFC 3597).
 fn raw(bytes: &[u8]) -> String {
     format!("\\# {} {}", bytes.len(), hex(bytes))
 }
@@ -52,7 +53,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
-/// Texts in quotation marks.
+/// Quotes and escapes character strings.
 fn quoted<T: AsRef<[u8]>>(texts: impl IntoIterator<Item = T>) -> String {
     let quote = |text: T| {
         let letters = text.as_ref().iter().map(|byte| match byte {
@@ -66,7 +67,7 @@ fn quoted<T: AsRef<[u8]>>(texts: impl IntoIterator<Item = T>) -> String {
     texts.join(" ")
 }
 
-/// Keys and signatures of DNSSEC, as zones have them.
+/// Formats DNSSEC keys and signatures as in zone files.
 fn signed(code: u16, bytes: &[u8]) -> Option<String> {
     let short = |at: usize| Some(u16::from_be_bytes(bytes.get(at..at + 2)?.try_into().ok()?));
     let long = |at: usize| Some(u32::from_be_bytes(bytes.get(at..at + 4)?.try_into().ok()?));

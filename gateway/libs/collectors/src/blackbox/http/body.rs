@@ -1,4 +1,5 @@
-//! The body of an answer: unpacked and counted as it comes, and kept only where a pattern looks at it.
+//! Reads a response body. It is decompressed and counted as a stream, and buffered only for regular
+//! expression checks.
 
 use std::io::{self, Write};
 
@@ -8,24 +9,24 @@ use flate2::write::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-/// Bytes that are kept for patterns where no `body_size_limit` is set: no page that somebody reads has more, and
-/// a broken server must not take the memory of the process.
+/// Maximum buffered size if `body_size_limit` is not set, so that a broken server cannot exhaust
+/// memory.
 const KEPT_BYTES: usize = 64 << 20;
 
-/// Bytes that are unpacked at once: at most a thousand times as many come out before they are counted.
+/// Compressed bytes to decode at a time before checking limits. They expand at most 1000-fold.
 const PIECE_BYTES: usize = 4096;
 
-/// What was read.
+/// The result of reading a body.
 #[derive(Debug, Default)]
 pub(super) struct Body {
-    /// Bytes, unpacked.
+    /// Uncompressed size in bytes.
     pub(super) length: u64,
     pub(super) text: Vec<u8>,
-    /// Why it ended before its end.
+    /// The error that ended reading early, if any.
     pub(super) trouble: Option<String>,
 }
 
-/// Reads a body. What is packed otherwise than `compression` says is an error.
+/// Reads a body. It is an error if its encoding differs from `compression`.
 pub(super) async fn read(
     mut incoming: Incoming,
     compression: &str,
@@ -40,7 +41,7 @@ pub(super) async fn read(
     let (mut unpacker, mut trouble) = match Unpacker::new(compression, sink) {
         Ok(unpacker) => (unpacker, None),
         Err(sink) => {
-            let why = format!("compression {compression:?} is not known: use gzip, br or deflate");
+            let why = format!("unknown compression {compression:?}: expected gzip, br or deflate");
             (Unpacker::Plain(sink), Some(why))
         }
     };
@@ -51,7 +52,7 @@ pub(super) async fn read(
                 let data = frame.into_data().unwrap_or_default();
                 trouble = unpacker.take(&data).err().map(|error| error.to_string());
             }
-            Some(Err(error)) => trouble = Some(format!("the body broke off: {error}")),
+            Some(Err(error)) => trouble = Some(format!("failed to read the body: {error}")),
         }
     }
     let mut body = unpacker.finish(trouble.is_none());
@@ -59,7 +60,7 @@ pub(super) async fn read(
     body
 }
 
-/// Where the unpacked bytes go.
+/// Counts and optionally buffers decompressed bytes.
 struct Sink {
     body: Body,
     length_max: u64,
@@ -85,7 +86,8 @@ impl Write for Sink {
         if self.is_kept {
             if self.body.text.len() + fitting.len() > KEPT_BYTES {
                 let why = format!(
-                    "the body has more than {KEPT_BYTES} bytes, which is too much for patterns"
+                    "the body is larger than {KEPT_BYTES} bytes, the limit for regular \
+                     expression checks"
                 );
                 return Err(io::Error::other(why));
             }
@@ -102,7 +104,7 @@ impl Write for Sink {
 enum Unpacker {
     Plain(Sink),
     Gzip(MultiGzDecoder<Sink>),
-    /// Nothing has come yet that says which of the next two it is.
+    /// No byte has arrived yet to tell raw deflate from zlib.
     Deflate(Option<Sink>),
     Raw(DeflateDecoder<Sink>),
     Zlib(ZlibDecoder<Sink>),
@@ -124,7 +126,8 @@ impl Unpacker {
         if let (Self::Deflate(sink), Some(first)) = (&mut *self, data.first())
             && let Some(sink) = sink.take()
         {
-            // What the standard means by the word has a head, which the original does not take.
+            // The standard defines `deflate` with a zlib header, while blackbox_exporter accepts
+            // only raw deflate. Accept both.
             *self = match first & 0xf {
                 8 => Self::Zlib(ZlibDecoder::new(sink)),
                 _ => Self::Raw(DeflateDecoder::new(sink)),
@@ -142,7 +145,8 @@ impl Unpacker {
         pieces.try_for_each(|piece| writer.write_all(piece))
     }
 
-    /// What came. Whether what was packed is whole is asked only where the body was read to its end.
+    /// Returns the body. The compressed stream is checked for truncation only if it was read to the
+    /// end.
     fn finish(mut self, is_whole: bool) -> Body {
         let ended = match &mut self {
             _ if !is_whole => Ok(()),
@@ -164,7 +168,7 @@ impl Unpacker {
         let body = body.get_or_insert_default();
         body.trouble = ended
             .err()
-            .map(|error| format!("the body is cut off: {error}"));
+            .map(|error| format!("the body is truncated: {error}"));
         std::mem::take(body)
     }
 }

@@ -1,4 +1,5 @@
-//! One connection for one request, with what each part of opening it takes: a probe keeps none for the next.
+//! Opens a connection for a single HTTP request and times each phase. Probes never reuse
+//! connections.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -41,7 +42,7 @@ pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 type Stream = Box<dyn ReadWrite>;
 
-/// How web servers are reached.
+/// Connection settings of an HTTP probe.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialer<'a> {
     pub(super) tls: &'a TlsSettings,
@@ -49,16 +50,16 @@ pub(super) struct Dialer<'a> {
     pub(super) offers_http2: bool,
 }
 
-/// A connection on which one request can be sent.
+/// A connection for one request.
 pub(super) struct Connection {
     sender: Sender,
     pub(super) handshake: Option<Handshake>,
-    /// How long reaching the server took, without TLS.
+    /// Time to connect, excluding TLS.
     pub(super) connect: Duration,
     pub(super) tls: Duration,
-    /// Set where a proxy reads requests, and passes them on.
+    /// Set if requests go through a forward proxy instead of a tunnel.
     forwarder: Option<Intercept>,
-    /// Ends with this.
+    /// Aborted on drop.
     _driver: JoinSet<()>,
 }
 
@@ -71,8 +72,8 @@ enum Sender {
 }
 
 impl Dialer<'_> {
-    /// Opens a connection to the server of a URL, at the first of the addresses that answers. `name` is what its
-    /// certificate must carry.
+    /// Connects to the first reachable address for `url`. `name` is the name to verify the
+    /// certificate against.
     pub(super) async fn open(
         &self,
         url: &Url,
@@ -134,14 +135,14 @@ impl Dialer<'_> {
         let url: Url = proxy
             .to_string()
             .parse()
-            .map_err(|_| "it is no URL".to_owned())?;
+            .map_err(|_| "invalid URL".to_owned())?;
         let host = url.host_str().unwrap_or_default();
         let addresses = address::lookup(host.trim_matches(['[', ']'])).await?;
         let stream = reach(&addresses, &url).await?;
         if url.scheme() != "https" {
             return Ok(Box::new(stream));
         }
-        // What a proxy's certificate says is nobody's business.
+        // Discard the metrics about the proxy's certificate.
         let mut report = Report::default();
         let mut settings = self.tls.clone();
         settings.server_name.clear();
@@ -158,7 +159,9 @@ impl Dialer<'_> {
     ) -> Result<Stream, String> {
         let mut reached = Some(TokioIo::new(proxy));
         let reach = tower::service_fn(move |_: Uri| {
-            let reached = reached.take().ok_or("its connection is used already");
+            let reached = reached
+                .take()
+                .ok_or("the proxy connection is already in use");
             std::future::ready(reached)
         });
         if is_socks {
@@ -180,7 +183,8 @@ impl Dialer<'_> {
 }
 
 impl Connection {
-    /// Sends a request and waits for the head of the answer. `host` is what the server is called in it.
+    /// Sends a request and waits for the response headers. `host` is the value of the `Host`
+    /// header.
     pub(super) async fn send(
         &mut self,
         mut request: Request<Full<Bytes>>,
@@ -196,7 +200,7 @@ impl Connection {
         let uri = if is_whole { whole } else { path };
         *request.uri_mut() = uri
             .parse()
-            .map_err(|_| format!("{uri:?} cannot be asked for"))?;
+            .map_err(|_| format!("invalid request URI {uri:?}"))?;
         if let Some(authorization) = self.forwarder.as_ref().and_then(Intercept::basic_auth) {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, authorization.clone());
@@ -205,7 +209,7 @@ impl Connection {
             Sender::Http2(sender) => sender.send_request(request).await,
             Sender::Http1(sender) => {
                 let host = HeaderValue::from_str(host)
-                    .map_err(|_| format!("{host:?} is no name of a host"))?;
+                    .map_err(|_| format!("invalid Host header {host:?}"))?;
                 let headers = request.headers_mut();
                 headers.insert(header::HOST, host);
                 headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -216,13 +220,13 @@ impl Connection {
     }
 }
 
-/// Connects to the first address that lets it.
+/// Connects to the first reachable address.
 async fn reach(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStream, String> {
     let port = url.port_or_known_default().unwrap_or(match url.scheme() {
         "socks5" | "socks5h" => 1080,
         _ => 80,
     });
-    let mut trouble = "there is no address to connect to".to_owned();
+    let mut trouble = "no address to connect to".to_owned();
     for address in addresses {
         let mut address = *address;
         address.set_port(port);
@@ -234,7 +238,7 @@ async fn reach(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStr
     Err(trouble)
 }
 
-/// Whom a tunnel is to lead to: the address that was found, or the name where the proxy is to find it.
+/// Returns the tunnel destination: the resolved address, or the host name if the proxy resolves it.
 fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
     let port = url.port_or_known_default().unwrap_or(443);
     let host = match addresses.first().map(SocketAddr::ip) {
@@ -245,12 +249,12 @@ fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
     let place = format!("{}://{host}:{port}/", url.scheme());
     place
         .parse()
-        .map_err(|_| format!("{host}:{port} cannot be reached"))
+        .map_err(|_| format!("invalid tunnel destination {host}:{port}"))
 }
 
-/// Begins to speak HTTP, in a task that ends with the connection.
+/// Performs the HTTP handshake and spawns the task that drives the connection.
 async fn speak(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), String> {
-    let failed = |error: hyper::Error| format!("the server does not speak HTTP: {error}");
+    let failed = |error: hyper::Error| format!("HTTP handshake failed: {error}");
     let mut driver = JoinSet::new();
     let stream = TokioIo::new(stream);
     let sender = if is_http2 {

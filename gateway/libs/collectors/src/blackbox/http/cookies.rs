@@ -1,9 +1,9 @@
-//! Cookies that a server sets while it redirects: many do not let anybody in who does not bring them back.
+//! A cookie jar for one probe. Many sites require their cookies across redirects.
 
 use http::{HeaderMap, HeaderValue, header};
 use url::Url;
 
-/// Cookies of one probe. They are few, and gone with it.
+/// Maximum number of cookies per probe.
 const COOKIES_MAX: usize = 50;
 
 #[derive(Debug, Default)]
@@ -13,16 +13,16 @@ pub(super) struct Jar(Vec<Cookie>);
 struct Cookie {
     name: String,
     value: String,
-    /// The host that set it, or the domain that it said.
+    /// The `Domain` attribute, or else the host that set the cookie.
     domain: String,
-    /// Whether hosts below the domain get it, too.
+    /// Whether the cookie also applies to subdomains.
     is_shared: bool,
     path: String,
     is_secure: bool,
 }
 
 impl Jar {
-    /// Keeps what an answer to a request for `url` sets.
+    /// Stores the cookies of a response from `url`.
     pub(super) fn keep(&mut self, url: &Url, headers: &HeaderMap) {
         let lines = headers.get_all(header::SET_COOKIE).iter();
         for cookie in lines.filter_map(|line| parse(url, line.to_str().ok()?)) {
@@ -35,7 +35,7 @@ impl Jar {
         }
     }
 
-    /// What a request for `url` brings back.
+    /// Builds the `Cookie` header for a request to `url`.
     pub(super) fn header(&self, url: &Url) -> Option<HeaderValue> {
         let host = url.host_str().unwrap_or_default();
         let fitting = self.0.iter().filter(|cookie| {
@@ -81,7 +81,7 @@ fn parse(url: &Url, line: &str) -> Option<Cookie> {
         match &*key.to_ascii_lowercase() {
             "domain" if !value.is_empty() => {
                 let domain = value.trim_start_matches('.').to_ascii_lowercase();
-                // Nobody sets cookies for others, nor for a whole top-level domain.
+                // Reject cookies for other domains and for top-level domains.
                 let is_own = host == domain || (domain.contains('.') && is_below(host, &domain));
                 if !is_own {
                     return None;
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cookies_go_back_to_whom_they_are_meant_for() {
+    fn cookies_respect_domain_path_and_secure() {
         let table = [
             ("a=1", "https://x.example/login/next", "a=1"),
             ("a=1", "https://x.example/other", ""),

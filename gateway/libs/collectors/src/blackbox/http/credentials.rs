@@ -1,4 +1,4 @@
-//! In whose name a web server is asked. Files are read for each probe, so that a changed one counts at once.
+//! Credentials of HTTP probes. Files are read for each probe, so changes take effect immediately.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
@@ -15,13 +15,13 @@ use super::{
     settings::{HttpSettings, OAuth2},
 };
 
-/// Bytes that the answer with a token may have.
+/// Maximum size of a token response.
 const TOKEN_BYTES: u64 = 1 << 20;
 
-/// What goes into `Authorization`, if anything does.
+/// Builds the `Authorization` header, if credentials are configured.
 ///
 /// # Errors
-/// If a file cannot be read, or no token comes.
+/// Fails if a file cannot be read or the token request fails.
 pub(super) async fn authorization(
     settings: &HttpSettings,
     agent: &HeaderValue,
@@ -41,7 +41,8 @@ pub(super) async fn authorization(
     }
     if let Some(client) = &settings.oauth2 {
         let token = token(client, agent).await;
-        let token = token.map_err(|why| format!("oauth2: no token from token_url: {why}"))?;
+        let token =
+            token.map_err(|why| format!("oauth2: failed to get a token from token_url: {why}"))?;
         return header("Bearer", &token).map(Some);
     }
     let token = secret_or_file(&settings.bearer_token, &settings.bearer_token_file)?;
@@ -60,18 +61,19 @@ pub(super) fn basic(name: &str, password: &str) -> Result<HeaderValue, String> {
 
 fn header(kind: &str, credentials: &str) -> Result<HeaderValue, String> {
     let value = HeaderValue::from_str(&format!("{kind} {credentials}"));
-    let mut value = value.map_err(|_| "the credentials cannot stand in a header".to_owned())?;
+    let mut value =
+        value.map_err(|_| "the credentials are not a valid HTTP header value".to_owned())?;
     value.set_sensitive(true);
     Ok(value)
 }
 
-/// An answer with a token.
+/// An OAuth 2.0 token response.
 #[derive(Deserialize)]
 struct Token {
     access_token: String,
 }
 
-/// Fetches a token. Who the client is goes into a header first, and into the form if the server wants it there.
+/// Fetches a token. Client credentials are sent in a header first, and in the form if that fails.
 async fn token(client: &OAuth2, agent: &HeaderValue) -> Result<String, String> {
     let secret = secret_or_file(&client.client_secret, &client.client_secret_file)?;
     let (id, secret) = (&*client.client_id, secret.expose());
@@ -106,7 +108,7 @@ async fn ask(
     let url: Url = client
         .token_url
         .parse()
-        .map_err(|_| "it is no URL".to_owned())?;
+        .map_err(|_| "invalid URL".to_owned())?;
     let mut request = Request::new(Full::new(Bytes::from(form)));
     *request.method_mut() = Method::POST;
     let headers = request.headers_mut();
@@ -129,10 +131,10 @@ async fn ask(
     let answer = connection.send(request, &url, &authority).await?;
     let status = answer.status();
     if !status.is_success() {
-        return Err(format!("it answered {status}"));
+        return Err(format!("server returned HTTP status {status}"));
     }
     let body = body::read(answer.into_body(), "", TOKEN_BYTES, true).await;
     let token: Result<Token, _> = serde_json::from_slice(&body.text);
-    let token = token.map_err(|_| "its answer has no access_token".to_owned())?;
+    let token = token.map_err(|_| "the response has no access_token".to_owned())?;
     Ok(token.access_token)
 }

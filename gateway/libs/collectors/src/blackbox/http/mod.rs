@@ -1,4 +1,4 @@
-//! Probes of web servers: one request, the redirects that follow, and what is wanted of the last answer.
+//! The HTTP prober, which sends a request, follows redirects and validates the final response.
 
 mod body;
 mod connection;
@@ -33,68 +33,65 @@ use super::{
 
 const DURATION: Gauge = Gauge::new(
     "probe_http_duration_seconds",
-    "Duration of http request by phase, summed over all redirects",
+    "Time spent in each phase of the HTTP probe, including redirects, in seconds.",
 );
 const CONTENT_LENGTH: Gauge = Gauge::new(
     "probe_http_content_length",
-    "Length of http content response",
+    "Content-Length of the response, or -1 if it is unknown.",
 );
 const BODY_LENGTH: Gauge = Gauge::new(
     "probe_http_uncompressed_body_length",
-    "Length of uncompressed response body",
+    "Size of the response body after decompression, in bytes.",
 );
-const REDIRECTS: Gauge = Gauge::new("probe_http_redirects", "The number of redirects");
-const SSL: Gauge = Gauge::new(
-    "probe_http_ssl",
-    "Indicates if SSL was used for the final redirect",
+const REDIRECTS: Gauge = Gauge::new("probe_http_redirects", "Number of redirects followed.");
+const SSL: Gauge = Gauge::new("probe_http_ssl", "Whether the final request used TLS.");
+const STATUS: Gauge = Gauge::new(
+    "probe_http_status_code",
+    "HTTP status code of the final response.",
 );
-const STATUS: Gauge = Gauge::new("probe_http_status_code", "Response HTTP status code");
-const VERSION: Gauge = Gauge::new(
-    "probe_http_version",
-    "Returns the version of HTTP of the probe response",
-);
+const VERSION: Gauge = Gauge::new("probe_http_version", "HTTP version of the final response.");
 const FAILED_BY_REGEX: Gauge = Gauge::new(
     "probe_failed_due_to_regex",
-    "Indicates if probe failed due to regex",
+    "Whether a regular expression check failed the probe.",
 );
 const LAST_MODIFIED: Gauge = Gauge::new(
     "probe_http_last_modified_timestamp_seconds",
-    "Returns the Last-Modified HTTP response header in unixtime",
+    "The response's Last-Modified header, as a Unix time.",
 );
 
-/// How many redirects are followed.
+/// Maximum number of redirects to follow.
 const REDIRECTS_MAX: usize = 10;
 
-/// Servers know the original by the beginning of this.
+/// Servers recognize blackbox_exporter by this prefix.
 const AGENT: &str = concat!("Blackbox Exporter/", env!("CARGO_PKG_VERSION"));
 
-/// Headers that are kept from other hosts than the first, as Go's client does.
+/// Headers that are removed on a redirect to another host, as Go's client does.
 const OF_ONE_HOST: [HeaderName; 3] = [
     header::AUTHORIZATION,
     header::COOKIE,
     header::WWW_AUTHENTICATE,
 ];
 
-/// The next request: the first, or the one that a redirect asks for.
+/// The next request to send: the initial one or a redirect.
 struct Next {
     url: Url,
-    /// Where its host is; none if that is still to be found, or the proxy's to find.
+    /// Addresses of the host. Empty if it is not resolved yet, or if the proxy resolves it.
     addresses: Vec<SocketAddr>,
-    /// What the server is called in the request.
+    /// Value of the `Host` header.
     host: String,
-    /// The name that its certificate must carry.
+    /// Name to verify the certificate against.
     name: String,
     method: Method,
     headers: HeaderMap,
     body: Bytes,
 }
 
-/// The answer that counts.
+/// The final response.
 struct Answer {
     response: Response<Incoming>,
     connection: Connection,
     began: Instant,
-    /// Whether it is a redirect that is not followed.
+    /// Whether it is a redirect that was not followed.
     is_left: bool,
 }
 
@@ -128,7 +125,7 @@ impl HttpSettings {
         };
         let mut url: Url = target
             .parse()
-            .map_err(|error| format!("the target is no URL: {error}"))?;
+            .map_err(|error| format!("the target is not a valid URL: {error}"))?;
         let host = bare_host(&url);
         let is_found_by_proxy =
             self.skip_resolve_phase_with_proxy && self.proxy().route(&url)?.is_some();
@@ -146,7 +143,7 @@ impl HttpSettings {
             let given = credentials::basic(&decoded(url.username()), &password)?;
             headers.insert(header::AUTHORIZATION, given);
         }
-        // It is in the header now, and in no message.
+        // Keep the credentials out of error messages.
         let _ = url.set_username("").and_then(|()| url.set_password(None));
         let agent = HeaderValue::from_static(AGENT);
         if !headers.contains_key(header::AUTHORIZATION)
@@ -158,7 +155,7 @@ impl HttpSettings {
         let method = match &*self.method {
             "" => Method::GET,
             method => Method::from_bytes(method.as_bytes())
-                .map_err(|_| format!("{method:?} is no method of HTTP"))?,
+                .map_err(|_| format!("invalid HTTP method {method:?}"))?,
         };
         let body = match &*self.body_file {
             "" => Bytes::from(self.body.clone()),
@@ -178,11 +175,11 @@ impl HttpSettings {
         })
     }
 
-    /// The headers that the module has, and what it calls the server, if it does.
+    /// Returns the module's headers, and its `Host` override if any.
     fn headers(&self) -> Result<(HeaderMap, Option<String>), String> {
         let (mut headers, mut host) = (HeaderMap::new(), None);
         for (name, value) in &self.headers {
-            let wrong = || format!("the header {name:?} cannot be sent");
+            let wrong = || format!("invalid header {name:?}");
             if name.eq_ignore_ascii_case("host") {
                 host = Some(value.clone());
                 continue;
@@ -194,10 +191,10 @@ impl HttpSettings {
         Ok((headers, host))
     }
 
-    /// Adds `http_headers`, of which the values may stand in files.
+    /// Adds `http_headers`, whose values can come from files.
     fn add_own_headers(&self, headers: &mut HeaderMap) -> Result<(), String> {
         for (name, given) in &self.http_headers {
-            let wrong = || format!("the header {name:?} of http_headers cannot be sent");
+            let wrong = || format!("invalid header {name:?} in http_headers");
             let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
             let mut values: Vec<String> = given.values.clone();
             values.extend(
@@ -224,7 +221,7 @@ impl HttpSettings {
         Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback)
     }
 
-    /// Asks, and goes where redirects lead.
+    /// Sends the request and follows redirects.
     async fn follow(&self, mut next: Next, report: &mut Report) -> Result<Answer, String> {
         let (first_host, mut jar) = (bare_host(&next.url), Jar::default());
         let (mut tls, mut redirects) = (self.tls_config.clone(), 0);
@@ -267,7 +264,7 @@ impl HttpSettings {
             };
             let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
             if next.turn(&location, response.status(), &first_host)? {
-                // The name that the module gives a server is not that of another.
+                // The configured server name does not apply to another host.
                 tls.server_name.clear();
                 let begun = Instant::now();
                 next.addresses = self.find(&next.url).await?;
@@ -276,7 +273,7 @@ impl HttpSettings {
         }
     }
 
-    /// The addresses of a host that a redirect has named, those of the preferred protocol first.
+    /// Resolves the host of a redirect, with the preferred IP version first.
     async fn find(&self, url: &Url) -> Result<Vec<SocketAddr>, String> {
         if self.skip_resolve_phase_with_proxy && self.proxy().route(url)?.is_some() {
             return Ok(Vec::new());
@@ -287,8 +284,8 @@ impl HttpSettings {
         Ok(addresses)
     }
 
-    /// Reports on the last answer, and looks whether it is what is wanted. All of it is looked at; the first thing
-    /// that is wrong is what the probe fails with.
+    /// Reports metrics for the final response and validates it. All checks run, and the first
+    /// failure is returned.
     async fn judge(&self, answer: Answer, report: &mut Report) -> Result<(), String> {
         let Answer {
             response,
@@ -335,16 +332,20 @@ impl HttpSettings {
         report.add(&DURATION, "transfer", began.elapsed().as_secs_f64());
         let versions = &self.valid_http_versions;
         if !versions.is_empty() && !versions.iter().any(|valid| valid == version) {
-            verdict = verdict.and(Err(format!("it speaks {version}, which is not valid")));
+            verdict = verdict.and(Err(format!("{version} is not in valid_http_versions")));
         }
         if let Some(handshake) = &connection.handshake {
             report.set(&SSL, 1.0);
             handshake.report(report);
             if self.fail_if_ssl {
-                verdict = verdict.and(Err("the last request was encrypted".to_owned()));
+                verdict = verdict.and(Err(
+                    "the final request used TLS, and fail_if_ssl is set".to_owned()
+                ));
             }
         } else if self.fail_if_not_ssl {
-            verdict = verdict.and(Err("the last request was not encrypted".to_owned()));
+            verdict = verdict.and(Err(
+                "the final request did not use TLS, and fail_if_not_ssl is set".to_owned(),
+            ));
         }
         verdict
     }
@@ -356,9 +357,7 @@ impl HttpSettings {
         };
         match is_valid {
             true => Ok(()),
-            false => Err(format!(
-                "it answered with the status {status}, which is not valid"
-            )),
+            false => Err(format!("unexpected HTTP status {status}")),
         }
     }
 
@@ -378,9 +377,13 @@ impl HttpSettings {
                     regexp.is_some_and(|regexp| regexp.is_match(value.as_bytes()))
                 };
                 match (values.any(fits), must_match) {
-                    (true, false) => return Err(format!("the header {name} matches a pattern")),
+                    (true, false) => {
+                        return Err(format!("the header {name} matches fail_if_header_matches"));
+                    }
                     (false, true) => {
-                        return Err(format!("the header {name} does not match its pattern"));
+                        return Err(format!(
+                            "the header {name} does not match fail_if_header_not_matches"
+                        ));
                     }
                     _ => {}
                 }
@@ -405,7 +408,7 @@ impl HttpSettings {
 }
 
 impl Next {
-    /// Becomes the request that a redirect asks for. Whether it names a server.
+    /// Turns this into the request for a redirect. Returns whether the location has its own host.
     fn turn(
         &mut self,
         location: &str,
@@ -413,11 +416,11 @@ impl Next {
         first_host: &str,
     ) -> Result<bool, String> {
         let url = self.url.join(location);
-        let url = url.map_err(|error| format!("it redirects to {location:?}: {error}"))?;
+        let url = url.map_err(|error| format!("invalid redirect to {location:?}: {error}"))?;
         if !matches!(url.scheme(), "http" | "https") {
-            return Err(format!("it redirects to {location:?}, which is not HTTP"));
+            return Err(format!("redirect to {location:?} is not HTTP or HTTPS"));
         }
-        // A path alone leads to the same server under the same name, even one that the module has given it.
+        // A relative redirect keeps the server and its name, including a configured `Host`.
         let is_path = Url::parse(location).is_err() && !location.starts_with("//");
         if !is_path {
             self.host = authority(&url);
@@ -445,18 +448,18 @@ impl Next {
     }
 }
 
-/// Whether a status asks to go elsewhere.
+/// Whether a status is a redirect.
 fn leads_on(status: StatusCode) -> bool {
     matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308)
 }
 
-/// The host of a URL, an address without its brackets.
+/// The host of a URL, without IPv6 brackets.
 fn bare_host(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     host.trim_matches(['[', ']']).to_owned()
 }
 
-/// The host of a URL, with its port where that is not the usual one.
+/// The host of a URL, with its port unless that is the default.
 fn authority(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     match url.port() {
@@ -472,7 +475,7 @@ fn called_without_port(host: &str) -> &str {
     }
 }
 
-/// What the header says, or -1 where only the end of the body does.
+/// The declared content length, or -1 if it is unknown.
 fn content_length(headers: &HeaderMap, body: &Incoming) -> f64 {
     let stated = headers.get(header::CONTENT_LENGTH);
     let stated = stated.and_then(|value| value.to_str().ok()?.trim().parse::<u64>().ok());

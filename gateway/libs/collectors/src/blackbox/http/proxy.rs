@@ -1,4 +1,4 @@
-//! Which proxy a web server is asked through.
+//! Selects the proxy for an HTTP probe.
 
 use std::net::IpAddr;
 
@@ -8,20 +8,19 @@ use url::{Host, Url};
 
 use super::settings::Secrets;
 
-/// A proxy for all requests, or the environment's.
+/// The proxy settings of a module.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProxySettings<'a> {
     pub(super) url: &'a str,
-    /// What is asked without it, with commas between.
+    /// Comma-separated hosts that bypass the proxy.
     pub(super) except: &'a str,
     pub(super) from_environment: bool,
-    /// Headers for the proxy when a tunnel is asked for.
+    /// Headers for CONNECT requests.
     pub(super) headers: &'a Secrets,
 }
 
 impl ProxySettings<'_> {
-    /// # Errors
-    /// What contradicts itself, in the words of the original.
+    /// Rejects conflicting settings, with the messages of blackbox_exporter.
     pub(super) fn check(&self) -> Result<(), String> {
         let wrong = |why: &str| Err(why.to_owned());
         let has_url = !self.url.is_empty();
@@ -47,10 +46,10 @@ impl ProxySettings<'_> {
         Ok(())
     }
 
-    /// The proxy for a URL, if there is one.
+    /// Returns the proxy for a URL, if any.
     ///
     /// # Errors
-    /// If it cannot be spoken to.
+    /// Fails if either URL is invalid.
     pub(super) fn route(&self, url: &Url) -> Result<Option<Intercept>, String> {
         self.route_by(url, |name| std::env::var(name).ok())
     }
@@ -80,7 +79,7 @@ impl ProxySettings<'_> {
         } else {
             builder.all(self.url.to_owned()).build()
         };
-        // As in Go, this machine itself is asked without one, but where a proxy is named alone.
+        // As in Go, localhost bypasses the proxy unless only `proxy_url` is set.
         let has_exceptions = self.from_environment || !except.is_empty();
         if has_exceptions && is_this_machine(url) {
             return Ok(None);
@@ -88,10 +87,10 @@ impl ProxySettings<'_> {
         let uri: Uri = url
             .as_str()
             .parse()
-            .map_err(|_| "the URL cannot be asked for".to_owned())?;
+            .map_err(|_| "invalid request URL".to_owned())?;
         let found = matcher.intercept(&uri);
         if found.is_none() && !self.from_environment && !has_exceptions {
-            return Err("proxy_url is no URL of a proxy: write http://host:port".to_owned());
+            return Err("invalid proxy_url: expected http://host:port".to_owned());
         }
         Ok(found)
     }
@@ -99,7 +98,7 @@ impl ProxySettings<'_> {
     pub(super) fn headers(&self) -> Result<HeaderMap, String> {
         let mut headers = HeaderMap::new();
         for (name, values) in self.headers {
-            let wrong = || format!("proxy_connect_header {name:?} cannot be sent");
+            let wrong = || format!("invalid header {name:?} in proxy_connect_header");
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
             for value in values {
                 let value = HeaderValue::from_str(value.0.expose()).map_err(|_| wrong())?;
@@ -110,7 +109,7 @@ impl ProxySettings<'_> {
     }
 }
 
-/// The exceptions that hold for the port of a URL, without their ports.
+/// Returns the `no_proxy` entries that apply to the URL's port, with their ports removed.
 fn excepted_at(except: &str, url: &Url) -> String {
     let port = url.port_or_known_default().map(|port| port.to_string());
     let here = except.split(',').map(str::trim).filter_map(|word| {
@@ -140,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proxy_takes_what_is_not_excepted() {
+    fn no_proxy_bypasses_the_proxy() {
         let headers = Secrets::new();
         let variables = [
             ("http_proxy", "http://plain:1"),

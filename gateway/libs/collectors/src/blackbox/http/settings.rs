@@ -1,4 +1,4 @@
-//! What a module says of HTTP.
+//! The `http` section of a module.
 
 use std::collections::BTreeMap;
 
@@ -13,15 +13,15 @@ use super::{
     proxy::ProxySettings,
 };
 
-/// Headers by name.
+/// Secret header values, by header name.
 pub(super) type Secrets = BTreeMap<String, Vec<Hidden>>;
 
-/// A value that is never shown.
+/// A secret value, which is never logged.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Hidden(#[serde(deserialize_with = "secret")] pub(super) Secret);
 
-/// How a web server is probed.
+/// Settings of the HTTP prober.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(in super::super) struct HttpSettings {
@@ -108,7 +108,7 @@ impl Default for HttpSettings {
     }
 }
 
-/// What a header must or must not be.
+/// A regular expression check on a response header.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct HeaderRule {
@@ -117,7 +117,7 @@ pub(super) struct HeaderRule {
     pub(super) allow_missing: bool,
 }
 
-/// Values of a header, of which some are secret or stand in files.
+/// Values of a request header: literal, secret, or read from files.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct HeaderValues {
@@ -126,7 +126,7 @@ pub(super) struct HeaderValues {
     pub(super) files: Vec<String>,
 }
 
-/// Name and password.
+/// Credentials for HTTP basic authentication.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct BasicAuth {
@@ -137,7 +137,7 @@ pub(super) struct BasicAuth {
     pub(super) password_file: String,
 }
 
-/// A header `Authorization`.
+/// An `Authorization` header.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Authorization {
@@ -148,7 +148,7 @@ pub(super) struct Authorization {
     pub(super) credentials_file: String,
 }
 
-/// A token that is fetched with client credentials.
+/// Settings for the OAuth 2.0 client credentials flow.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct OAuth2 {
@@ -264,7 +264,7 @@ impl HttpSettings {
         Ok(())
     }
 
-    /// Whether redirects are followed; the older word for it counts where it is set.
+    /// Whether to follow redirects. The deprecated `no_follow_redirects` takes precedence.
     pub(super) fn follows_redirects(&self) -> bool {
         self.no_follow_redirects
             .map_or(self.follow_redirects, |refuses| !refuses)
@@ -291,7 +291,7 @@ impl OAuth2 {
     }
 }
 
-/// Whether a header `Accept-Encoding` asks for this compression, too.
+/// Whether an `Accept-Encoding` header allows `compression`.
 fn accepts(header: &str, compression: &str) -> bool {
     if header.is_empty() || compression.is_empty() {
         return true;
@@ -311,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_compression_must_be_one_that_is_asked_for() {
+    fn compression_must_be_in_accept_encoding() {
         let table = [
             ("gzip", "", true),
             ("", "gzip", true),

@@ -1,4 +1,4 @@
-//! Whether the server is set up for what is looked at.
+//! Health checks for the MySQL configuration that observability needs.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::{
     Server,
 };
 
-/// Looks at privileges, and whether the server measures.
+/// Checks privileges and that statement digests are recorded.
 pub(super) struct Checks<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
@@ -57,7 +57,7 @@ impl Collector for Checks<'_> {
     }
 }
 
-/// What a user still needs, by what was granted in capital letters.
+/// Returns the privileges that are missing from the uppercase `grants`.
 fn missing(grants: impl Iterator<Item = String>) -> Vec<&'static str> {
     let grants: Vec<String> = grants.collect();
     let has = |names: &[&str], places: &[&str]| {
@@ -72,7 +72,7 @@ fn missing(grants: impl Iterator<Item = String>) -> Vec<&'static str> {
     };
     let wanted = [
         ("PROCESS", has(&["PROCESS"], &["*.*"])),
-        // MariaDB has another name for it.
+        // MariaDB uses a different name.
         (
             "REPLICATION CLIENT",
             has(&["REPLICATION CLIENT", "BINLOG MONITOR"], &["*.*"]),
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn lists_missing_grants() {
         let missing = |grants: &[&str]| missing(grants.iter().map(|grant| grant.to_uppercase()));
         assert!(missing(&["GRANT ALL PRIVILEGES ON *.* TO `root`@`localhost`"]).is_empty());
         let some = [

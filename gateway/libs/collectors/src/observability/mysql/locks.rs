@@ -1,4 +1,4 @@
-//! Statements that wait for what others hold.
+//! Collects lock waits.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use super::{
     Server, milliseconds,
 };
 
-/// What is held, who wants it, and what both do. A session that holds something may be idle by now.
+/// Joins each lock wait with the waiting and the blocking statement. The blocking session may be
+/// idle.
 const WAITS: &str = "SELECT w.digest, w.digest_text, b.digest, b.digest_text, w.timer_wait, w.lock_time, \
         b.timer_wait, b.lock_time \
      FROM performance_schema.data_lock_waits l \
@@ -20,10 +21,10 @@ const WAITS: &str = "SELECT w.digest, w.digest_text, b.digest, b.digest_text, w.
         JOIN performance_schema.events_statements_current b \
             ON b.thread_id = bl.thread_id AND b.event_id < bl.event_id";
 
-/// Looks at locks.
+/// The `locks` collector.
 pub(super) struct Locks<'o> {
     pub(super) interval: Duration,
-    /// How long a statement has waited at least.
+    /// Minimum lock wait to report.
     pub(super) threshold: Duration,
     pub(super) server: &'o Server,
 }
@@ -78,7 +79,7 @@ mod tests {
     use crate::sql::Rows;
 
     #[test]
-    fn who_waits_for_whom_is_told() {
+    fn reports_waiting_and_blocking_statements() {
         let rows = Rows::of(
             &[],
             &[&[

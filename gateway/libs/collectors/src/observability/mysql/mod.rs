@@ -1,4 +1,5 @@
-//! MySQL from version 5.7 on, and MariaDB, as far as their `performance_schema` goes.
+//! Observability for MySQL 5.7 or later and MariaDB, within the limits of their
+//! `performance_schema`.
 
 mod checks;
 mod locks;
@@ -25,94 +26,95 @@ use crate::{
     sql::{Pool, quoted},
 };
 
-/// Schemas of the server's own.
+/// The system schemas.
 const OWN: [&str; 4] = ["mysql", "performance_schema", "sys", "information_schema"];
 
-/// Statements whose waits are counted.
+/// Maximum number of statements with a wait time counter.
 const COUNTED: usize = 10_000;
 
-/// Seconds after which the server ends a question by itself.
+/// Server-side statement timeout, in seconds.
 const STATEMENT_SECONDS: u32 = 30;
 
-/// What is looked at, and how often.
+/// The enabled collectors and their intervals.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The server.
     pub source: Source,
-    /// Who runs it; without it, what its host's name tells.
+    /// The cloud provider. If unset, it is inferred from the host name.
     pub provider: Option<Provider>,
-    /// Schemas that are not looked at, beside the server's own.
+    /// Schemas to exclude in addition to the system schemas.
     pub excluded_schemas: Vec<String>,
-    /// Statements that have run.
+    /// Query samples.
     pub samples: Option<Samples>,
-    /// Statements and their tables: how often, and of how many.
+    /// Query details: interval and maximum number of statements.
     pub statements: Option<(Duration, u64)>,
-    /// Tables and their columns.
+    /// Interval for schema details.
     pub schema: Option<Duration>,
-    /// How the server goes about statements.
+    /// Explain plans.
     pub plans: Option<Plans>,
-    /// Statements that wait for others: how often, and how long they have waited at least.
+    /// Lock waits: interval and minimum wait.
     pub locks: Option<(Duration, Duration)>,
-    /// What the server measures.
+    /// Interval for checking `setup_consumers`.
     pub consumers: Option<Duration>,
-    /// Whether the server measures us: how often, and whether that is to be ended.
+    /// Interval for checking `setup_actors`, and whether to disable instrumentation of the
+    /// monitoring user.
     pub actors: Option<(Duration, bool)>,
-    /// Whether the server is set up for all this.
+    /// Interval for health checks.
     pub checks: Duration,
 }
 
-/// What is told of statements that have run.
+/// Options for query samples.
 #[derive(Clone, Debug)]
 pub struct Samples {
-    /// How often they are looked for.
+    /// Interval between collections.
     pub interval: Duration,
-    /// Whether they are told with what their users wrote into them.
+    /// Whether to include unredacted statement text.
     pub shows_texts: bool,
-    /// How long one has taken at least.
+    /// Minimum statement duration.
     pub statement_min: Duration,
-    /// How long one has waited at least.
+    /// Minimum wait event duration.
     pub wait_min: Duration,
-    /// Whether what they wait for is sorted into a few kinds, and counted.
+    /// Whether to classify and count wait events.
     pub sorts_waits: bool,
-    /// How often the server is told to measure what is needed; never if there is none.
+    /// Interval for enabling the required `setup_consumers`. `None` disables this.
     pub sets_up: Option<Duration>,
 }
 
-/// For which statements plans are asked for.
+/// Options for explain plans.
 #[derive(Clone, Debug)]
 pub struct Plans {
-    /// How often.
+    /// Interval between collections.
     pub interval: Duration,
-    /// Which part of them at once.
+    /// Fraction of the pending statements to explain per run.
     pub ratio: f64,
-    /// How long ago they may have run when it begins.
+    /// How far back the first run looks for statements.
     pub lookback: Duration,
 }
 
 type Server = Pool<Connection>;
 
-/// What is seen of a server beside lines.
+/// State that is exposed as metrics.
 #[derive(Debug, Default)]
 struct Seen {
-    /// What it can measure, and whether it does.
+    /// Whether each entry of `setup_consumers` is enabled.
     consumers: Mutex<BTreeMap<String, bool>>,
-    /// Picoseconds that statements have waited, by digest and schema.
+    /// Wait time in picoseconds, by digest and schema.
     waits: Mutex<BTreeMap<(String, String), u64>>,
 }
 
-/// Looks at a server.
+/// Observes a MySQL server.
 #[derive(Debug)]
 pub struct Watched {
     options: Options,
     server: Server,
     presence: super::Presence,
     seen: Seen,
-    /// The metrics of its exporter, if nobody else shows them.
+    /// The embedded exporter, unless an external one provides the metrics.
     exporter: Option<Mysql>,
 }
 
 impl Watched {
-    /// For these settings. Connects when it runs.
+    /// Creates the observer. It connects when it runs.
     pub fn new(options: Options, exporter: Option<Mysql>) -> Self {
         Self {
             server: Pool::new(Self::login(options.source.clone()), CONNECTIONS),
@@ -132,7 +134,7 @@ impl Watched {
         }
     }
 
-    /// Who runs the server, as far as that is known.
+    /// The cloud provider, if configured or inferred.
     pub fn provider(&self) -> Option<Provider> {
         let given = self.options.provider.clone();
         given.or_else(|| {
@@ -146,14 +148,18 @@ impl Observer for Watched {
     async fn identify(&self) -> Result<Identity, String> {
         let asked = self.server.ask(|connection| {
             let id = match is_mariadb(connection) {
-                // It has no number that no other server has.
+                // MariaDB has no server UUID.
                 true => "concat(@@server_id, '-', @@port)",
                 false => "@@server_uuid",
             };
             format!("SELECT {id}, @@hostname, version()")
         });
         let rows = asked.await?;
-        let mut fields = Fields::of(rows.rows.first().ok_or("it does not say who it is")?);
+        let mut fields = Fields::of(
+            rows.rows
+                .first()
+                .ok_or("the identity query returned no rows")?,
+        );
         let [id, host, version] = std::array::from_fn(|_| fields.text());
         Ok(Identity::of(&format!("{id}:{host}"), version))
     }
@@ -245,7 +251,7 @@ impl Seen {
         for (name, is_on) in &*lock(&self.consumers) {
             page.gauge(
                 "database_observability_setup_consumers_enabled",
-                "Whether the server measures something.",
+                "Whether the performance schema consumer is enabled.",
                 &[("consumer_name", name)],
                 f64::from(u8::from(*is_on)),
             );
@@ -253,14 +259,14 @@ impl Seen {
         for ((digest, schema), picoseconds) in &*lock(&self.waits) {
             page.counter(
                 "database_observability_wait_event_seconds_total",
-                "Seconds that statements have waited.",
+                "Time that statements spent in wait events, in seconds.",
                 &[("digest", digest), ("schema", schema)],
                 *picoseconds as f64 / 1e12,
             );
         }
     }
 
-    /// Adds to what a statement has waited.
+    /// Adds to a statement's wait time.
     fn waited(&self, digest: &str, schema: &str, picoseconds: u64) {
         let mut waits = lock(&self.waits);
         let key = (digest.to_owned(), schema.to_owned());
@@ -274,17 +280,17 @@ fn is_mariadb(connection: &Connection) -> bool {
     connection.version[0] >= MARIADB
 }
 
-/// A text as MySQL's SQL has it.
+/// Quotes a string literal.
 fn text(text: &str) -> String {
     quoted(&text.replace('\\', r"\\"))
 }
 
-/// A name as MySQL's SQL has it.
+/// Quotes an identifier.
 fn name(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-/// Picoseconds as the server's readers are told them.
+/// Formats picoseconds as milliseconds for a log line.
 fn milliseconds(picoseconds: u64) -> String {
     format!("{:.6}ms", picoseconds as f64 / 1e9)
 }

@@ -1,4 +1,4 @@
-//! MySQL's plans in the words of all databases.
+//! Converts MySQL query plans to the common plan format.
 
 use serde_json::Value;
 
@@ -7,14 +7,14 @@ use super::super::{
     statement::condition,
 };
 
-/// Steps around others, by the server's names and ours.
+/// Operations that wrap other steps: MySQL's key and the common name.
 const AROUND: [(&str, &str); 3] = [
     ("grouping_operation", "Grouping Operation"),
     ("ordering_operation", "Ordering Operation"),
     ("duplicates_removal", "Duplicates Removal"),
 ];
 
-/// The first step of a block. None where there is nothing to do, as no row can fit.
+/// Converts a query block. Returns `None` if the optimizer found that no row can match.
 pub(super) fn step(block: &Value) -> Option<Step> {
     let message = block["message"].as_str().unwrap_or_default();
     (!message.contains("no matching row in const table")).then(|| first(block))
@@ -75,7 +75,7 @@ fn table(table: &Value) -> Step {
     }
 }
 
-/// Tables that are joined, each with all before it.
+/// Converts a list of tables to a left-deep join tree.
 fn joined(tables: &[Value]) -> Step {
     let join = |algorithm: &'static str, children| Step {
         operation: match algorithm {
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_told_in_the_words_of_all_databases() {
+    fn converts_plan_to_common_format() {
         let scan = |name: &str| {
             json!({"table": {
                 "table_name": name, "access_type": "ALL", "rows_produced_per_join": 9,

@@ -1,4 +1,4 @@
-//! How the server would go about the statements that have run. None of them is run for it.
+//! Collects explain plans of recent statements, without executing them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,18 +20,18 @@ use crate::{
     sql::{Fault, Lease},
 };
 
-/// Looks at digests, and asks for plans of their samples.
+/// The `explain_plans` collector, which explains the sample text of each digest.
 pub(super) struct Digests<'o> {
     options: &'o Plans,
     server: &'o Server,
     excluded: &'o str,
     version: &'o str,
-    /// When the last one that was found had run, as the server writes times.
+    /// The latest `last_seen` found so far, in the server's format.
     last_seen: Option<String>,
-    /// Statements whose turn comes, and how many of them at once.
+    /// Statements waiting to be explained, and how many to take per run.
     waiting: Vec<Statement>,
     batch: usize,
-    /// Those of which there is never going to be a plan.
+    /// Statements that can never be explained.
     refused: BTreeSet<String>,
     told: Throttle,
 }
@@ -68,7 +68,7 @@ impl<'o> Digests<'o> {
         }
     }
 
-    /// Finds out which statements have run since the last time.
+    /// Queues the statements that have run since the last query.
     async fn find(&mut self) -> Result<(), String> {
         let since = match &self.last_seen {
             Some(time) => text(time),
@@ -120,8 +120,8 @@ impl<'o> Digests<'o> {
         match explain(lease, statement).await {
             Ok(plan) => Ok(step(&plan["query_block"]).map(Ok)),
             Err(Fault::Refused(why)) => {
-                tracing::debug!("no plan of statement {}: {why}", statement.digest);
-                // What is not for us now is not for us later.
+                tracing::debug!("failed to explain statement {}: {why}", statement.digest);
+                // A permission error is permanent.
                 if why.contains("denied") {
                     self.refused.insert(statement.key());
                 }
@@ -144,7 +144,7 @@ impl Collector for Digests<'_> {
         let has_samples = !is_mariadb(lease.connection()) && lease.connection().version[0] >= 8;
         drop(lease);
         if !has_samples {
-            // It keeps digests alone, of which no plan can be asked for.
+            // This server keeps only digests, which cannot be explained.
             return Ok(());
         }
         if self.waiting.is_empty() {
@@ -175,7 +175,7 @@ async fn explain(lease: &mut Lease<'_, Connection>, statement: &Statement) -> Re
     lease
         .ask(&format!("USE {}", name(&statement.schema)))
         .await?;
-    // Since 8.3 there are two forms; older servers have the first, and no such setting.
+    // MySQL 8.3 added a second format. Older servers use the first and lack the setting.
     if lease.connection().version >= [8, 3, 0] {
         lease
             .ask("SET SESSION explain_json_format_version = 1")
@@ -186,5 +186,5 @@ async fn explain(lease: &mut Lease<'_, Connection>, statement: &Statement) -> Re
         .await?;
     let plan = rows.rows.iter().flatten().flatten().next();
     serde_json::from_str(plan.map_or("", String::as_str))
-        .map_err(|error| Fault::Refused(format!("the plan cannot be read: {error}")))
+        .map_err(|error| Fault::Refused(format!("invalid plan: {error}")))
 }

@@ -1,5 +1,5 @@
-//! Statements that have run since the last look, and what they have waited for. The server keeps the last ten of each
-//! session.
+//! Collects the statements that ran since the last collection, and their wait events. The server
+//! keeps the last ten statements of each session.
 
 use std::time::Duration;
 
@@ -12,44 +12,44 @@ use crate::{
     sql::{Rows, Version},
 };
 
-/// The first versions that measure the processor's time, and memory.
+/// The first versions that report CPU time and memory.
 const PROCESSOR: Version = [8, 0, 28];
 const MEMORY: Version = [8, 0, 31];
 
-/// The wait around those for a table's files: where there are some within, they say more.
+/// The wait event that wraps table I/O. Its nested events are more specific.
 const TABLE: &str = "wait/io/table/sql/handler";
 
-/// Looks at the history of statements.
+/// The `query_samples` collector.
 pub(super) struct History<'o> {
     options: &'o Samples,
     server: &'o Server,
     excluded: &'o str,
     seen: &'o Seen,
-    /// Up to when it was looked at.
+    /// The server's clock at the last collection.
     last: Option<Clock>,
 }
 
-/// The server's clock: it counts picoseconds since its start, and begins anew after 213 days.
+/// The server's timer, which counts picoseconds since startup and wraps after 213 days.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Clock {
-    /// Seconds since 1970.
+    /// The server's Unix time.
     now: u64,
     /// Seconds since the server's start.
     uptime: u64,
 }
 
 impl Clock {
-    /// What it shows.
+    /// The current timer value.
     fn picoseconds(self) -> u64 {
-        // The rest is what the counter has after it began anew.
+        // The cast wraps in the same way as the timer.
         (u128::from(self.uptime) * 1_000_000_000_000) as u64
     }
 
-    /// What has ended since `last`.
+    /// SQL condition for statements that ended since `last`.
     fn since(self, last: Self) -> String {
         let now = self.picoseconds();
         let begin = match self.uptime < last.uptime {
-            // The server is another one since then.
+            // The server has restarted.
             true => 0,
             false => last.picoseconds(),
         };
@@ -57,7 +57,7 @@ impl Clock {
         format!("(s.timer_end > {begin} {both} s.timer_end <= {now})")
     }
 
-    /// When it showed this, in nanoseconds since 1970.
+    /// Converts a timer value to Unix nanoseconds.
     fn time(self, picoseconds: u64) -> i64 {
         let ago = self.picoseconds().wrapping_sub(picoseconds) / 1000;
         let now = self.now * 1_000_000_000;
@@ -121,7 +121,7 @@ impl<'o> History<'o> {
             let mut fields = Fields::of(row);
             let statement = Statement::read(&mut fields);
             let time = Some(clock.time(statement.end.wrapping_sub(statement.took)));
-            // One that has waited several times has several rows.
+            // A statement has one row per wait event.
             let key = Some((statement.thread.clone(), statement.event.clone()));
             if last != key {
                 last = key;
@@ -172,13 +172,13 @@ impl Collector for History<'_> {
         let mut fields = Fields::of(
             rows.rows
                 .first()
-                .ok_or("it does not say since when it runs")?,
+                .ok_or("the uptime query returned no rows")?,
         );
         let clock = Clock {
             now: fields.number().unwrap_or_default(),
             uptime: fields.number().unwrap_or_default(),
         };
-        // What has run before the first look was told before, or is nobody's business.
+        // Skip statements from before the first collection, which may have been sent already.
         let Some(last) = self.last else {
             self.last = Some(clock);
             return Ok(());
@@ -194,7 +194,7 @@ impl Collector for History<'_> {
     }
 }
 
-/// A statement that has run. Times are picoseconds.
+/// An executed statement. Times are in picoseconds.
 struct Statement {
     schema: String,
     thread: String,
@@ -204,7 +204,7 @@ struct Statement {
     sql: String,
     end: u64,
     took: u64,
-    /// Rows that were looked at, sent and changed, and errors.
+    /// Rows examined, sent and affected, and errors.
     counts: [u64; 4],
     error: u64,
     state: String,
@@ -241,7 +241,7 @@ impl Statement {
     fn text(&self, shows_texts: bool) -> String {
         let [examined, sent, affected, errors] = self.counts;
         let [controlled, total] = self.memory;
-        // A message can have values in it, as the statement has.
+        // Error messages can contain literals, so they are redacted like the statement.
         let shown = |text| Some(text).filter(|_| shows_texts);
         Text::new()
             .pair("schema", &self.schema)
@@ -269,7 +269,7 @@ impl Statement {
     }
 }
 
-/// What a statement has waited for.
+/// A wait event of a statement.
 struct Wait {
     event: String,
     end_event: String,
@@ -313,7 +313,7 @@ impl Wait {
     }
 }
 
-/// What the names of locks begin with that are about replication.
+/// Name prefixes of replication locks.
 const REPLICATION: [&str; 7] = [
     "Slave_",
     "Replica_",
@@ -324,7 +324,7 @@ const REPLICATION: [&str; 7] = [
     "Mts_",
 ];
 
-/// The few kinds that all databases have in common.
+/// Classifies a wait event into the categories common to all databases.
 fn sorted(event: &str) -> &'static str {
     let steps: Vec<&str> = event.splitn(5, '/').collect();
     match steps[..] {
@@ -348,7 +348,7 @@ mod tests {
     use crate::{mysql::Source, observability::mysql::Watched, sql::Pool};
 
     #[test]
-    fn the_server_s_clock_begins_anew() {
+    fn handles_timer_wraparound_and_restart() {
         let clock = |uptime| Clock {
             now: 2_000_000_000,
             uptime,
@@ -357,12 +357,12 @@ mod tests {
             clock(20).since(clock(10)),
             "(s.timer_end > 10000000000000 AND s.timer_end <= 20000000000000)"
         );
-        // The server was started again.
+        // The server restarted.
         assert_eq!(
             clock(5).since(clock(10)),
             "(s.timer_end > 0 AND s.timer_end <= 5000000000000)"
         );
-        // The counter has begun anew between the two.
+        // The timer wrapped between the two collections.
         let since = clock(18_446_750).since(clock(18_446_740));
         assert!(since.contains(" OR "), "{since}");
         let end = clock(18_446_740).picoseconds();
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_told_once_and_all_its_waits() {
+    fn emits_statement_once_with_all_waits() {
         let options = Samples {
             interval: Duration::from_secs(10),
             shows_texts: false,

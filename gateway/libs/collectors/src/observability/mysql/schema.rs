@@ -1,4 +1,5 @@
-//! The tables of all schemas: that they are there at each look, and what they look like once in half an hour.
+//! Collects table schemas. Every run lists the tables, and each definition is sent once per half
+//! hour.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,10 +21,10 @@ use crate::{
     sql::{Lease, Rows},
 };
 
-/// Tables whose columns are asked for at once.
+/// Number of tables to describe per query.
 const TABLES: usize = 200;
 
-/// Looks at catalogues.
+/// The `schema_details` collector.
 pub(super) struct Schema<'o> {
     interval: Duration,
     server: &'o Server,
@@ -84,7 +85,7 @@ impl Collector for Schema<'_> {
                 let mut lines = Vec::new();
                 for (table, described) in describe(&mut lease, &schema, some).await? {
                     let place = full(&schema, &table);
-                    // One may be gone by now, or not be for us.
+                    // The table may have been dropped, or access may be denied.
                     let created = match ask(&mut lease, &format!("SHOW CREATE TABLE {place}")).await
                     {
                         Ok(rows) => rows.rows.first().and_then(|row| row.get(1)?.clone()),
@@ -110,7 +111,7 @@ impl Collector for Schema<'_> {
         match failed.first() {
             None => Ok(()),
             Some(first) => Err(format!(
-                "{} tables are not told, of which the first is {first}",
+                "failed to describe {} tables; the first error is {first}",
                 failed.len()
             )),
         }
@@ -129,7 +130,7 @@ async fn ask(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, Strin
     lease.ask(sql).await.map_err(|fault| fault.to_string())
 }
 
-/// What tables of a schema look like.
+/// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
     lease: &mut Lease<'_, Connection>,
     schema: &str,
@@ -215,7 +216,7 @@ fn column(mut fields: Fields<'_>) -> Column {
     }
 }
 
-/// Takes one more column of an index: of the last one, or of a new one.
+/// Adds a column to the last index, or starts a new index.
 fn index(indexes: &mut Vec<Index>, mut fields: Fields<'_>) {
     let (name, kind, is_repeatable) = (fields.text(), fields.text(), fields.flag());
     let nullable = fields.flag();
@@ -246,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_and_indexes_are_read() {
+    fn parses_columns_and_indexes() {
         let rows = Rows::of(
             &[],
             &[&[

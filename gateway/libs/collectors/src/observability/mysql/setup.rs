@@ -1,4 +1,4 @@
-//! What the server measures. It is changed only for those who have said so.
+//! Checks the `performance_schema` setup tables, and changes them only if configured to.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::{
     Seen, Server, lock, text,
 };
 
-/// Looks at what the server can measure, and whether it does.
+/// Reports which `setup_consumers` are enabled.
 pub(super) struct Consumers<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
@@ -33,7 +33,7 @@ impl Collector for Consumers<'_> {
     }
 }
 
-/// Lets the server measure what samples of statements need.
+/// Enables the consumers that query samples need.
 pub(super) struct Enabling<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
@@ -47,7 +47,7 @@ impl Collector for Enabling<'_> {
     }
 
     async fn look(&mut self, _: &Teller) -> Result<(), String> {
-        // MySQL has those of statements on by itself, and MariaDB has not.
+        // The statement consumers are enabled by default in MySQL, but not in MariaDB.
         let query = "UPDATE performance_schema.setup_consumers SET enabled = 'YES' \
                      WHERE name IN ('events_statements_cpu', 'events_statements_current', \
                         'events_statements_history', 'events_waits_current', 'events_waits_history')";
@@ -55,10 +55,11 @@ impl Collector for Enabling<'_> {
     }
 }
 
-/// Looks whether the server measures our own statements, which pushes those of others out of its history.
+/// Checks whether the monitoring user is instrumented, which pushes other statements out of the
+/// history.
 pub(super) struct Actors<'o> {
     pub(super) interval: Duration,
-    /// Whether it is told to leave that.
+    /// Whether to disable that instrumentation.
     pub(super) updates: bool,
     pub(super) server: &'o Server,
 }
@@ -90,7 +91,9 @@ impl Collector for Actors<'_> {
             _ => format!("UPDATE {table} SET enabled = 'NO', history = 'NO' WHERE user = {user}"),
         };
         if !self.updates {
-            tracing::debug!("the server measures our own statements, too: {change} ends that");
+            tracing::debug!(
+                "the monitoring user's statements are instrumented; disable that with: {change}"
+            );
             return Ok(());
         }
         self.server.ask(|_| change).await.map(drop)

@@ -1,4 +1,4 @@
-//! The statements that have run of late, by their digests, and the tables that they name.
+//! Collects the digests of recent statements and the tables they reference.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use super::{
     Server, is_mariadb,
 };
 
-/// Looks at digests.
+/// The `query_details` collector.
 pub(super) struct Statements<'o> {
     pub(super) interval: Duration,
-    /// How many are told.
+    /// Maximum number of statements.
     pub(super) limit: u64,
     pub(super) server: &'o Server,
     pub(super) excluded: &'o str,
@@ -30,7 +30,8 @@ impl Collector for Statements<'_> {
 
     async fn look(&mut self, teller: &Teller) -> Result<(), String> {
         let rows = self.server.ask(|connection| {
-            // What its users wrote is asked for only where a digest is cut off, and names no table any more.
+            // Fetch the unredacted sample only if the digest text is truncated and may lack table
+            // names.
             let sample = match is_mariadb(connection) || connection.version[0] < 8 {
                 true => "NULL",
                 false => "if(digest_text LIKE '%...', query_sample_text, NULL)",
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_that_is_cut_off_has_the_tables_of_its_sample() {
+    fn truncated_digest_uses_tables_of_its_sample() {
         let mut lines = Vec::new();
         write(
             "shop",

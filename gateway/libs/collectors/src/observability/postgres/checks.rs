@@ -1,4 +1,4 @@
-//! Whether the server is set up for what is looked at.
+//! Health checks for the PostgreSQL configuration that observability needs.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use super::{
     Excluded, Server, single,
 };
 
-/// Bytes of a statement that the server should keep: from there on nearly all are whole.
+/// Recommended `track_activity_query_size`, at which almost no statement is truncated.
 const STATEMENT_BYTES: u64 = 4096;
 
-/// Looks at settings and privileges.
+/// Checks settings and privileges.
 pub(super) struct Checks<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
     pub(super) excluded: Excluded<'o>,
 }
 
-/// Whether statements of others can be read.
+/// Checks whether other users' statements are readable.
 const PRIVILEGES: &str = "SELECT has_table_privilege('pg_stat_statements', 'SELECT'), \
     pg_has_role('pg_monitor', 'MEMBER'), pg_has_role('pg_read_all_stats', 'MEMBER'), \
     EXISTS (SELECT FROM pg_stat_statements WHERE query = '<insufficient privilege>')";
@@ -53,7 +53,10 @@ impl Checks<'_> {
 
     async fn privileges(&self) -> Checked {
         let rows = self.server.ask(|_| PRIVILEGES.to_owned()).await?;
-        let row = rows.rows.first().ok_or("it does not say")?;
+        let row = rows
+            .rows
+            .first()
+            .ok_or("the privileges query returned no rows")?;
         let mut fields = Fields::of(row);
         let [selects, monitors, reads, is_hidden] = std::array::from_fn(|_| fields.flag());
         let value = format!(

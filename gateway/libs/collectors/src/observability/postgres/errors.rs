@@ -1,5 +1,5 @@
-//! Errors in the server's log, counted, and told with their statements if that is wanted. Lines begin as `log_line_prefix` has it where it is
-//! `%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a`.
+//! Counts errors in the PostgreSQL log, and optionally reports them with their statements.
+//! `log_line_prefix` must be `%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a`.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::page::Page;
 
-/// Kinds of errors that are told apart: each is a series.
+/// Maximum number of error series.
 const KINDS: usize = 10_000;
 
 static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
@@ -30,17 +30,17 @@ static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
         r"^(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d{3})?) ([A-Z]{3,4}|[+-]\d\d(?:\d\d)?):",
         r"([^@]*)@([^:]*):\[(\d*)\]:\d+:([A-Z0-9]{5}):"
     );
-    Regex::new(pattern).expect("a pattern that compiles")
+    Regex::new(pattern).expect("valid regular expression")
 });
 
-/// What a message begins with: how bad it is, or which part of it this is.
+/// Matches the severity or field label that starts a message.
 static LABEL: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = "(DEBUG[1-5]?|PANIC|FATAL|ERROR|WARNING|NOTICE|INFO|LOG|STATEMENT|DETAIL|HINT|CONTEXT|QUERY|\
                    LOCATION):  ";
-    Regex::new(pattern).expect("a pattern that compiles")
+    Regex::new(pattern).expect("valid regular expression")
 });
 
-/// An error, as it is counted.
+/// The labels that an error is counted by.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind {
     pub(super) severity: String,
@@ -49,41 +49,41 @@ pub struct Kind {
     pub(super) user: String,
 }
 
-/// What a line is.
+/// A parsed log line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// An error that counts.
+    /// An error to count.
     Error(Failure),
-    /// An error, probably, that does not begin as it should.
+    /// A probable error with an unexpected prefix.
     Unreadable,
-    /// The statement in which a process had an error.
+    /// The statement that caused an error.
     Statement {
-        /// The process.
+        /// The backend's process ID.
         process: String,
-        /// What it was told to do, or the first line of that.
+        /// The first line of the statement.
         text: String,
     },
-    /// More of what the last line says.
+    /// A continuation of the previous line.
     More(String),
     /// Anything else.
     Other,
 }
 
-/// The errors of a server.
+/// The error counts of a server.
 #[derive(Debug)]
 pub struct Errors {
     excluded_databases: Vec<String>,
     who: Mutex<Who>,
-    /// What is older was there before.
+    /// Errors logged before this time are ignored.
     begun: Timestamp,
     counts: Mutex<BTreeMap<Kind, u64>>,
     unreadable: AtomicU64,
-    /// Whether they are told with their statements.
+    /// Whether to report errors with their statements.
     are_told: bool,
     pub(super) failures: Mutex<Failures>,
 }
 
-/// What only the server knows.
+/// Settings that are read from the server.
 #[derive(Debug, Default)]
 struct Who {
     excluded_users: Vec<String>,
@@ -111,7 +111,7 @@ impl Errors {
         }
     }
 
-    /// Takes what the server has said: whose errors do not count, and in which zone the times of its log are.
+    /// Sets the users to exclude and the time zone of the log.
     pub(super) fn know(&self, excluded_users: Vec<String>, zone: &str) {
         let zone = TimeZone::get(zone).ok();
         *lock(&self.who) = Who {
@@ -120,10 +120,10 @@ impl Errors {
         };
     }
 
-    /// What a line of the log is, if that matters.
+    /// Parses a log line. Returns `None` if it is irrelevant.
     pub fn read(&self, line: &str) -> Option<Seen> {
         let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
-        // A message goes on in lines that are moved in.
+        // Continuation lines are indented with a tab.
         if let Some(text) = line.strip_prefix('\t') {
             return self.are_told.then(|| Seen::More(text.to_owned()));
         }
@@ -175,7 +175,7 @@ impl Errors {
         }))
     }
 
-    /// Counts, and finds out what belongs together.
+    /// Counts errors and associates them with their statements.
     pub fn count(&self, seen: &[Seen]) {
         let mut counts = lock(&self.counts);
         let mut failures = lock(&self.failures);
@@ -208,7 +208,7 @@ impl Errors {
                 ("datname", &kind.database),
                 ("user", &kind.user),
             ];
-            let help = "Errors in the server's log.";
+            let help = "Number of errors in the server log.";
             page.counter(
                 "database_observability_pg_errors_total",
                 help,
@@ -218,11 +218,11 @@ impl Errors {
         }
         page.counter(
             "database_observability_pg_error_log_parse_failures_total",
-            "Errors in the server's log that do not begin as they should.",
+            "Number of error lines in the server log with an unexpected prefix.",
             &[],
             self.unreadable.load(Ordering::Relaxed) as f64,
         );
-        let help = "Whether errors are told with their statements.";
+        let help = "Whether errors are reported with their statements.";
         page.gauge(
             "database_observability_logs_processing_enabled",
             help,
@@ -232,8 +232,8 @@ impl Errors {
     }
 }
 
-/// The label of a message, and what is behind it. Its client's name comes before it, which can look like one: the last of those that follow
-/// each other is the server's.
+/// Splits a message into its label and text. The application name precedes the label and can look
+/// like one, so the last of consecutive labels is used.
 fn labelled(text: &str) -> Option<(&str, &str)> {
     let mut found = LABEL.captures(text)?;
     loop {
@@ -245,7 +245,7 @@ fn labelled(text: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// When a line was written; none if its zone is not known.
+/// Parses a log timestamp. Returns `None` if the time zone is unknown.
 fn moment(time: &str, zone: &str, known: Option<&TimeZone>) -> Option<Timestamp> {
     let time: DateTime = time.parse().ok()?;
     let zone = match (zone, zone.split_at(1)) {
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_told_with_its_statement() {
+    fn error_is_reported_with_its_statement() {
         let errors = Errors::new(Vec::new(), vec!["me".to_owned()], true);
         let read = |lines: &[String]| {
             let seen: Vec<Seen> = lines.iter().filter_map(|line| errors.read(line)).collect();
@@ -351,7 +351,7 @@ mod tests {
             line(now, "linus@app", "psqlERROR:  x"),
         ]);
         assert_eq!(told(), [text("SELECT * FROM x WHERE a = $1")]);
-        // More may come of this one.
+        // This statement may still continue.
         read(&[line(
             now,
             "linus@app",
@@ -359,7 +359,7 @@ mod tests {
         )]);
         assert_eq!(told(), [""; 0]);
         assert_eq!(told(), [text("SELECT $1 FROM y")]);
-        // Without a statement, and a statement of somebody who is left out.
+        // An error without a statement, and the statement of an excluded user.
         read(&[
             line(now, "linus@app", "psqlFATAL:  too many"),
             line(now, "me@app", "ERROR:  x"),
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_of_the_server_s_is_known_by_its_name() {
+    fn resolves_server_time_zone_abbreviation() {
         let zone = TimeZone::get("America/New_York").unwrap();
         let moment = |name| moment("2026-01-01 00:00:00", name, Some(&zone));
         assert_eq!(moment("EST"), "2026-01-01T05:00:00Z".parse().ok());

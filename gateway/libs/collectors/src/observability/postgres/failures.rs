@@ -1,5 +1,5 @@
-//! Errors with the statements in which they happened. The log has them in lines that follow each other: the error, perhaps
-//! what is to be said of it, the statement, and the rest of that, moved in.
+//! Associates logged errors with their statements. The log has consecutive lines: the error,
+//! optional details, the statement, and its indented continuation.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -9,30 +9,31 @@ use super::{
     lock,
 };
 
-/// How often somebody looks for errors that are to be told. A statement that nothing more has come of for so long is whole.
+/// Interval between flushes. A statement that has not grown for this long is complete.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Errors that wait to be told while the server is away. They have been counted; the oldest go first.
+/// Maximum number of errors buffered while the server is down. They are already counted; the oldest
+/// are dropped.
 const WAITING: usize = 10_000;
 
-/// Bytes of a statement that are looked at.
+/// Maximum statement length to fingerprint.
 const STATEMENT_BYTES: usize = 1 << 20;
 
-/// An error in the log.
+/// An error from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub(super) kind: Kind,
     pub(super) process: String,
-    /// In nanoseconds since 1970, if that is known.
+    /// Unix nanoseconds, if known.
     pub(super) time: Option<i64>,
 }
 
-/// Errors of which a part is known, or all.
+/// Assembles errors and their statements from log lines.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
-    /// The last one, with as much of its statement as there is.
+    /// The latest error, with its statement so far.
     last: Option<(Failure, String)>,
-    /// Whether nothing has come of it since somebody looked.
+    /// Whether it has not changed since the last flush.
     is_settled: bool,
     whole: VecDeque<Line>,
 }
@@ -43,7 +44,8 @@ impl Failures {
         self.last = Some((failure, String::new()));
     }
 
-    /// Takes a statement of a process. Another process's belongs to an error that was left out.
+    /// Records the statement of the latest error. One from another process belongs to an excluded
+    /// error.
     pub(super) fn statement(&mut self, process: &str, text: &str) {
         self.end();
         if let Some((failure, statement)) = &mut self.last
@@ -65,7 +67,7 @@ impl Failures {
         }
     }
 
-    /// Something else begins. What has its statement is whole.
+    /// Completes the latest error if it has a statement.
     pub(super) fn end(&mut self) {
         let whole = self.last.take_if(|(_, statement)| !statement.is_empty());
         let Some((failure, statement)) = whole else {
@@ -80,7 +82,7 @@ impl Failures {
         self.whole.push_back(failure.told(&number));
     }
 
-    /// What there is to tell.
+    /// Takes the completed errors.
     pub(super) fn take(&mut self) -> Vec<Line> {
         if std::mem::replace(&mut self.is_settled, true) {
             self.end();
@@ -113,7 +115,7 @@ impl Failure {
     }
 }
 
-/// Tells errors with their statements.
+/// The `logs` collector, which sends errors with their statement fingerprints.
 pub(super) struct Told(pub(super) Arc<Errors>);
 
 impl Collector for Told {

@@ -1,4 +1,5 @@
-//! PostgreSQL from version 14 on: older ones do not say which statement a session runs.
+//! Observability for PostgreSQL 14 or later. Older versions do not report the query ID of a
+//! session.
 
 mod checks;
 pub mod errors;
@@ -25,55 +26,55 @@ use crate::{
     sql::{Pool, Rows, quoted},
 };
 
-/// Users of those who run databases for others, and the one whom Grafana suggests for this.
+/// Administrative users of cloud providers, and the monitoring user that Grafana recommends.
 pub const EXCLUDED_USERS: [&str; 4] = ["azuresu", "cloudsqladmin", "db-o11y", "rdsadmin"];
 
-/// What is looked at, and how often.
+/// The enabled collectors and their intervals.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The server, and the database that has `pg_stat_statements`.
     pub source: Source,
-    /// Who runs it; without it, what its host's name tells.
+    /// The cloud provider. If unset, it is inferred from the host name.
     pub provider: Option<Provider>,
-    /// Databases that are not looked at.
+    /// Databases to exclude.
     pub excluded_databases: Vec<String>,
-    /// Users whose statements are not looked at.
+    /// Users whose statements are excluded.
     pub excluded_users: Vec<String>,
-    /// Whether ours are not either.
+    /// Whether to exclude the monitoring user.
     pub excludes_self: bool,
-    /// What sessions do at a moment.
+    /// Query samples.
     pub samples: Option<Samples>,
-    /// Statements and their tables: how often, and of how many.
+    /// Query details: interval and maximum number of statements.
     pub statements: Option<(Duration, u64)>,
-    /// Tables and their columns.
+    /// Interval for schema details.
     pub schema: Option<Duration>,
-    /// How the server goes about statements: how often, and for which part of them at once.
+    /// Explain plans: interval and the fraction of statements per run.
     pub plans: Option<(Duration, f64)>,
-    /// Whether the server is set up for all this.
+    /// Interval for health checks.
     pub checks: Duration,
-    /// Whether errors in the server's log are told with their statements, and not only counted.
+    /// Whether to report logged errors with their statements, in addition to counting them.
     pub tells_errors: bool,
 }
 
-/// What is told of sessions.
+/// Options for query samples.
 #[derive(Clone, Debug)]
 pub struct Samples {
-    /// How often they are looked at.
+    /// Interval between collections.
     pub interval: Duration,
-    /// Whether statements are told with what their users wrote into them.
+    /// Whether to include unredacted statement text.
     pub shows_texts: bool,
-    /// Whether our own sessions are left out, where that is other than for the rest.
+    /// Overrides [`Options::excludes_self`] for query samples.
     pub excludes_self: Option<bool>,
-    /// Whether what they wait for is sorted into a few kinds.
+    /// Whether to classify wait events.
     pub sorts_waits: bool,
 }
 
 type Server = Pool<Connection>;
 
-/// The tables of each database, as far as they were found: schema and name.
+/// The known tables of each database, as schema and name.
 type Tables = Arc<Mutex<BTreeMap<String, BTreeSet<(String, String)>>>>;
 
-/// Looks at a server.
+/// Observes a PostgreSQL server.
 #[derive(Debug)]
 pub struct Watched {
     options: Options,
@@ -81,12 +82,12 @@ pub struct Watched {
     tables: Tables,
     presence: super::Presence,
     errors: Arc<errors::Errors>,
-    /// The metrics of its exporter, if nobody else shows them.
+    /// The embedded exporter, unless an external one provides the metrics.
     exporter: Option<Postgres>,
 }
 
 impl Watched {
-    /// For these settings. Connects when it runs.
+    /// Creates the observer. It connects when it runs.
     pub fn new(options: Options, exporter: Option<Postgres>) -> Self {
         Self {
             server: Pool::new(options.source.clone(), CONNECTIONS),
@@ -102,7 +103,7 @@ impl Watched {
         }
     }
 
-    /// Who runs the server, as far as that is known.
+    /// The cloud provider, if configured or inferred.
     pub fn provider(&self) -> Option<Provider> {
         let given = self.options.provider.clone();
         given.or_else(|| {
@@ -111,16 +112,20 @@ impl Watched {
         })
     }
 
-    /// Errors in the server's log.
+    /// The processor for the server's log.
     pub fn errors(&self) -> &Arc<errors::Errors> {
         &self.errors
     }
 
-    /// Users whose statements are left out, by name.
+    /// Returns the names of the excluded users.
     async fn excluded_users(&self) -> Result<Vec<String>, String> {
         let query = "SELECT current_user, current_setting('log_timezone')";
         let rows = self.server.ask(|_| query.to_owned()).await?;
-        let mut fields = Fields::of(rows.rows.first().ok_or("it does not say who we are")?);
+        let mut fields = Fields::of(
+            rows.rows
+                .first()
+                .ok_or("the current_user query returned no rows")?,
+        );
         let (own, zone) = (fields.text(), fields.text());
         let mut users = self.options.excluded_users.clone();
         if self.options.excludes_self && !users.contains(&own) {
@@ -139,7 +144,10 @@ impl Observer for Watched {
                 .to_owned()
         });
         let rows = asked.await?;
-        let row = rows.rows.first().ok_or("it does not say who it is")?;
+        let row = rows
+            .rows
+            .first()
+            .ok_or("the identity query returned no rows")?;
         let mut fields = Fields::of(row);
         let [system, address, port, version] = std::array::from_fn(|_| fields.text());
         Ok(Identity::of(&format!("{system}:{address}:{port}"), version))
@@ -148,7 +156,7 @@ impl Observer for Watched {
     async fn run(&self, identity: &Identity, teller: Teller) {
         let users = match self.excluded_users().await {
             Ok(users) => users,
-            // Then it is gone already, and is met again.
+            // The server is down, and the caller reconnects.
             Err(_) => return,
         };
         let (options, server) = (&self.options, &self.server);
@@ -219,7 +227,7 @@ impl Observer for Watched {
     }
 }
 
-/// What is not looked at.
+/// The excluded databases and users.
 #[derive(Clone, Copy, Debug)]
 struct Excluded<'o> {
     databases: &'o [String],
@@ -227,14 +235,14 @@ struct Excluded<'o> {
 }
 
 impl Excluded<'_> {
-    /// That a column is none of the databases.
+    /// SQL condition that `column` is not an excluded database.
     fn database(&self, column: &str) -> String {
         let always = std::iter::once("azure_maintenance");
         let names = always.chain(self.databases.iter().map(String::as_str));
         format!("{column} NOT IN {}", list(names, quoted))
     }
 
-    /// That an expression is none of the users.
+    /// SQL condition that `name` is not an excluded user.
     fn user(&self, name: &str) -> String {
         match self.users {
             [] => "true".to_owned(),
@@ -246,7 +254,7 @@ impl Excluded<'_> {
     }
 }
 
-/// The one value of an answer.
+/// Returns the only value of a result.
 fn single(rows: &Rows) -> &str {
     let value = rows.rows.first().and_then(|row| row.first()?.as_deref());
     value.unwrap_or_default()
