@@ -1,11 +1,11 @@
-//! Writes samples, one at a time.
+//! Helpers for writing individual samples to an exposition.
 
 use protos::prometheus::{MetricKind, exposition::Exposition, format_float};
 
 /// Labels of a sample.
 pub(crate) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// The exposition that collectors write.
+/// Writes samples to an exposition.
 pub(crate) struct Page<'a> {
     exposition: &'a mut Exposition,
 }
@@ -15,17 +15,17 @@ impl<'a> Page<'a> {
         Self { exposition }
     }
 
-    /// A value that goes up and down.
+    /// Writes a gauge.
     pub(crate) fn gauge(&mut self, name: &str, help: &str, labels: Labels, value: f64) {
         self.sample(name, help, MetricKind::Gauge, labels, value);
     }
 
-    /// A value that only grows.
+    /// Writes a counter.
     pub(crate) fn counter(&mut self, name: &str, help: &str, labels: Labels, value: f64) {
         self.sample(name, help, MetricKind::Counter, labels, value);
     }
 
-    /// A counter if its name ends in `_total`, and a gauge otherwise.
+    /// Writes a counter if the name ends in `_total`, and a gauge otherwise.
     pub(crate) fn by_name(&mut self, name: &str, help: &str, labels: Labels, value: f64) {
         match name.ends_with("_total") {
             true => self.counter(name, help, labels, value),
@@ -33,17 +33,17 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// A value of which the node exporter does not say what it is.
+    /// Writes an untyped sample, for metrics that are untyped upstream.
     pub(crate) fn untyped(&mut self, name: &str, help: &str, labels: Labels, value: f64) {
         self.sample(name, help, MetricKind::Unknown, labels, value);
     }
 
-    /// A text, which stands in the labels.
+    /// Writes an info metric: a gauge with the value 1.
     pub(crate) fn info(&mut self, name: &str, help: &str, labels: Labels) {
         self.gauge(name, help, labels, 1.0);
     }
 
-    /// A gauge for each possible value of the label `state`, which is 1 for the present one.
+    /// Writes a gauge for each possible `state`, which is 1 for the current one.
     pub(crate) fn state_set(
         &mut self,
         name: &str,
@@ -69,7 +69,7 @@ impl<'a> Page<'a> {
         self.part(name, "", help, kind, labels, value);
     }
 
-    /// A value that was measured at this time, in milliseconds since 1970.
+    /// Writes a gauge with a timestamp in Unix milliseconds.
     pub(crate) fn sample_at(
         &mut self,
         name: &str,
@@ -82,7 +82,7 @@ impl<'a> Page<'a> {
         family.sample_at("", labels, value, time);
     }
 
-    /// A sample of a family whose series have names of their own, as histograms do.
+    /// Writes a sample with a name suffix, as in histograms and summaries.
     pub(crate) fn part(
         &mut self,
         family: &str,
@@ -97,7 +97,7 @@ impl<'a> Page<'a> {
     }
 }
 
-/// A number as the value of `le` and `quantile`, in Go's form.
+/// Formats an `le` or `quantile` label value as Go does.
 pub(crate) fn number_label(value: f64) -> String {
     let mut text = String::new();
     format_float(&mut text, value);

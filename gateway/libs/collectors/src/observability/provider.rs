@@ -1,20 +1,20 @@
-//! Who runs a database for its users, where that is known.
+//! Identifies the cloud provider of a managed database.
 
-/// A provider, and what it calls the database.
+/// A cloud provider and its identifiers for a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Provider {
     /// `aws`, `azure` or `gcp`.
     pub name: &'static str,
-    /// Its region; in Azure the resource group.
+    /// The region, or the resource group in Azure.
     pub region: String,
-    /// Whose it is: the account, subscription or project.
+    /// The account, subscription or project.
     pub account: String,
-    /// The database's server.
+    /// The name of the database instance.
     pub instance: String,
 }
 
 impl Provider {
-    /// That of an Amazon Resource Name, `arn:aws:rds:eu-west-1:123456789012:db:orders`. None if it is none.
+    /// Parses an ARN such as `arn:aws:rds:eu-west-1:123456789012:db:orders`.
     pub fn aws(name: &str) -> Option<Self> {
         let parts: Vec<&str> = name.splitn(6, ':').collect();
         let ["arn", _, _, region, account, resource] = parts[..] else {
@@ -28,7 +28,7 @@ impl Provider {
         })
     }
 
-    /// That of a server in Azure.
+    /// Identifies an Azure server.
     pub fn azure(subscription: &str, group: &str, server: &str) -> Self {
         Self {
             name: "azure",
@@ -38,7 +38,7 @@ impl Provider {
         }
     }
 
-    /// That of a connection in Google Cloud, `project:region:instance`. None if it is none.
+    /// Parses a Cloud SQL connection name, `project:region:instance`.
     pub fn gcp(connection: &str) -> Option<Self> {
         let parts: Vec<&str> = connection.splitn(3, ':').collect();
         let [account, region, instance] = parts[..] else {
@@ -53,7 +53,7 @@ impl Provider {
         })
     }
 
-    /// What the name of a server's host tells. `azure` is how those of this kind end in Azure.
+    /// Infers the provider from a host name. `azure` is the engine's domain suffix in Azure.
     pub fn of_host(host: &str, azure: &str) -> Option<Self> {
         let parts: Vec<&str> = host.split('.').collect();
         if let [instance, _, region, "rds", "amazonaws", "com"] = parts[..] {
@@ -69,7 +69,7 @@ impl Provider {
         Some(Self::azure("", "", server))
     }
 
-    /// The labels that the targets of its database get.
+    /// Labels to add to the database's targets.
     pub fn labels(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let labels = [
             ("provider_name", self.name),
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provider_is_known_by_what_it_calls_things() {
+    fn parses_provider_identifiers() {
         let known = |parts: [&str; 4]| Some(parts.map(str::to_owned));
         for (found, expected) in [
             (

@@ -1,17 +1,17 @@
-//! What is said of a statement, and what is not: its tables, whether it only reads, and its text without what its
-//! users wrote into it.
+//! Analyzes SQL statements: extracts table names, checks that a statement is read-only, and redacts
+//! literals.
 
 use std::collections::BTreeSet;
 
 use super::lexer::{Dialect, Kind, Token, tokens};
 
-/// What stands in place of a value.
+/// Replaces a literal.
 const PLACE: &str = "?";
 
-/// What servers put at the end of a text that is too long for them.
+/// The suffix that servers add to truncated text.
 const CUT: &str = "...";
 
-/// Words that no statement has for which a plan is asked for: most of them write.
+/// Keywords that prevent explaining a statement. Most of them write.
 const WRITING: [&str; 49] = [
     "ALTER",
     "ANALYZE",
@@ -64,10 +64,10 @@ const WRITING: [&str; 49] = [
     "VACUUM",
 ];
 
-/// Those of them that are functions where a parenthesis follows.
+/// Keywords from that list that are functions when followed by a parenthesis.
 const FUNCTIONS: [&str; 5] = ["DATABASE", "INSERT", "REPLACE", "SCHEMA", "TRUNCATE"];
 
-/// Words behind which a table comes.
+/// Keywords that precede a table name.
 const BEFORE_TABLES: [&str; 8] = [
     "EXISTS",
     "FROM",
@@ -79,10 +79,10 @@ const BEFORE_TABLES: [&str; 8] = [
     "UPDATE",
 ];
 
-/// Those of them behind which several tables can come.
+/// Keywords that can precede a list of tables.
 const LISTS: [&str; 4] = ["FROM", "JOIN", "STRAIGHT_JOIN", "UPDATE"];
 
-/// Words that can stand there and are no table.
+/// Keywords that can appear where a table name is expected.
 const NO_TABLES: [&str; 15] = [
     "AS",
     "EXISTS",
@@ -101,24 +101,24 @@ const NO_TABLES: [&str; 15] = [
     "TABLE",
 ];
 
-/// Words that end a list of tables.
+/// Keywords that end a list of tables.
 const AFTER_TABLES: [&str; 17] = [
     "CROSS", "FOR", "GROUP", "HAVING", "INNER", "JOIN", "LEFT", "LIMIT", "NATURAL", "ON", "ORDER",
     "RIGHT", "SELECT", "SET", "UNION", "USING", "WHERE",
 ];
 
-/// A statement's parts, without spaces and comments.
+/// Tokenizes a statement, without whitespace and comments.
 fn parts(statement: &str, dialect: Dialect) -> Vec<Token<'_>> {
     let is_part = |token: &Token<'_>| !matches!(token.kind, Kind::Space | Kind::Comment);
     tokens(statement, dialect).filter(is_part).collect()
 }
 
-/// Whether the server has cut off its end.
+/// Whether the server truncated the statement.
 pub(super) fn is_cut(statement: &str) -> bool {
     statement.ends_with(CUT)
 }
 
-/// The same without values.
+/// Replaces all literals with a placeholder.
 pub(super) fn redacted(statement: &str, dialect: Dialect) -> String {
     let shown = |token: Token<'_>| match token.kind {
         Kind::Text | Kind::Number | Kind::Rest => PLACE.to_owned(),
@@ -127,7 +127,7 @@ pub(super) fn redacted(statement: &str, dialect: Dialect) -> String {
     tokens(statement, dialect).map(shown).collect::<String>()
 }
 
-/// The same without comments, and without texts: servers leave those of passwords in.
+/// Removes comments and replaces string literals, because servers do not normalize passwords.
 pub(super) fn bare(statement: &str, dialect: Dialect) -> String {
     let shown = |token: Token<'_>| match token.kind {
         Kind::Comment | Kind::Rest => String::new(),
@@ -138,7 +138,7 @@ pub(super) fn bare(statement: &str, dialect: Dialect) -> String {
     text.trim().to_owned()
 }
 
-/// A condition of MySQL's plans in small letters, with spaces between its parts, without values.
+/// Normalizes a condition from a MySQL plan: lowercase, space-separated and redacted.
 pub(super) fn condition(text: &str) -> String {
     let mut shown: Vec<String> = Vec::new();
     let parts = parts(text, Dialect::MySql);
@@ -152,7 +152,7 @@ pub(super) fn condition(text: &str) -> String {
                 .get(at + 1)
                 .is_some_and(|next| next.kind == Kind::Text);
         match (&mut shown[..], is_value) {
-            // A list is as short as possible.
+            // Collapse a list of values.
             ([.., value, comma], true) if comma == "," && (value == PLACE || value == CUT) => {
                 CUT.clone_into(value);
                 shown.pop();
@@ -165,7 +165,7 @@ pub(super) fn condition(text: &str) -> String {
     shown.join(" ")
 }
 
-/// Whether a plan can be asked for without harm: it is one statement, and only reads.
+/// Whether the text is a single read-only statement, and so is safe to explain.
 pub(super) fn is_reading(statement: &str, dialect: Dialect) -> bool {
     let parts = parts(statement, dialect);
     let (mut locks, mut is_over) = (0, false);
@@ -174,7 +174,7 @@ pub(super) fn is_reading(statement: &str, dialect: Dialect) -> bool {
             return false;
         }
         is_over = part.is(";");
-        // `FOR UPDATE` and `FOR NO KEY UPDATE` write nothing.
+        // `FOR UPDATE` and `FOR NO KEY UPDATE` do not write.
         locks = if part.is("FOR") {
             4
         } else {
@@ -192,7 +192,7 @@ pub(super) fn is_reading(statement: &str, dialect: Dialect) -> bool {
     true
 }
 
-/// The name of a table in a statement.
+/// A table reference.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     pub(super) schema: Option<String>,
@@ -208,7 +208,7 @@ impl std::fmt::Display for Name {
     }
 }
 
-/// The tables that a statement names, as the server knows them.
+/// Returns the normalized names of the tables that a statement references.
 pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
     let parts = parts(statement.trim_end_matches(CUT), dialect);
     let common = common(&parts, dialect);
@@ -256,16 +256,16 @@ pub(super) fn tables(statement: &str, dialect: Dialect) -> BTreeSet<Name> {
     found
 }
 
-/// What is known within a pair of parentheses.
+/// Parser state for one level of parentheses.
 #[derive(Clone, Copy, Default)]
 struct Level {
-    /// Whether they are those of a function, in which `FROM` has another meaning.
+    /// Whether this is a function call, where `FROM` has another meaning.
     is_call: bool,
-    /// Whether a comma is followed by one more table.
+    /// Whether a comma introduces another table.
     is_list: bool,
 }
 
-/// Whether a word that mostly stands before a table has another meaning here.
+/// Whether a keyword that usually precedes a table has another meaning here.
 fn is_other(before: Option<&Token<'_>>, word: &Token<'_>, here: Level) -> bool {
     let follows =
         |words: &[&str]| before.is_some_and(|part| words.iter().any(|word| part.is(word)));
@@ -276,7 +276,7 @@ fn is_other(before: Option<&Token<'_>>, word: &Token<'_>, here: Level) -> bool {
     }
 }
 
-/// Whether a parenthesis behind a word makes no call of it.
+/// Whether a word is a keyword, so that a following parenthesis is not a function call.
 fn is_keyword(word: &Token<'_>) -> bool {
     const WORDS: [&str; 14] = [
         "ALL", "AND", "ANY", "AS", "BY", "EXISTS", "FROM", "IN", "JOIN", "LATERAL", "NOT", "ON",
@@ -285,7 +285,7 @@ fn is_keyword(word: &Token<'_>) -> bool {
     WORDS.iter().any(|known| word.is(known))
 }
 
-/// The name that begins at a part, and the part behind it.
+/// Parses a qualified name at `at`. Returns it and the index of the next token.
 fn name(parts: &[Token<'_>], mut at: usize, dialect: Dialect) -> (Name, usize) {
     let mut steps = vec![plain(&parts[at], dialect)];
     at += 1;
@@ -301,7 +301,7 @@ fn name(parts: &[Token<'_>], mut at: usize, dialect: Dialect) -> (Name, usize) {
     (Name { schema, table }, at)
 }
 
-/// A name as the server knows it.
+/// Unquotes an identifier, or folds its case as the server does.
 fn plain(part: &Token<'_>, dialect: Dialect) -> String {
     match (part.kind, dialect) {
         (Kind::Quoted, _) => {
@@ -340,8 +340,7 @@ fn common(parts: &[Token<'_>], dialect: Dialect) -> BTreeSet<String> {
     found
 }
 
-/// The trace that a statement belongs to, where its client has said so in a comment at the end, as SQLCommenter does:
-/// `/*traceparent='00-...'*/`.
+/// Extracts the trace context from a trailing SQLCommenter comment: `/*traceparent='00-...'*/`.
 pub(super) fn traceparent(statement: &str) -> Option<&str> {
     let (_, comment) = statement.rsplit_once("/*")?;
     let (comment, _) = comment.split_once("*/")?;
@@ -360,7 +359,7 @@ mod tests {
     use super::{Dialect::*, *};
 
     #[test]
-    fn what_users_wrote_is_left_out() {
+    fn redacts_literals() {
         for (statement, expected) in [
             (
                 "SELECT * FROM users WHERE id = 123 AND name = 'john'",
@@ -385,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_as_alloy_has_them() {
+    fn conditions_match_alloy() {
         for (text, expected) in [
             (
                 "(`employees`.`de`.`to_date` = DATE'9999-01-01')",
@@ -405,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_reads_is_explained() {
+    fn only_read_only_statements_are_explained() {
         for statement in [
             "SELECT replace(a, 'x', 'y') FROM t WHERE note = 'DROP it' /* UPDATE */;",
             "SELECT * FROM t FOR UPDATE",
@@ -429,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_found() {
+    fn extracts_table_names() {
         let found = |statement: &str, dialect| {
             let names = tables(statement, dialect).into_iter();
             names
@@ -489,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_says_its_trace_at_the_end() {
+    fn extracts_traceparent_from_trailing_comment() {
         for (statement, expected) in [
             (
                 "SELECT 1 /*traceparent='00-ab-cd-01'*/",

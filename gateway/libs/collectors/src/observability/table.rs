@@ -1,9 +1,9 @@
-//! What a table looks like, as JSON in Base64.
+//! Table definitions, sent as Base64-encoded JSON.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::Serialize;
 
-/// A table.
+/// The definition of a table.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Table {
     pub(super) columns: Vec<Column>,
@@ -33,7 +33,7 @@ pub(super) struct Index {
     pub(super) name: String,
     #[serde(rename = "type")]
     pub(super) kind: String,
-    /// None where it is of expressions alone.
+    /// `None` if the index has only expressions.
     pub(super) columns: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) expressions: Vec<String>,
@@ -53,7 +53,7 @@ fn is_not(value: &bool) -> bool {
     !value
 }
 
-/// Something as JSON in Base64, which no reader of lines takes apart.
+/// Encodes a value as JSON in Base64, which is opaque to logfmt parsers.
 pub(super) fn encoded(value: &impl Serialize) -> String {
     let json = serde_json::to_vec(value).unwrap_or_default();
     BASE64_STANDARD.encode(json)
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_there_is_not_written() {
+    fn empty_fields_are_omitted() {
         let table = Table {
             columns: vec![Column {
                 name: "id".to_owned(),

@@ -1,8 +1,8 @@
-//! The text of a line: names and values that readers of logfmt take apart.
+//! Builds logfmt lines.
 
 use std::fmt::{Display, Write};
 
-/// A text that grows by pairs.
+/// A logfmt line under construction.
 pub(super) struct Text(String);
 
 impl Text {
@@ -10,7 +10,7 @@ impl Text {
         Self(r#"level="info""#.to_owned())
     }
 
-    /// The same with one more pair.
+    /// Appends a quoted pair.
     pub(super) fn pair(mut self, name: &str, value: impl Display) -> Self {
         let _ = write!(self.0, " {name}=\"");
         for letter in value.to_string().chars() {
@@ -29,14 +29,14 @@ impl Text {
         self
     }
 
-    /// The same with one more pair, whose value has no spaces and goes without quotes.
+    /// Appends an unquoted pair. The value must not contain spaces.
     #[cfg(feature = "postgres")]
     pub(super) fn word(mut self, name: &str, value: &str) -> Self {
         let _ = write!(self.0, " {name}={value}");
         self
     }
 
-    /// The same with one more pair, if there is a value.
+    /// Appends a pair if the value is present.
     pub(super) fn perhaps(self, name: &str, value: Option<impl Display>) -> Self {
         match value {
             Some(value) => self.pair(name, value),
@@ -49,7 +49,7 @@ impl Text {
     }
 }
 
-/// A time between two others as Go writes it: `1h2m3.5s`.
+/// Formats a duration as Go does: `1h2m3.5s`.
 pub(super) fn duration(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let size = nanoseconds.unsigned_abs();
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_cannot_break_out_of_its_quotes() {
+    fn values_are_escaped() {
         let text = Text::new()
             .pair("app", "a \"b\"\\\n\u{1}é")
             .perhaps("none", None::<&str>)
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_written_as_go_does() {
+    fn durations_are_formatted_like_go() {
         for (nanoseconds, text) in [
             (0, "0s"),
             (999, "999ns"),

@@ -1,4 +1,5 @@
-//! A session, by Oracle's own driver. That blocks, so each session has a thread, which is left behind if it hangs.
+//! Sessions through Oracle's blocking driver. Each session has its own thread, which is abandoned
+//! if it hangs.
 
 use std::{
     fmt,
@@ -19,42 +20,43 @@ use crate::{
     sql::{self, Fault, PING, Query, Rows},
 };
 
-/// Threads of a database from which on logins are few: the driver cannot end one that gets no answer.
+/// Number of threads per database from which logins are rate-limited, because the driver cannot
+/// cancel a hung login.
 const THREADS_MANY: usize = 4;
 
-/// The time between two logins then.
+/// Interval between rate-limited logins.
 const LOGIN_PAUSE: Duration = Duration::from_secs(60);
 
-/// Threads of a database at most.
+/// Maximum number of threads per database.
 const THREADS_MAX: usize = 256;
 
-/// How long a host may take to accept a connection, before the next one is tried.
+/// Connect timeout per host, after which the next host is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Rows of an answer: more are not metrics, but a mistake in a query.
+/// Maximum number of rows per result. More than this indicates a faulty query.
 const ROWS_MAX: usize = 100_000;
 
-/// Errors for a wrong password, and for an account that is locked.
+/// Error codes for an invalid password and a locked account.
 const DENIED: [usize; 2] = [1017, 28000];
 
-/// How long nobody logs in after one of these: Oracle locks an account after ten wrong passwords.
+/// Backoff after these errors, because Oracle locks an account after ten failed logins.
 const DENIED_PAUSE: Duration = Duration::from_secs(300);
 
 /// Opens the sessions of a database.
 pub(super) struct Dialer {
     source: Source,
-    /// Each thread holds it, too.
+    /// Each session thread holds a reference, so the reference count gives the number of threads.
     pause: Arc<Mutex<Option<Pause>>>,
 }
 
-/// Until when nobody logs in, and why.
+/// The end of a login backoff, and its reason.
 #[derive(Clone)]
 struct Pause {
     until: Instant,
     why: String,
 }
 
-/// The way to a session's thread, which ends when this is dropped.
+/// A handle to a session thread, which exits when this is dropped.
 pub(super) struct Connection(mpsc::Sender<Call>);
 
 struct Call {
@@ -63,7 +65,7 @@ struct Call {
     answer: oneshot::Sender<Result<Rows, Fault>>,
 }
 
-/// Why there is no session.
+/// The reason a login failed.
 enum NoSession {
     Denied(String),
     Failed(String),
@@ -77,7 +79,7 @@ impl Dialer {
         }
     }
 
-    /// Whether a login may begin now.
+    /// Fails if logins are currently backed off or too many are pending.
     fn admit(&self) -> Result<(), String> {
         let mut pause = self.pause.lock().unwrap_or_else(PoisonError::into_inner);
         let (now, threads) = (Instant::now(), Arc::strong_count(&self.pause) - 1);
@@ -86,11 +88,11 @@ impl Dialer {
         }
         if threads >= THREADS_MAX {
             return Err(format!(
-                "{THREADS_MAX} logins wait for an answer: restart the listener, or Corten"
+                "{THREADS_MAX} logins are hung: restart the listener or Corten"
             ));
         }
         if threads + 1 >= THREADS_MANY {
-            let why = "several logins have had no answer; it is tried every minute".to_owned();
+            let why = "several logins are hung; retrying every minute".to_owned();
             let until = now + LOGIN_PAUSE;
             *pause = Some(Pause { until, why });
         }
@@ -113,7 +115,8 @@ impl sql::Connection for Connection {
         let (opened, is_open) = oneshot::channel();
         let (source, pause) = (dialer.source.clone(), dialer.pause.clone());
         let session = move || {
-            // Here, for a server answers wrong passwords ever more slowly, and the scrape may have ended.
+            // Set the backoff on this thread: the server delays repeated failed logins, possibly
+            // beyond the scrape.
             let set = |to| *pause.lock().unwrap_or_else(PoisonError::into_inner) = to;
             match log_in(&source) {
                 Ok(session) => {
@@ -123,7 +126,7 @@ impl sql::Connection for Connection {
                 }
                 Err(NoSession::Failed(why)) => drop(opened.send(Err(why))),
                 Err(NoSession::Denied(why)) => {
-                    let why = format!("{why}; it is tried every five minutes");
+                    let why = format!("{why}; retrying every five minutes");
                     let until = Instant::now() + DENIED_PAUSE;
                     set(Some(Pause {
                         until,
@@ -139,18 +142,18 @@ impl sql::Connection for Connection {
             .map_err(|error| format!("cannot start a thread: {error}"))?;
         match timeout_at(deadline, is_open).await {
             Ok(Ok(opened)) => opened.map(|()| Self(calls)),
-            // The driver panics at what it does not know.
+            // The driver panics on protocol features that it does not support.
             Ok(Err(_)) => {
-                let why = "the driver cannot log in there: it needs Oracle 12 or later, a password that was set \
-                           on such a version, and TLS in place of Native Network Encryption";
+                let why = "the driver failed to log in: it needs Oracle 12 or later, a password that \
+                     was set on such a version, and TLS instead of Native Network Encryption";
                 Err(why.to_owned())
             }
-            Err(_) => Err("the login took too long".to_owned()),
+            Err(_) => Err("login timed out".to_owned()),
         }
     }
 
     async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
-        let gone = || Fault::Broken("the driver does not understand the answer".to_owned());
+        let gone = || Fault::Broken("the driver could not process the response".to_owned());
         let (answer, answered) = oneshot::channel();
         let call = Call {
             sql: query.sql.clone(),
@@ -169,15 +172,17 @@ fn log_in(source: &Source) -> Result<oracledb::Connection, NoSession> {
     let config = config.set_transport_connect_timeout(Some(CONNECT_TIMEOUT));
     oracledb::connect(config).map_err(|error| match error.kind() {
         ErrorKind::DbError(said) if DENIED.contains(&said.code()) => NoSession::Denied(line(said)),
-        ErrorKind::CallTimeoutExceeded => NoSession::Failed("nobody answers".to_owned()),
-        // The driver's words for these have a number that is another each time.
+        ErrorKind::CallTimeoutExceeded => NoSession::Failed("connection timed out".to_owned()),
+        // The driver's messages contain a connection ID, which would defeat log deduplication.
         ErrorKind::InvalidServiceName(_, name, ..) | ErrorKind::InvalidSid(_, name, ..) => {
-            NoSession::Failed(format!("the listener does not know {name:?}"))
+            NoSession::Failed(format!("the listener does not know the service {name:?}"))
         }
-        ErrorKind::ListenerRefusedConnection(.., code) => {
-            NoSession::Failed(format!("the listener refuses with ORA-{code:05}"))
+        ErrorKind::ListenerRefusedConnection(.., code) => NoSession::Failed(format!(
+            "the listener refused the connection with ORA-{code:05}"
+        )),
+        ErrorKind::UnexpectedRefuse(_) => {
+            NoSession::Failed("the listener refused the connection".to_owned())
         }
-        ErrorKind::UnexpectedRefuse(_) => NoSession::Failed("the listener refuses".to_owned()),
         _ => NoSession::Failed(line(&error)),
     })
 }
@@ -189,7 +194,7 @@ fn serve(session: &oracledb::Connection, inbox: &mpsc::Receiver<Call>) {
 }
 
 fn run(session: &oracledb::Connection, sql: &str, deadline: Instant) -> Result<Rows, Fault> {
-    // When it is over the driver tells the server to end the statement.
+    // When the call times out, the driver cancels the statement on the server.
     let limit = || {
         let left = deadline.checked_duration_since(Instant::now());
         let left = left.filter(|left| !left.is_zero()).ok_or(Fault::Slow)?;
@@ -207,7 +212,9 @@ fn run(session: &oracledb::Connection, sql: &str, deadline: Instant) -> Result<R
     };
     for row in cursor {
         if rows.rows.len() == ROWS_MAX {
-            return Err(Fault::Refused(format!("it has more than {ROWS_MAX} rows")));
+            return Err(Fault::Refused(format!(
+                "the result has more than {ROWS_MAX} rows"
+            )));
         }
         let row = row.map_err(fault)?;
         let values = (0..rows.columns.len()).map(|column| text(&row, column));
@@ -217,7 +224,7 @@ fn run(session: &oracledb::Connection, sql: &str, deadline: Instant) -> Result<R
     Ok(rows)
 }
 
-/// A value as text; none of `NULL`, and of types that are neither a label nor a number.
+/// Returns a value as a string, or `None` for NULL and unsupported types.
 fn text(row: &Row, column: usize) -> Option<String> {
     let text = row.get::<String>(column).ok();
     text.or_else(|| Some(row.get::<OracleNumber>(column).ok()?.to_string()))
@@ -231,7 +238,7 @@ fn fault(error: oracledb::Error) -> Fault {
     match error.kind() {
         ErrorKind::CallTimeoutExceeded => Fault::Slow,
         ErrorKind::DbError(said) if said.code() == 942 => Fault::Refused(format!(
-            "{}; if it is there, grant the user SELECT on it",
+            "{}; if it exists, grant the user SELECT on it",
             line(said)
         )),
         ErrorKind::DbError(said) => Fault::Refused(line(said)),
@@ -239,7 +246,7 @@ fn fault(error: oracledb::Error) -> Fault {
     }
 }
 
-/// Newer servers add a line with a link.
+/// Returns the first line of an error. Newer servers add a line with a link.
 fn line(error: &impl fmt::Display) -> String {
     let text = error.to_string();
     text.lines().next().unwrap_or_default().to_owned()

@@ -1,5 +1,5 @@
-//! The files that say what is asked. They are read at each scrape; of one that has become unusable, what it said last
-//! holds.
+//! Loads metrics files on each scrape. If a file becomes invalid, its last valid contents stay in
+//! use.
 
 use std::{
     collections::HashSet,
@@ -16,10 +16,10 @@ type Metrics = Vec<Arc<Metric>>;
 
 static STANDARD: LazyLock<Metrics> = LazyLock::new(|| {
     let metrics = metric::from_toml(include_str!("standard.toml"));
-    metrics.expect("a test reads the usual metrics")
+    metrics.expect("a test checks that the default metrics parse")
 });
 
-/// All of them.
+/// The default and custom metrics files.
 #[derive(Debug)]
 pub(super) struct Files {
     default: Option<File>,
@@ -29,7 +29,7 @@ pub(super) struct Files {
 #[derive(Debug)]
 struct File {
     path: PathBuf,
-    /// The last content that could be used.
+    /// The last valid contents.
     last: Mutex<Option<(Vec<u8>, Metrics)>>,
     said: Said,
 }
@@ -47,7 +47,8 @@ impl Files {
         }
     }
 
-    /// What is to be asked now. A metric comes in place of an earlier one with the same context and values.
+    /// Returns the current metrics. A metric replaces an earlier one with the same context and
+    /// value columns.
     pub(super) async fn metrics(&self) -> Metrics {
         let default = match &self.default {
             Some(file) => file.metrics().await,

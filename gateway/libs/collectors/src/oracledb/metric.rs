@@ -1,4 +1,4 @@
-//! A query and what its rows become, as the files of Oracle's exporter say it.
+//! Metric definitions in the file format of Oracle's exporter.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -22,7 +22,7 @@ pub(super) struct Metric {
     pub(super) context: String,
     request: String,
     labels: Vec<String>,
-    /// The column that ends a metric's name, in place of that of its value.
+    /// Column whose value ends the metric name, instead of the value column's name.
     name_column: Option<String>,
     values: Vec<Column>,
     may_be_empty: bool,
@@ -32,21 +32,21 @@ pub(super) struct Metric {
     said: Said,
 }
 
-/// A column with values.
+/// A value column.
 #[derive(Debug)]
 struct Column {
     name: String,
     help: String,
     kind: MetricKind,
-    /// Of a histogram: upper bounds in their order, each with its column.
+    /// For a histogram, the sorted upper bounds and their columns.
     buckets: Vec<(f64, String)>,
 }
 
-/// Series of one database that are on the page: one that is there twice would spoil all of it.
+/// The series written for one database, because a duplicate would invalidate the whole exposition.
 #[derive(Default)]
 pub(super) struct Written(HashSet<(String, Vec<(String, String)>)>);
 
-/// A metric as it stands in a file, with all keys in small letters.
+/// An entry of a metrics file, with lowercase keys.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Entry {
@@ -63,7 +63,7 @@ struct Entry {
     scrapeinterval: String,
 }
 
-/// Reads the tables `[[metric]]`.
+/// Parses the `[[metric]]` tables of a TOML file.
 pub(super) fn from_toml(text: &str) -> Result<Vec<Arc<Metric>>, String> {
     let file = toml::from_str(text).map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start));
@@ -73,7 +73,7 @@ pub(super) fn from_toml(text: &str) -> Result<Vec<Arc<Metric>>, String> {
     read(file, "metric")
 }
 
-/// Reads the list `metrics`.
+/// Parses the `metrics` list of a YAML file.
 pub(super) fn from_yaml(text: &str) -> Result<Vec<Arc<Metric>>, String> {
     let file = serde_saphyr::from_str(text).map_err(|error| {
         let error = error.to_string();
@@ -89,7 +89,7 @@ fn read(file: Value, list: &str) -> Result<Vec<Arc<Metric>>, String> {
         Value::Object(file) if file.is_empty() => Vec::new(),
         mut file => match file.get_mut(list).map(Value::take) {
             Some(Value::Array(entries)) => entries,
-            _ => return Err(format!("it has no list called {list}")),
+            _ => return Err(format!("the file has no {list} list")),
         },
     };
     let metric = |(at, entry): (usize, Value)| {
@@ -103,14 +103,15 @@ fn read(file: Value, list: &str) -> Result<Vec<Arc<Metric>>, String> {
     for id in metrics.iter().map(|metric| metric.id()) {
         if let Some(id) = ids.replace(id) {
             tracing::warn!(
-                "a file has the metric {id} twice, and the later one counts: give each a context of its own"
+                "the metric {id} is defined twice in a file, and the last definition wins: \
+                 give each its own context"
             );
         }
     }
     Ok(metrics)
 }
 
-/// Keys are names of settings and of columns, and people write both in any case.
+/// Lowercases keys, because setting and column names are case-insensitive.
 fn small_keys(value: Value) -> Value {
     match value {
         Value::Array(values) => values.into_iter().map(small_keys).collect(),
@@ -126,7 +127,7 @@ fn small_keys(value: Value) -> Value {
 impl Metric {
     fn new(mut entry: Entry) -> Result<Self, String> {
         if entry.request.trim().is_empty() || entry.metricsdesc.is_empty() {
-            return Err("it needs request and metricsdesc".to_owned());
+            return Err("request and metricsdesc are required".to_owned());
         }
         let duration = |name: &str, text: &str| match text {
             "" => Ok(None),
@@ -159,7 +160,7 @@ impl Metric {
         })
     }
 
-    /// What tells it from others: its context and the columns of its values.
+    /// Identifies the metric by its context and value columns.
     pub(super) fn id(&self) -> String {
         let values = self.values.iter().map(|column| &*column.name);
         format!(
@@ -174,16 +175,16 @@ impl Metric {
         names.is_none_or(|names| names.iter().any(|name| name == database))
     }
 
-    /// The query without the semicolon that SQL*Plus wants and the server refuses.
+    /// The query without its trailing semicolon, which SQL*Plus needs and the server rejects.
     pub(super) fn sql(&self) -> &str {
         let sql = self.request.trim();
         sql.strip_suffix(';').unwrap_or(sql)
     }
 
-    /// Writes the samples of rows, with labels that all of them have.
+    /// Writes the rows as samples with the `common` labels.
     ///
     /// # Errors
-    /// If there are none though there should be.
+    /// Fails if there are no samples and `ignorezeroresult` is not set, or if a label conflicts.
     pub(super) fn write(
         &self,
         rows: &Rows,
@@ -193,7 +194,9 @@ impl Metric {
     ) -> Result<(), String> {
         let is_taken = |label: &&String| common.iter().any(|(name, _)| name == label);
         if let Some(label) = self.labels.iter().find(is_taken) {
-            return Err(format!("its label {label} is one that the database has"));
+            return Err(format!(
+                "the label {label} conflicts with a label of the database"
+            ));
         }
         let is_there = |name: &str| {
             let mut columns = rows.columns.iter();
@@ -206,7 +209,10 @@ impl Metric {
             .collect();
         let absent = self.labels.iter().find(|label| !is_there(label));
         let why = absent.map(|label| {
-            format!("it has no column for the label {label}, so rows may be taken for the same")
+            format!(
+                "the result has no column for the label {label}, so rows may be dropped as \
+                 duplicates"
+            )
         });
         self.said.failed(&self.id(), why.as_ref());
         let mut has_samples = false;
@@ -231,9 +237,11 @@ impl Metric {
         }
         match (has_samples || self.may_be_empty, &*rows.rows) {
             (true, _) => Ok(()),
-            (false, []) => Err("it has no rows; set ignorezeroresult if that is right".to_owned()),
+            (false, []) => Err(
+                "the query returned no rows; set ignorezeroresult if that is expected".to_owned(),
+            ),
             (false, _) => Err(format!(
-                "no column that metricsdesc names has a number; there are {}",
+                "no column in metricsdesc has a numeric value; the result has the columns {}",
                 rows.columns.join(", ")
             )),
         }
@@ -261,7 +269,8 @@ impl Column {
                 let bounds = bounds.ok_or(format!("the histogram {name} needs metricsbuckets"))?;
                 for (column, bound) in bounds {
                     let bound = bound.as_f64().or_else(|| number(bound.as_str()?));
-                    let bound = bound.ok_or(format!("the bucket {column} has no number"))?;
+                    let bound =
+                        bound.ok_or(format!("the bound of the bucket {column} is not a number"))?;
                     buckets.push((bound, column));
                 }
                 buckets.retain(|(bound, _)| bound.is_finite());
@@ -279,7 +288,7 @@ impl Column {
         })
     }
 
-    /// The value of a histogram is its sum; its count is in the column `count`.
+    /// Writes one value. For a histogram it is the sum, and the count is in the `count` column.
     fn write(
         &self,
         name: &str,
@@ -309,7 +318,7 @@ impl Column {
 }
 
 impl Written {
-    /// Notes a series. Whether it is new.
+    /// Records a series, and returns whether it is new.
     pub(super) fn is_first(&mut self, name: &str, labels: Labels) -> bool {
         let labels = labels.iter().filter(|(_, value)| !value.is_empty());
         let labels = labels.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -317,7 +326,8 @@ impl Written {
     }
 }
 
-/// `parse count (total)` is `parse_count_total`, and `User I/O` is `user_io`.
+/// Sanitizes a name: `parse count (total)` becomes `parse_count_total`, and `User I/O` becomes
+/// `user_io`.
 fn cleaned(name: &str) -> String {
     name.replace(['(', ')', '/', '*'], "").to_lowercase()
 }

@@ -1,4 +1,5 @@
-//! What Oracle Database tells, as Oracle's own exporter shows it, and what users' own queries find.
+//! Collects Oracle Database metrics, named as in Oracle's exporter, and the results of custom
+//! queries.
 
 mod connection;
 mod files;
@@ -31,29 +32,29 @@ use metric::{Metric, Written};
 
 const UP: &str = "oracledb_up";
 
-/// Which databases are asked, and for what.
+/// Options of the Oracle collector.
 pub struct Options {
-    /// The databases, whose names differ.
+    /// The databases, with unique names.
     pub databases: Vec<Database>,
-    /// A file with metrics in place of the usual ones.
+    /// A metrics file that replaces the defaults.
     pub default_metrics: Option<PathBuf>,
-    /// Files with further metrics.
+    /// Files with additional metrics.
     pub custom_metrics: Vec<PathBuf>,
-    /// How long a query may take that does not say so itself.
+    /// Timeout for queries that do not set their own.
     pub query_timeout: Duration,
 }
 
-/// One of them.
+/// A database to collect from.
 pub struct Database {
-    /// Its label `database`.
+    /// Value of the `database` label.
     pub name: String,
-    /// Further labels of its metrics.
+    /// Additional labels for its metrics.
     pub labels: BTreeMap<String, String>,
-    /// Where it is, and how to log in there.
+    /// Its address and credentials.
     pub source: Source,
 }
 
-/// Databases that are asked at the same time.
+/// The Oracle collector, which queries all databases concurrently.
 #[derive(Debug)]
 pub struct Oracle {
     targets: Vec<Target>,
@@ -77,11 +78,11 @@ struct Counts {
     errors: BTreeMap<(String, String), u64>,
 }
 
-/// What a database has answered, or why it lets nobody in.
+/// The query results of a database, or its login error.
 type Answers = Result<Vec<Answer<Arc<Metric>>>, String>;
 
 impl Oracle {
-    /// One that has asked nothing yet.
+    /// Creates the collector.
     pub fn new(options: Options) -> Self {
         let target = |database: Database| Target {
             name: database.name,
@@ -97,7 +98,7 @@ impl Oracle {
         }
     }
 
-    /// Asks all that is wanted, and shows what is answered within `limit`.
+    /// Runs all queries, and writes the results that arrive within `limit`.
     pub async fn collect(&self, limit: Duration, exposition: &mut Exposition) {
         let begun = Instant::now();
         let metrics = self.files.metrics().await;
@@ -114,7 +115,7 @@ impl Oracle {
             errors += self.show(target, answers, &mut counts, &mut page);
             page.gauge(
                 "oracledb_exporter_last_database_scrape_duration_seconds",
-                "How long the queries of a database took.",
+                "Duration of the database's queries, in seconds.",
                 &[("database", &target.name)],
                 took.as_secs_f64(),
             );
@@ -123,13 +124,13 @@ impl Oracle {
         counts.show(&mut page);
         page.gauge(
             "oracledb_exporter_last_scrape_error",
-            "Logins and queries that have failed in this scrape.",
+            "Number of logins and queries that failed in this scrape.",
             &[],
             f64::from(errors),
         );
         page.gauge(
             "oracledb_exporter_last_scrape_duration_seconds",
-            "How long this scrape took.",
+            "Duration of this scrape, in seconds.",
             &[],
             begun.elapsed().as_secs_f64(),
         );
@@ -152,12 +153,12 @@ impl Oracle {
         looked.map(|((), answers)| answers)
     }
 
-    /// Writes what a database has answered. How much has failed.
+    /// Writes the results of a database, and returns the number of failures.
     fn show(&self, target: &Target, answers: Answers, counts: &mut Counts, page: &mut Page) -> u32 {
         let own = target.labels.iter().filter(|(name, _)| *name != "database");
         let own = own.map(|(name, value)| (&**name, &**value));
         let labels: Vec<_> = own.chain([("database", &*target.name)]).collect();
-        let help = "Whether the database lets us in.";
+        let help = "Whether the login succeeded.";
         page.gauge(UP, help, &labels, f64::from(answers.is_ok()));
         let database = format!("{:?} ({})", target.server, target.name);
         self.said.failed(&database, answers.as_ref().err());
@@ -186,11 +187,11 @@ impl Oracle {
 impl Counts {
     fn show(&self, page: &mut Page) {
         let name = "oracledb_exporter_scrapes_total";
-        page.counter(name, "Scrapes so far.", &[], self.scrapes as f64);
+        page.counter(name, "Number of scrapes.", &[], self.scrapes as f64);
         for ((context, database), errors) in &self.errors {
             page.counter(
                 "oracledb_exporter_scrape_errors_total",
-                "Queries that have failed, by their context.",
+                "Number of failed queries, by context.",
                 &[("collector", context), ("database", database)],
                 *errors as f64,
             );

@@ -1,8 +1,8 @@
-//! Connection strings: Easy Connect (`host:1521/service`), a descriptor, or a name in `tnsnames.ora`, each also behind
-//! `oracle://user:password@`.
+//! Parses connection strings: Easy Connect (`host:1521/service`), a descriptor, or an alias from
+//! `tnsnames.ora`, each optionally after `oracle://user:password@`.
 //!
-//! Easy Connect is made a descriptor here: the driver ends a service's name at its first hyphen, and passes options by.
-//! A string may have a password in it, so no error repeats any part of it.
+//! Easy Connect is converted to a descriptor, because the driver truncates service names at a
+//! hyphen and ignores options. Errors never quote the string, because it can contain a password.
 
 use std::{env, fmt, path::PathBuf, sync::LazyLock};
 
@@ -15,37 +15,37 @@ use crate::dial::decoded;
 
 const SCHEME: &str = "oracle://";
 
-/// The port of a listener.
+/// The default listener port.
 const PORT: u16 = 1521;
 
-/// The file of a wallet that the driver reads.
+/// The wallet file that the driver reads.
 const WALLET: &str = "ewallet.pem";
 
-/// An option whose value may have an `@`, as a login may.
+/// Matches wallet options, whose values can contain `@` like the credentials.
 static WALLET_OPTION: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new("(?i)[?&]wallet[^=&@]*=").expect("it is a pattern"));
+    LazyLock::new(|| Regex::new("(?i)[?&]wallet[^=&@]*=").expect("valid regular expression"));
 
-/// The wallet that a descriptor names, which the driver passes by.
+/// Matches the wallet directory in a descriptor, which the driver ignores.
 static WALLET_FOLDER: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?i)\(\s*(?:my_wallet_directory|wallet_location)\s*=\s*"?([^()"]*[^()"\s])"#)
-        .expect("it is a pattern")
+        .expect("valid regular expression")
 });
 
-/// Who logs in, where the string does not say so.
+/// Credentials to use if the connection string has none.
 #[derive(Clone, Copy, Debug)]
 pub struct Login<'a> {
-    /// The user, who may be followed by `as sysdba`.
+    /// The username, optionally followed by `as sysdba`.
     pub user: &'a str,
     /// The user's password.
     pub password: &'a str,
 }
 
-/// A database and how to log in there.
+/// A database's address and credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Source {
-    /// Its hosts; a descriptor up to its first slash.
+    /// The hosts, or a descriptor up to its first slash.
     place: String,
-    /// A descriptor, or a name in `tnsnames.ora`.
+    /// A descriptor, or an alias from `tnsnames.ora`.
     address: String,
     user: String,
     password: Secret,
@@ -56,10 +56,10 @@ pub struct Source {
 }
 
 impl Source {
-    /// Reads a connection string.
+    /// Parses a connection string.
     ///
     /// # Errors
-    /// A sentence, to be read behind the argument's name.
+    /// Returns a message that continues after the argument's name.
     pub fn parse(text: &str, login: Login) -> Result<Self, String> {
         let (user, password, rest) = split_login(text.trim(), login)?;
         let is_descriptor = rest.starts_with('(');
@@ -71,8 +71,8 @@ impl Source {
         };
         if rest.contains('@') && !is_descriptor {
             return Err(format!(
-                "has a login without {SCHEME} before it: write {SCHEME}user:password@host:1521/service, or set \
-                 username and password"
+                "has credentials without {SCHEME} before them: write \
+                 {SCHEME}user:password@host:1521/service, or set username and password"
             ));
         }
         let (user, role) = match user.to_ascii_lowercase().rfind(" as ") {
@@ -80,8 +80,8 @@ impl Source {
             None => (user, oracledb::AUTH_MODE_DEFAULT),
         };
         if user.is_empty() || password.is_empty() {
-            let why = "needs a user and a password: logins by the operating system, by Kerberos and with the \
-                       passwords in a wallet are not there";
+            let why = "needs a user and a password: operating system, Kerberos and wallet password \
+                 authentication are not supported";
             return Err(why.to_owned());
         }
         let hosts = match rest.split_once("//") {
@@ -116,31 +116,30 @@ impl Source {
         if !is_descriptor && (rest.is_empty() || is_easy(rest) || sid.is_some()) {
             source.address = descriptor(rest, is_encrypted, sid.as_deref())?;
         } else if is_encrypted || sid.is_some() {
-            let why = "has ssl or sid behind a descriptor or its name: write PROTOCOL=TCPS or SID into the descriptor";
+            let why = "has ssl or sid after a descriptor or alias: put PROTOCOL=TCPS or SID in the \
+                 descriptor";
             return Err(why.to_owned());
         } else if is_descriptor && Config::default().set_connect_string(rest).is_err() {
-            return Err(
-                "is a descriptor that cannot be read: see whether its brackets match".to_owned(),
-            );
+            return Err("is an invalid descriptor: check that its parentheses match".to_owned());
         }
         if !source.address.starts_with('(') && look_up(&source.address).is_err() {
-            // A word that is no database's name may be a password in the wrong place.
+            // An unknown alias may be a misplaced password.
             source.place.clear();
         }
         Ok(source)
     }
 
-    /// What the label `instance` says; empty for a name that `tnsnames.ora` does not have.
+    /// Value of the `instance` label. Empty for an alias that is not in `tnsnames.ora`.
     pub fn place(&self) -> &str {
         &self.place
     }
 
-    /// Names of the string's options that have no effect.
+    /// Names of the options that are ignored.
     pub fn ignored(&self) -> &[String] {
         &self.ignored
     }
 
-    /// What the driver is told. It may read `tnsnames.ora` for that.
+    /// Builds the driver's configuration, which may read `tnsnames.ora`.
     pub(super) fn config(&self) -> Result<Config, String> {
         let address = match self.address.starts_with('(') {
             true => self.address.clone(),
@@ -173,8 +172,8 @@ impl fmt::Debug for Source {
     }
 }
 
-/// The user, the password, and what follows them. Letters that a URL does not allow there, such as those of
-/// `c##monitor`, may stand as they are.
+/// Splits off the username and password. They can contain unescaped characters that a URL forbids,
+/// as in `c##monitor`.
 fn split_login<'t>(text: &'t str, login: Login) -> Result<(String, String, &'t str), String> {
     let Some(rest) = text.strip_prefix(SCHEME) else {
         return Ok((login.user.to_owned(), login.password.to_owned(), text));
@@ -197,7 +196,7 @@ fn is_easy(address: &str) -> bool {
     address.contains(['/', ':'])
 }
 
-/// Where Oracle's clients look for their files.
+/// The configuration directory of Oracle clients.
 fn admin_folder() -> Option<PathBuf> {
     let folder = |name| {
         env::var_os(name)
@@ -207,10 +206,10 @@ fn admin_folder() -> Option<PathBuf> {
     folder("TNS_ADMIN").or_else(|| Some(folder("ORACLE_HOME")?.join("network/admin")))
 }
 
-/// The descriptor that a name stands for.
+/// Resolves an alias to a descriptor.
 fn look_up(name: &str) -> Result<String, String> {
     let folder = admin_folder()
-        .ok_or("write host:1521/service, or let TNS_ADMIN name the folder of tnsnames.ora")?;
+        .ok_or("write host:1521/service, or set TNS_ADMIN to the directory of tnsnames.ora")?;
     match tnsnames::find(&folder, name)? {
         found if found.starts_with('(') => Ok(found),
         found => descriptor(&found, false, None)
@@ -232,7 +231,7 @@ fn role(name: &str) -> Result<u8, &'static str> {
         "sysoper" => Ok(oracledb::AUTH_MODE_SYSOPER),
         "sysasm" => Ok(oracledb::AUTH_MODE_SYSASM),
         "sysdg" => Ok(oracledb::AUTH_MODE_SYSDGD),
-        _ => Err("has a role that there is not: use sysdba, sysoper, sysasm or sysdg"),
+        _ => Err("has an invalid role: expected sysdba, sysoper, sysasm or sysdg"),
     }
 }
 
@@ -245,32 +244,32 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
     let protocol = match (&*protocol.to_lowercase(), is_encrypted) {
         ("tcps", _) | ("" | "tcp", true) => "tcps",
         ("" | "tcp", false) => "tcp",
-        _ => return Err("has a protocol that there is not: use tcp:// or tcps://"),
+        _ => return Err("has an invalid protocol: expected tcp:// or tcps://"),
     };
     let (hosts, rest) = rest.split_once('/').unwrap_or((rest, ""));
     let (service, instance) = rest.split_once('/').unwrap_or((rest, ""));
     let (service, server) = service.split_once(':').unwrap_or((service, ""));
     if service.is_empty() && sid.is_none() {
-        return Err("lacks the service: write host:1521/service");
+        return Err("has no service: write host:1521/service");
     }
     if rest.contains(',') {
         return Err(
-            "has several services: write one,two:1521/service, or a block database for each",
+            "has several services: write one,two:1521/service, or use a database block for each",
         );
     }
-    // A host without a port has that of the next one which has one.
+    // A host without a port uses the port of the next host that has one.
     let (mut addresses, mut port) = (String::new(), PORT);
     for host in hosts.rsplit([',', ';']) {
         let host = match host.rsplit_once(':') {
             Some((host, number)) if !number.ends_with(']') => {
-                port = number.parse().map_err(|_| "has a port that is no number")?;
+                port = number.parse().map_err(|_| "has an invalid port")?;
                 host
             }
             _ => host,
         };
         let host = plain(host.trim_matches(['[', ']']))?;
         if host.is_empty() {
-            return Err("lacks the host");
+            return Err("has no host");
         }
         addresses = format!("(ADDRESS=(PROTOCOL={protocol})(HOST={host})(PORT={port})){addresses}");
     }
@@ -290,10 +289,10 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
     ))
 }
 
-/// A name that stays one in a descriptor.
+/// Rejects characters that would change the structure of a descriptor.
 fn plain(name: &str) -> Result<&str, &'static str> {
     match name.contains(['(', ')', '=', '"', ' ']) {
-        true => Err("has a bracket, a quote, a space or = in the name of a host or a service"),
+        true => Err("has a parenthesis, a quote, a space or = in a host or service name"),
         false => Ok(name),
     }
 }
@@ -312,7 +311,7 @@ mod tests {
     };
 
     #[test]
-    fn a_login_may_have_any_letters() {
+    fn credentials_can_contain_special_characters() {
         for (text, user, password) in [
             ("oracle://me:p%40ss@db:1521/S", "me", "p@ss"),
             ("oracle://c##me:a#b%m?/@:@db:1521/S", "c##me", "a#b%m?/@:"),
@@ -325,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn easy_connect_becomes_a_descriptor_that_the_driver_reads() {
+    fn easy_connect_becomes_a_valid_descriptor() {
         let at = |protocol, host, port| {
             format!("(ADDRESS=(PROTOCOL={protocol})(HOST={host})(PORT={port}))")
         };
@@ -349,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn the_place_is_the_hosts_and_has_no_secret() {
+    fn instance_label_has_hosts_and_no_secrets() {
         let descriptor =
             "(DESCRIPTION=(ADDRESS=(PROTOCOL=tcps)(HOST=db)(PORT=1))(CONNECT_DATA=(SID=s)))";
         for (address, place) in [
@@ -375,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_are_read_and_other_options_are_named() {
+    fn parses_roles_and_lists_ignored_options() {
         let source = Source::parse("db/s?as=sysdba&TRACE+FILE=x", ME).unwrap();
         assert_eq!(source.role, oracledb::AUTH_MODE_SYSDBA);
         assert_eq!(source.ignored(), ["trace_file"]);
@@ -386,22 +385,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_the_password() {
+    fn errors_do_not_reveal_password() {
         for (text, login, words) in [
             ("oracle://me:hunter2@db/s", ME, "must not begin"),
             ("me/hunter2@db/s", NOBODY, "without oracle://"),
             ("oracle://me:hunter2/s", NOBODY, "needs a user"),
             ("db/s", NOBODY, "needs a user"),
-            ("db:1521", ME, "lacks the service"),
-            (":1521/s", ME, "lacks the host"),
-            ("db:x/s", ME, "no number"),
-            ("db/s)(SID=hunter2", ME, "a bracket"),
+            ("db:1521", ME, "has no service"),
+            (":1521/s", ME, "has no host"),
+            ("db:x/s", ME, "invalid port"),
+            ("db/s)(SID=hunter2", ME, "a parenthesis"),
             ("a:1/s,b:1/s", ME, "several services"),
             ("db/s?ssl=maybe", ME, "neither"),
             ("name?ssl=yes", ME, "PROTOCOL=TCPS"),
-            ("ldap://db/s", ME, "a protocol"),
-            ("db/s?as=hunter2", ME, "a role"),
-            ("(DESCRIPTION=(hunter2", ME, "brackets match"),
+            ("ldap://db/s", ME, "invalid protocol"),
+            ("db/s?as=hunter2", ME, "invalid role"),
+            ("(DESCRIPTION=(hunter2", ME, "parentheses match"),
         ] {
             let error = Source::parse(text, login).unwrap_err();
             assert!(error.contains(words), "{text}: {error}");

@@ -1,4 +1,5 @@
-//! Files and rows. Sessions are tested against a stand-in by `gateway/tests/exporters_compare/oracledb.py`.
+//! Tests of metrics files and rows. `gateway/tests/exporters_compare/oracledb.py` tests sessions
+//! against a mock server.
 
 use std::fs;
 
@@ -23,7 +24,7 @@ fn written(toml: &str, rows: &Rows) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn rows_become_series_once_each() {
+fn duplicate_rows_are_dropped() {
     let toml = "Context = 'c'\nLabels = ['Kind']\nMetricsDesc = { N = 'h' }";
     let rows = [&["a", "1.5"][..], &["a", "2"], &["-", "-"], &["b", "many"]];
     assert_eq!(
@@ -36,7 +37,7 @@ fn rows_become_series_once_each() {
 }
 
 #[test]
-fn a_column_ends_the_name() {
+fn fieldtoappend_ends_the_metric_name() {
     let toml = "labels = ['name']\nfieldtoappend = 'NAME'\nmetricsdesc.n = 'h'";
     let rows = [
         &["parse count (total)", "1"][..],
@@ -54,7 +55,7 @@ fn a_column_ends_the_name() {
 }
 
 #[test]
-fn a_histogram_has_its_buckets_in_order() {
+fn histogram_buckets_are_sorted() {
     let toml = "metricsdesc.s = 'h'\nmetricstype.s = 'histogram'\nmetricsbuckets.s = { a = '20', b = 0.5 }";
     let rows = Rows::of(&["S", "COUNT", "A", "B"], &[&["70", "9", "8", "1"]]);
     assert_eq!(
@@ -70,13 +71,13 @@ fn a_histogram_has_its_buckets_in_order() {
 }
 
 #[test]
-fn what_cannot_be_used_is_named() {
+fn invalid_definitions_are_reported() {
     let (none, one) = (Rows::of(&["N"], &[]), Rows::of(&["M"], &[&["1"]]));
     for (toml, rows, words) in [
-        ("", &none, "metric number 1: it needs"),
+        ("", &none, "metric number 1: request and metricsdesc"),
         ("= 1", &none, "line 3"),
         ("metricsdesc.n = 'h'", &none, "set ignorezeroresult"),
-        ("metricsdesc.n = 'h'", &one, "there are M"),
+        ("metricsdesc.n = 'h'", &one, "the columns M"),
         ("metricsdesc.m = ''\nlabels = ['database']", &one, "label"),
         ("metricsdesc.m = ''\nquerytimeout = '5'", &one, "duration"),
         (
@@ -93,7 +94,7 @@ fn what_cannot_be_used_is_named() {
 }
 
 #[tokio::test]
-async fn files_add_and_replace_and_a_broken_one_keeps_what_it_said() {
+async fn files_override_and_invalid_file_keeps_last_contents() {
     let folder = tempfile::tempdir().unwrap();
     let [toml, yaml, absent] = ["a.toml", "b.yml", "c.toml"].map(|name| folder.path().join(name));
     let text = "\u{feff}[[metric]]\r\ncontext = 'process'\r\nrequest = 'mine;'\r\nmetricsdesc.count = 'h'\r\n";
@@ -118,7 +119,7 @@ async fn files_add_and_replace_and_a_broken_one_keeps_what_it_said() {
 }
 
 #[tokio::test]
-async fn a_listener_that_says_nothing_is_down_and_is_asked_every_minute() {
+async fn hung_listener_is_down_and_retried_every_minute() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let text = format!("oracle://me:x@{}/s", listener.local_addr().unwrap());
     let nobody = Login {
@@ -151,9 +152,9 @@ async fn a_listener_that_says_nothing_is_down_and_is_asked_every_minute() {
         let asked = oracle.ask(&oracle.targets[0], &[], Instant::now() + limit);
         asked.await.unwrap_err()
     };
-    assert!(why().await.contains("tried every minute"));
+    assert!(why().await.contains("retrying every minute"));
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(61)).await;
-    assert_eq!(why().await, "the login took too long");
-    assert!(why().await.contains("tried every minute"));
+    assert_eq!(why().await, "login timed out");
+    assert!(why().await.contains("retrying every minute"));
 }

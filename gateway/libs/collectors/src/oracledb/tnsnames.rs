@@ -1,4 +1,4 @@
-//! `tnsnames.ora`: names for databases. The driver's own reader loses the letter behind each comment.
+//! Parses `tnsnames.ora`. The driver's own parser loses the character after each comment.
 
 use std::{fs, path::Path};
 
@@ -6,21 +6,21 @@ use syntax::SourceFile;
 
 const FILE: &str = "tnsnames.ora";
 
-/// Files that may include each other, as in Oracle's clients.
+/// Maximum depth of `IFILE` includes, as in Oracle's clients.
 const DEPTH_MAX: usize = 4;
 
-/// What a name stands for in the file of this folder: a descriptor, or Easy Connect.
+/// Resolves an alias to a descriptor or an Easy Connect string, using the file in `folder`.
 pub(super) fn find(folder: &Path, name: &str) -> Result<String, String> {
     let file = folder.join(FILE);
     let found = find_in(&file, name, 0)?;
-    found.ok_or_else(|| format!("{} does not have this name", file.display()))
+    found.ok_or_else(|| format!("{} does not have this alias", file.display()))
 }
 
-/// Of several entries with one name the last counts.
+/// If an alias is defined more than once, the last definition wins.
 fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, String> {
     let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
     if depth > DEPTH_MAX {
-        return Err(failed(&"files include each other without end"));
+        return Err(failed(&"IFILE includes are nested too deeply"));
     }
     let bytes = fs::read(file).map_err(|error| failed(&error))?;
     let source = SourceFile::from_bytes("", &bytes);
@@ -30,8 +30,8 @@ fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, Stri
     while let Some((names, after)) = rest.split_once('=') {
         let value;
         (value, rest) = split_value(after.trim_start())
-            .ok_or_else(|| failed(&format!("a bracket of {} is not closed", names.trim())))?;
-        // People leave a bracket too many behind the entry before.
+            .ok_or_else(|| failed(&format!("a parenthesis of {} is not closed", names.trim())))?;
+        // Tolerate an extra closing parenthesis after the previous entry.
         let is_called = |name: &str| {
             let mut names = names.split(',').map(|one| one.trim_matches(is_filler));
             names.any(|one| one.eq_ignore_ascii_case(name))
@@ -50,14 +50,14 @@ fn is_filler(letter: char) -> bool {
     letter.is_whitespace() || letter == ')'
 }
 
-/// `#` begins a comment, unless it is in a word, as in the name of a service.
+/// `#` starts a comment unless it is inside a word, such as a service name.
 fn without_comment(line: &str) -> &str {
     let mut marks = line.match_indices('#').map(|(at, _)| &line[..at]);
     let before = marks.find(|before| !before.ends_with(|letter: char| letter.is_alphanumeric()));
     before.unwrap_or(line)
 }
 
-/// What is in brackets, or else on the line, and what follows.
+/// Splits off a value: a parenthesized expression, or else the rest of the line.
 fn split_value(text: &str) -> Option<(&str, &str)> {
     if !text.starts_with('(') {
         let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_as_tools_and_people_write_them() {
+    fn parses_generated_and_handwritten_files() {
         let folder = tempfile::tempdir().unwrap();
         let text = b"# tnsnames.ora Network Configuration File\r\n# f\xfcr alle\r\n\r\nORCL, other.world =\r\n  (A=\r\n\
             # (gone\r\n  (B=s#1)) # (\r\n)\nIFILE=\"more.ora\"\n# last\nquoted=(DN=\"a)\")\nshort = db/s";
@@ -100,7 +100,7 @@ mod tests {
         assert!(find("none").unwrap_err().contains("does not have"));
         for (text, words) in [
             ("a=(B=(C=1)", "of a is not closed"),
-            ("ifile=more.ora", "without end"),
+            ("ifile=more.ora", "nested too deeply"),
         ] {
             fs::write(folder.path().join("more.ora"), text).unwrap();
             assert!(find("orcl").unwrap_err().contains(words), "{text}");

@@ -1,9 +1,9 @@
-//! What the first data source shows by collectors, which users choose.
+//! Metric definitions of the optional collectors, which run on the first data source.
 
 use super::relations::RELATIONS;
 use crate::sql::{TABLE, Table, counter, gauge, histogram};
 
-/// What runs where nobody has chosen. In the order of their names.
+/// The default collectors, sorted by name.
 pub(super) const DEFAULT: &[&str] = &[
     "database",
     "locks",
@@ -18,22 +18,25 @@ pub(super) const DEFAULT: &[&str] = &[
     "wal",
 ];
 
-/// All tables of collectors.
+/// The definitions of all collectors.
 pub(super) fn tables() -> impl Iterator<Item = &'static Table> {
     COLLECTORS.iter().chain(RELATIONS)
 }
 
-/// What is no property of a table, by collectors.
+/// Definitions that are not about individual tables, ordered by collector.
 pub(super) const COLLECTORS: &[Table] = &[
     Table {
         collector: "buffercache_summary",
         prefixes: &["pg_buffercache_summary_"],
         metrics: &[
             gauge("buffers_used", "Shared buffers in use."),
-            gauge("buffers_unused", "Shared buffers that are free."),
-            gauge("buffers_dirty", "Shared buffers that are not written yet."),
-            gauge("buffers_pinned", "Shared buffers that are pinned."),
-            gauge("usagecount_avg", "How often used buffers were used."),
+            gauge("buffers_unused", "Unused shared buffers."),
+            gauge("buffers_dirty", "Dirty shared buffers."),
+            gauge("buffers_pinned", "Pinned shared buffers."),
+            gauge(
+                "usagecount_avg",
+                "Average usage count of the shared buffers in use.",
+            ),
         ],
         from: "pg_buffercache_summary()",
         since: [16, 0, 0],
@@ -46,11 +49,11 @@ pub(super) const COLLECTORS: &[Table] = &[
         metrics: &[
             gauge(
                 "connection_limit",
-                "How many connections the database takes; -1 for any number.",
+                "Connection limit of the database, or -1 if unlimited.",
             )
             .of("datconnlimit"),
-            // Without the right to connect there is an error, which would end the whole query.
-            gauge("size_bytes", "What the database has on the disk.")
+            // Without the CONNECT privilege, `pg_database_size` would fail the whole query.
+            gauge("size_bytes", "Disk space used by the database, in bytes.")
                 .of("CASE WHEN has_database_privilege(oid, 'CONNECT')
                         OR pg_has_role('pg_read_all_stats', 'USAGE')
                     THEN pg_database_size(oid) END")
@@ -66,12 +69,12 @@ pub(super) const COLLECTORS: &[Table] = &[
         metrics: &[
             gauge(
                 "age_datfrozenxid_seconds",
-                "Transactions since the oldest one that is not frozen.",
+                "Age of the oldest unfrozen transaction ID, in transactions.",
             )
             .of("age(datfrozenxid)"),
             gauge(
                 "age_datminmxid_seconds",
-                "Multixacts since the oldest one that is not replaced.",
+                "Age of the oldest multixact ID, in multixacts.",
             )
             .of("mxid_age(datminmxid)"),
         ],
@@ -96,7 +99,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         collector: "long_running_transactions",
         prefixes: &["pg_long_running_transactions"],
         metrics: &[
-            gauge("", "Transactions that run.").of("count(*)"),
+            gauge("", "Number of running transactions.").of("count(*)"),
             gauge(
                 "_oldest_timestamp_seconds",
                 "Seconds since the oldest transaction began.",
@@ -111,8 +114,11 @@ pub(super) const COLLECTORS: &[Table] = &[
     Table {
         collector: "postmaster",
         prefixes: &["pg_postmaster_"],
-        metrics: &[gauge("start_time_seconds", "When the server was started.")
-            .of("extract(epoch FROM pg_postmaster_start_time())")],
+        metrics: &[gauge(
+            "start_time_seconds",
+            "Unix time at which the server started.",
+        )
+        .of("extract(epoch FROM pg_postmaster_start_time())")],
         ..TABLE
     },
     Table {
@@ -129,7 +135,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         metrics: &[histogram(
             "seconds",
             "_bucket",
-            "For how long connections have been idle.",
+            "Idle time of connections, in seconds.",
         )
         .of("count(*) FILTER (WHERE extract(epoch FROM now() - state_change) <= le)")],
         from: "pg_stat_activity
@@ -143,18 +149,9 @@ pub(super) const COLLECTORS: &[Table] = &[
         prefixes: &["pg_process_idle_"],
         labels: &[("state", "state"), ("application_name", "application_name")],
         metrics: &[
-            histogram(
-                "seconds",
-                "_sum",
-                "For how long connections have been idle.",
-            )
-            .of("sum(extract(epoch FROM now() - state_change))"),
-            histogram(
-                "seconds",
-                "_count",
-                "For how long connections have been idle.",
-            )
-            .of("count(*)"),
+            histogram("seconds", "_sum", "Idle time of connections, in seconds.")
+                .of("sum(extract(epoch FROM now() - state_change))"),
+            histogram("seconds", "_count", "Idle time of connections, in seconds.").of("count(*)"),
         ],
         from: "pg_stat_activity WHERE state LIKE 'idle%' AND pid <> pg_backend_pid() GROUP BY 1, 2",
         ..TABLE
@@ -163,7 +160,11 @@ pub(super) const COLLECTORS: &[Table] = &[
         collector: "replication",
         prefixes: &["pg_replication_"],
         metrics: &[
-            gauge("lag_seconds", "Seconds that this standby is behind.").of("CASE
+            gauge(
+                "lag_seconds",
+                "Replication lag of this standby, in seconds.",
+            )
+            .of("CASE
                     WHEN NOT pg_is_in_recovery()
                         OR pg_last_wal_receive_lsn() = pg_last_wal_replay_lsn() THEN 0
                     ELSE greatest(0, extract(epoch FROM now() - pg_last_xact_replay_timestamp()))
@@ -171,7 +172,7 @@ pub(super) const COLLECTORS: &[Table] = &[
             gauge("is_replica", "Whether the server is a standby.").of("pg_is_in_recovery()::int"),
             gauge(
                 "last_replay_seconds",
-                "Seconds since a transaction was replayed last.",
+                "Seconds since the last replayed transaction.",
             )
             .of("greatest(0, extract(epoch FROM now() - pg_last_xact_replay_timestamp()))"),
         ],
@@ -182,7 +183,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         prefixes: &["pg_replication_slot_", "pg_replication_slots_"],
         labels: &[("slot_name", "slot_name"), ("slot_type", "slot_type")],
         metrics: &[
-            gauge("slot_current_wal_lsn", "Position in the WAL in bytes.")
+            gauge("slot_current_wal_lsn", "Current WAL position, in bytes.")
                 .of(
                     "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn()
                     ELSE pg_current_wal_lsn() END - '0/0'",
@@ -190,11 +191,11 @@ pub(super) const COLLECTORS: &[Table] = &[
                 .if_known(),
             gauge(
                 "slot_confirmed_flush_lsn",
-                "Up to where the slot's user has everything, in bytes.",
+                "WAL position that the slot's consumer has confirmed, in bytes.",
             )
             .of("CASE WHEN active THEN coalesce(confirmed_flush_lsn, '0/0') - '0/0' END")
             .if_known(),
-            gauge("slot_is_active", "Whether somebody uses the slot.").of("active::int"),
+            gauge("slot_is_active", "Whether the slot is in use.").of("active::int"),
             gauge(
                 "safe_wal_size_bytes",
                 "Bytes that can be written before the slot may be lost.",
@@ -214,7 +215,7 @@ pub(super) const COLLECTORS: &[Table] = &[
             ("slot_type", "slot_type"),
             ("wal_status", "wal_status"),
         ],
-        metrics: &[gauge("wal_status", "Whether the slot's WAL is there.").of("1")],
+        metrics: &[gauge("wal_status", "Availability of the WAL that the slot needs.").of("1")],
         from: "pg_replication_slots WHERE wal_status IS NOT NULL",
         since: [13, 0, 0],
         ..TABLE
@@ -225,7 +226,7 @@ pub(super) const COLLECTORS: &[Table] = &[
         labels: &[("rolname", "rolname")],
         metrics: &[gauge(
             "connection_limit",
-            "How many connections the role may have; -1 for any number.",
+            "Connection limit of the role, or -1 if unlimited.",
         )
         .of("rolconnlimit")],
         from: "pg_roles",
@@ -235,10 +236,13 @@ pub(super) const COLLECTORS: &[Table] = &[
         collector: "stat_activity_autovacuum",
         prefixes: &["pg_stat_activity_autovacuum_"],
         labels: &[("relname", "split_part(query, '.', 2)")],
-        // One that has just ended its transaction has no beginning.
-        metrics: &[gauge("timestamp_seconds", "When the vacuum began.")
-            .of("max(extract(epoch FROM xact_start))")
-            .if_known()],
+        // A vacuum that has just finished its transaction has no start time.
+        metrics: &[gauge(
+            "timestamp_seconds",
+            "Unix time at which the autovacuum started.",
+        )
+        .of("max(extract(epoch FROM xact_start))")
+        .if_known()],
         from: "pg_stat_activity WHERE query LIKE 'autovacuum:%' GROUP BY 1",
         ..TABLE
     },
@@ -246,52 +250,55 @@ pub(super) const COLLECTORS: &[Table] = &[
         collector: "stat_bgwriter",
         prefixes: &["pg_stat_bgwriter_"],
         metrics: &[
-            counter("checkpoints_timed_total", "Checkpoints that were due.")
+            counter("checkpoints_timed_total", "Scheduled checkpoints.")
                 .of("checkpoints_timed")
                 .until([17, 0, 0]),
-            counter("checkpoints_req_total", "Checkpoints that were asked for.")
+            counter("checkpoints_req_total", "Requested checkpoints.")
                 .of("checkpoints_req")
                 .until([17, 0, 0]),
             counter(
                 "checkpoint_write_time_total",
-                "Milliseconds of checkpoints for writing files.",
+                "Time that checkpoints spent writing files, in milliseconds.",
             )
             .of("checkpoint_write_time")
             .until([17, 0, 0]),
             counter(
                 "checkpoint_sync_time_total",
-                "Milliseconds of checkpoints for syncing files.",
+                "Time that checkpoints spent syncing files, in milliseconds.",
             )
             .of("checkpoint_sync_time")
             .until([17, 0, 0]),
             counter(
                 "buffers_checkpoint_total",
-                "Buffers that checkpoints wrote.",
+                "Buffers written by checkpoints.",
             )
             .of("buffers_checkpoint")
             .until([17, 0, 0]),
             counter(
                 "buffers_clean_total",
-                "Buffers that the background writer wrote.",
+                "Buffers written by the background writer.",
             )
             .of("buffers_clean"),
             counter(
                 "maxwritten_clean_total",
-                "How often the background writer stopped because it had written its share.",
+                "Times the background writer stopped at its buffer limit.",
             )
             .of("maxwritten_clean"),
-            counter("buffers_backend_total", "Buffers that backends wrote.")
+            counter("buffers_backend_total", "Buffers written by backends.")
                 .of("buffers_backend")
                 .until([17, 0, 0]),
             counter(
                 "buffers_backend_fsync_total",
-                "Times that backends had to sync a file.",
+                "Times a backend had to call fsync itself.",
             )
             .of("buffers_backend_fsync")
             .until([17, 0, 0]),
-            counter("buffers_alloc_total", "Buffers that were allocated.").of("buffers_alloc"),
-            counter("stats_reset_total", "Since when is counted.")
-                .of("trunc(extract(epoch FROM stats_reset))"),
+            counter("buffers_alloc_total", "Buffers allocated.").of("buffers_alloc"),
+            counter(
+                "stats_reset_total",
+                "Unix time of the last statistics reset.",
+            )
+            .of("trunc(extract(epoch FROM stats_reset))"),
         ],
         from: "pg_stat_bgwriter",
         ..TABLE
@@ -300,22 +307,29 @@ pub(super) const COLLECTORS: &[Table] = &[
         collector: "stat_checkpointer",
         prefixes: &["pg_stat_checkpointer_"],
         metrics: &[
-            counter("num_timed_total", "Checkpoints that were due.").of("num_timed"),
-            counter("num_requested_total", "Checkpoints that were asked for.").of("num_requested"),
-            counter("restartpoints_timed_total", "Restartpoints that were due.")
+            counter("num_timed_total", "Scheduled checkpoints.").of("num_timed"),
+            counter("num_requested_total", "Requested checkpoints.").of("num_requested"),
+            counter("restartpoints_timed_total", "Scheduled restartpoints.")
                 .of("restartpoints_timed"),
-            counter(
-                "restartpoints_req_total",
-                "Restartpoints that were asked for.",
-            )
-            .of("restartpoints_req"),
-            counter("restartpoints_done_total", "Restartpoints that were made.")
+            counter("restartpoints_req_total", "Requested restartpoints.").of("restartpoints_req"),
+            counter("restartpoints_done_total", "Completed restartpoints.")
                 .of("restartpoints_done"),
-            counter("write_time_total", "Milliseconds for writing files.").of("write_time"),
-            counter("sync_time_total", "Milliseconds for syncing files.").of("sync_time"),
-            counter("buffers_written_total", "Buffers that were written.").of("buffers_written"),
-            counter("stats_reset_total", "Since when is counted.")
-                .of("trunc(extract(epoch FROM stats_reset))"),
+            counter(
+                "write_time_total",
+                "Time spent writing files, in milliseconds.",
+            )
+            .of("write_time"),
+            counter(
+                "sync_time_total",
+                "Time spent syncing files, in milliseconds.",
+            )
+            .of("sync_time"),
+            counter("buffers_written_total", "Buffers written.").of("buffers_written"),
+            counter(
+                "stats_reset_total",
+                "Unix time of the last statistics reset.",
+            )
+            .of("trunc(extract(epoch FROM stats_reset))"),
         ],
         from: "pg_stat_checkpointer",
         since: [17, 0, 0],
@@ -327,26 +341,32 @@ pub(super) const COLLECTORS: &[Table] = &[
         labels: &[("datid", "datid"), ("datname", "datname")],
         metrics: &[
             gauge("numbackends", "Connections to the database."),
-            counter("xact_commit", "Transactions that were committed."),
-            counter("xact_rollback", "Transactions that were rolled back."),
-            counter("blks_read", "Blocks that were read."),
-            counter("blks_hit", "Blocks that were in the cache."),
-            counter("tup_returned", "Rows that scans went through."),
-            counter("tup_fetched", "Rows that queries fetched."),
-            counter("tup_inserted", "Rows that were inserted."),
-            counter("tup_updated", "Rows that were updated."),
-            counter("tup_deleted", "Rows that were deleted."),
-            counter("conflicts", "Queries that recovery ended."),
-            counter("temp_files", "Temporary files that queries made."),
-            counter("temp_bytes", "Bytes that were written to temporary files."),
+            counter("xact_commit", "Transactions committed."),
+            counter("xact_rollback", "Transactions rolled back."),
+            counter("blks_read", "Blocks read from disk."),
+            counter("blks_hit", "Blocks found in the buffer cache."),
+            counter("tup_returned", "Rows returned by scans."),
+            counter("tup_fetched", "Rows fetched by queries."),
+            counter("tup_inserted", "Rows inserted."),
+            counter("tup_updated", "Rows updated."),
+            counter("tup_deleted", "Rows deleted."),
+            counter("conflicts", "Queries cancelled by recovery conflicts."),
+            counter("temp_files", "Temporary files created by queries."),
+            counter("temp_bytes", "Bytes written to temporary files."),
             counter("deadlocks", "Deadlocks."),
-            counter("blk_read_time", "Milliseconds for reading blocks."),
-            counter("blk_write_time", "Milliseconds for writing blocks."),
-            counter("stats_reset", "Since when is counted.")
+            counter(
+                "blk_read_time",
+                "Time spent reading blocks, in milliseconds.",
+            ),
+            counter(
+                "blk_write_time",
+                "Time spent writing blocks, in milliseconds.",
+            ),
+            counter("stats_reset", "Unix time of the last statistics reset.")
                 .of("trunc(extract(epoch FROM stats_reset))"),
             counter(
                 "active_time_seconds_total",
-                "Seconds for running statements.",
+                "Time spent executing statements, in seconds.",
             )
             .of("active_time / 1000")
             .since([14, 0, 0]),
@@ -363,13 +383,20 @@ pub(super) const COLLECTORS: &[Table] = &[
             ("queryid", "s.queryid"),
         ],
         metrics: &[
-            counter("calls_total", "How often the statement ran.").of("sum(s.calls)"),
-            counter("seconds_total", "Seconds that the statement took.").of("sum(s.{time}) / 1000"),
-            counter("rows_total", "Rows that the statement found or changed.").of("sum(s.rows)"),
-            counter("block_read_seconds_total", "Seconds for reading blocks.")
-                .of("sum(s.{read_time}) / 1000"),
-            counter("block_write_seconds_total", "Seconds for writing blocks.")
-                .of("sum(s.{write_time}) / 1000"),
+            counter("calls_total", "Number of executions.").of("sum(s.calls)"),
+            counter("seconds_total", "Total execution time, in seconds.")
+                .of("sum(s.{time}) / 1000"),
+            counter("rows_total", "Rows returned or affected.").of("sum(s.rows)"),
+            counter(
+                "block_read_seconds_total",
+                "Time spent reading blocks, in seconds.",
+            )
+            .of("sum(s.{read_time}) / 1000"),
+            counter(
+                "block_write_seconds_total",
+                "Time spent writing blocks, in seconds.",
+            )
+            .of("sum(s.{write_time}) / 1000"),
         ],
         from: "pg_stat_statements(false) s JOIN pg_database d ON d.oid = s.dbid
             WHERE {statements} GROUP BY 1, 2, 3 ORDER BY sum(s.{time}) DESC LIMIT {limit}",
@@ -382,7 +409,7 @@ pub(super) const COLLECTORS: &[Table] = &[
             ("queryid", "s.queryid"),
             ("query", "min(left(s.query, {length}))"),
         ],
-        metrics: &[counter("query_id", "The text of a statement.").of("1")],
+        metrics: &[counter("query_id", "Text of the statement with this query ID.").of("1")],
         from: "pg_stat_statements(true) s JOIN pg_database d ON d.oid = s.dbid
             WHERE {statements} GROUP BY 1 ORDER BY sum(s.{time}) DESC LIMIT {limit}",
         ..TABLE
@@ -401,34 +428,40 @@ pub(super) const COLLECTORS: &[Table] = &[
         metrics: &[
             counter(
                 "receive_start_lsn",
-                "Where the WAL receiver began, in bytes.",
+                "WAL position at which the receiver started, in bytes.",
             )
             .of("(receive_start_lsn - '0/0') % (2 ^ 52)::bigint"),
-            counter(
-                "flushed_lsn",
-                "Up to where the WAL is on the disk, in bytes.",
-            )
-            .of("(flushed_lsn - '0/0') % (2 ^ 52)::bigint")
-            .since([13, 0, 0]),
+            counter("flushed_lsn", "WAL position flushed to disk, in bytes.")
+                .of("(flushed_lsn - '0/0') % (2 ^ 52)::bigint")
+                .since([13, 0, 0]),
             gauge(
                 "receive_start_tli",
-                "The timeline on which the WAL receiver began.",
+                "Timeline on which the receiver started.",
             ),
-            gauge("received_tli", "The timeline of what was received last."),
-            counter("last_msg_send_time", "When the last message was sent.")
-                .of("extract(epoch FROM last_msg_send_time)"),
+            gauge("received_tli", "Timeline of the last WAL received."),
+            counter(
+                "last_msg_send_time",
+                "Unix time at which the sender sent the last message.",
+            )
+            .of("extract(epoch FROM last_msg_send_time)"),
             counter(
                 "last_msg_receipt_time",
-                "When the last message was received.",
+                "Unix time at which the last message was received.",
             )
             .of("extract(epoch FROM last_msg_receipt_time)"),
-            counter("latest_end_lsn", "What was confirmed last, in bytes.")
-                .of("(latest_end_lsn - '0/0') % (2 ^ 52)::bigint"),
-            counter("latest_end_time", "When something was confirmed last.")
-                .of("extract(epoch FROM latest_end_time)"),
+            counter(
+                "latest_end_lsn",
+                "Last WAL position reported to the sender, in bytes.",
+            )
+            .of("(latest_end_lsn - '0/0') % (2 ^ 52)::bigint"),
+            counter(
+                "latest_end_time",
+                "Unix time of the last position report to the sender.",
+            )
+            .of("extract(epoch FROM latest_end_time)"),
             gauge(
                 "upstream_node",
-                "The number of the upstream node, where repmgr named the slot.",
+                "ID of the upstream node, if repmgr named the slot.",
             )
             .of("substring(slot_name FROM 'repmgr_slot_([0-9]*)')")
             .if_known(),
@@ -440,8 +473,8 @@ pub(super) const COLLECTORS: &[Table] = &[
         collector: "wal",
         prefixes: &["pg_wal_"],
         metrics: &[
-            gauge("segments", "WAL files.").of("count(*)"),
-            gauge("size_bytes", "What the WAL has on the disk.")
+            gauge("segments", "Number of WAL segments.").of("count(*)"),
+            gauge("size_bytes", "Total size of the WAL segments, in bytes.")
                 .of("sum(size)")
                 .if_known(),
         ],
@@ -451,7 +484,7 @@ pub(super) const COLLECTORS: &[Table] = &[
     Table {
         collector: "xlog_location",
         prefixes: &["pg_xlog_location_"],
-        metrics: &[gauge("bytes", "Position in the WAL in bytes.").of(
+        metrics: &[gauge("bytes", "Current WAL position, in bytes.").of(
             "(CASE WHEN pg_is_in_recovery()
                     THEN pg_last_xlog_replay_location() ELSE pg_current_xlog_location() END - '0/0')
                     % (2 ^ 52)::bigint",
@@ -461,7 +494,7 @@ pub(super) const COLLECTORS: &[Table] = &[
     },
 ];
 
-/// The texts of `stat_statements`, which are asked for by a switch.
+/// The optional statement text part of `stat_statements`.
 pub(super) const STATEMENT_TEXTS: &str = "stat_statements.include_query";
 
 #[cfg(test)]
@@ -472,7 +505,7 @@ mod tests {
     use crate::sql::Rows;
 
     #[test]
-    fn a_vacuum_without_a_beginning_is_left_out() {
+    fn vacuum_without_start_time_is_skipped() {
         let vacuums = tables().find(|table| table.collector == "stat_activity_autovacuum");
         let mut page = Exposition::new();
         let rows = Rows::of(&[], &[&["orders", "-"], &["customers", "5"]]);
@@ -483,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_collectors_are_there() {
+    fn default_collectors_exist() {
         assert!(DEFAULT.is_sorted());
         for name in DEFAULT {
             assert!(tables().any(|table| table.collector == *name), "{name}");

@@ -1,4 +1,4 @@
-//! One connection to a server, and queries that end in time.
+//! A PostgreSQL connection with query deadlines.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::{source::Source, tls};
 use crate::sql::{self, Fault, Query, Rows, Version};
 
-/// How long a server may take to end a query that takes too long.
+/// Timeout for a cancel request.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection. What runs on it when it is dropped is ended in the server as well.
+/// A connection. Dropping a query in progress cancels it on the server.
 pub(crate) struct Connection {
     client: Client,
     tls: MakeRustlsConnect,
-    /// What the server says that it is.
+    /// The result of `SELECT version()`.
     pub banner: String,
     pub version: Version,
 }
@@ -29,15 +29,15 @@ impl sql::Connection for Connection {
 
     async fn open(source: &Source, deadline: Instant) -> Result<Self, String> {
         let opened = timeout_at(deadline, Self::log_in(source)).await;
-        opened.unwrap_or_else(|_| Err("it did not let us in within a few seconds".to_owned()))
+        opened.unwrap_or_else(|_| Err("timed out while connecting".to_owned()))
     }
 
     async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
         if !query.is_foreign {
             return self.ending(deadline, self.rows(&query.sql)).await;
         }
-        // The types come only with a prepared statement. Where there is none, as behind some poolers, the texts
-        // stay as they are.
+        // Column types need a prepared statement. If that fails, as behind some poolers, values are
+        // left unconverted.
         let kinds: Vec<Type> = match self.ending(deadline, self.client.prepare(&query.sql)).await {
             Ok(statement) => {
                 let columns = statement.columns().iter();
@@ -73,7 +73,7 @@ impl Connection {
             }
             result => result.map_err(|error| said(&error))?,
         };
-        // It ends when the client is dropped; errors are seen by the queries.
+        // The task ends when the client is dropped. Its errors surface in queries.
         tokio::spawn(connection);
         let mut new = Self {
             client,
@@ -135,7 +135,7 @@ impl Connection {
     }
 }
 
-/// A query in the server. Without a word it would go on there though nobody waits for it.
+/// Cancels a query when dropped, which would otherwise keep running on the server.
 struct Running {
     cancel: Option<(CancelToken, MakeRustlsConnect)>,
 }
@@ -160,7 +160,7 @@ fn may_be_tls_failure(error: &Error) -> bool {
         || error.to_string().contains("TLS handshake")
 }
 
-/// An error with its cause, which the driver keeps to itself.
+/// Formats an error with its causes, which the driver's message omits.
 fn said(error: &Error) -> String {
     if let Some(error) = error.as_db_error() {
         return error.message().to_owned();
@@ -177,7 +177,7 @@ fn said(error: &Error) -> String {
     text
 }
 
-/// The numbers in a text such as `PostgreSQL 15.4 on x86_64-pc-linux-gnu`.
+/// Parses a version such as `PostgreSQL 15.4 on x86_64-pc-linux-gnu`.
 fn version(banner: &str) -> Version {
     let number = banner.split(' ').nth(1).unwrap_or_default();
     let mut parts = number.split('.').map(|part| {
@@ -188,7 +188,7 @@ fn version(banner: &str) -> Version {
     std::array::from_fn(|_| parts.next().and_then(|part| part.parse().ok()).unwrap_or(0))
 }
 
-/// What Go's driver makes of a value: `true` of `t`, and seconds of a time.
+/// Converts a value as the Go driver does: `t` becomes `true`, and timestamps become Unix times.
 fn plain(text: String, kind: &Type) -> String {
     let seconds =
         |time: Result<Timestamp, jiff::Error>| time.ok().map(|time| time.as_second().to_string());
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_says_its_version() {
+    fn parses_server_version() {
         for (banner, expected) in [
             (
                 "PostgreSQL 15.18 (Debian 15.18-0+deb12u1) on x86_64",
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_those_of_go_s_driver() {
+    fn converts_values_like_go_driver() {
         for (text, kind, expected) in [
             ("t", Type::BOOL, "true"),
             ("t", Type::TEXT, "t"),

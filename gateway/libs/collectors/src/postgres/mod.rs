@@ -1,7 +1,7 @@
-//! PostgreSQL from version 10 on, with the names of postgres_exporter.
+//! Collects metrics from PostgreSQL 10 or later, named as in `postgres_exporter`.
 //!
-//! A server has one connection, which is kept, and queries go over it one after the other. One that takes too
-//! long is ended, and comes last from then on, so that it keeps nothing from the others.
+//! Queries run in sequence on one persistent connection per server. A query that times out is
+//! cancelled and runs last from then on, so that it does not starve the others.
 
 mod collectors;
 mod connection;
@@ -43,13 +43,14 @@ use crate::{
 type Server = sql::Server<Connection>;
 type Answer = sql::Answer<Part>;
 
-/// How long all may take: less than a scrape, which has ten seconds where nobody has chosen.
+/// Timeout for a whole collection, just below the default scrape timeout of ten seconds.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// Databases that are looked for and found have no connection of their own: so many are looked at at once.
+/// Number of discovered databases to query concurrently. They have no persistent connection.
 const FOUND_AT_ONCE: usize = 4;
 
-/// Names that newer exporters have for collectors, and those that are always there: these are taken, too.
+/// Other accepted collector names: aliases from newer exporters, and collectors that are always
+/// enabled.
 const OTHER_NAMES: [(&str, &str); 5] = [
     ("replication_slots", "replication_slot"),
     ("settings", ""),
@@ -58,41 +59,41 @@ const OTHER_NAMES: [(&str, &str); 5] = [
     ("stat_replication", ""),
 ];
 
-/// What is shown.
+/// Options of the PostgreSQL collector.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The data sources. Collectors look at the first one only.
+    /// The data sources. The optional collectors run only on the first.
     pub sources: Vec<Source>,
-    /// The collectors that run.
+    /// The enabled collectors.
     pub collectors: BTreeSet<&'static str>,
-    /// Whether there is anything beside the users' own queries.
+    /// Whether to collect the built-in metrics in addition to custom queries.
     pub defaults: bool,
-    /// Whether the server's settings are shown.
+    /// Whether to collect `pg_settings`.
     pub settings: bool,
-    /// The file with the users' own queries.
+    /// Path to the custom queries file.
     pub queries: Option<PathBuf>,
-    /// Whether the users' own queries run in the other databases of a server as well.
+    /// Whether to also run custom queries in each server's other databases.
     pub discovery: bool,
-    /// The only databases that are looked at beside those of the sources; all if there is none.
+    /// Databases to discover. Empty means all.
     pub included_databases: Vec<String>,
-    /// Databases that are left out.
+    /// Databases to exclude.
     pub excluded_databases: Vec<String>,
-    /// What `stat_statements` shows.
+    /// Options of the `stat_statements` collector.
     pub statements: Statements,
 }
 
-/// What `stat_statements` shows.
+/// Options of the `stat_statements` collector.
 #[derive(Clone, Debug)]
 pub struct Statements {
-    /// Whether their texts are shown.
+    /// Whether to expose statement texts.
     pub texts: bool,
-    /// How many letters of a text.
+    /// Maximum length of a statement text, in characters.
     pub length: u64,
-    /// How many statements: those that took the most time.
+    /// Number of statements to expose, by total time.
     pub limit: u64,
-    /// Databases whose statements are left out.
+    /// Databases whose statements are excluded.
     pub excluded_databases: Vec<String>,
-    /// Users whose statements are left out.
+    /// Users whose statements are excluded.
     pub excluded_users: Vec<String>,
 }
 
@@ -108,7 +109,7 @@ impl Default for Statements {
     }
 }
 
-/// The collector of that name; an empty name for one that is always there.
+/// Resolves a collector name. Returns an empty name for a collector that is always enabled.
 pub fn collector(name: &str) -> Option<&'static str> {
     let mut names = collectors::tables().map(|table| table.collector);
     let table = names.find(|known| *known == name && name != STATEMENT_TEXTS);
@@ -116,12 +117,12 @@ pub fn collector(name: &str) -> Option<&'static str> {
     table.or(other.map(|(_, collector)| *collector))
 }
 
-/// The names of the collectors that run where nobody has chosen.
+/// The names of the default collectors.
 pub fn default_collectors() -> impl Iterator<Item = &'static str> {
     DEFAULT.iter().copied()
 }
 
-/// Looks at servers.
+/// The PostgreSQL collector.
 #[derive(Debug)]
 pub struct Postgres {
     options: Options,
@@ -131,7 +132,7 @@ pub struct Postgres {
     said: Said,
 }
 
-/// The file of queries as it was read last.
+/// The most recently loaded custom queries file.
 #[derive(Clone, Debug)]
 struct File {
     hash: String,
@@ -148,7 +149,7 @@ impl Default for File {
 }
 
 impl Postgres {
-    /// For these settings. Connects when it is asked.
+    /// Creates the collector. It connects on first use.
     pub fn new(options: Options) -> Self {
         Self {
             servers: options.sources.iter().cloned().map(Server::new).collect(),
@@ -159,7 +160,7 @@ impl Postgres {
         }
     }
 
-    /// Writes what is to be seen now.
+    /// Collects and writes all metrics.
     pub async fn collect(&self, page: &mut Exposition) {
         let begun = Instant::now();
         let deadline = begun + SCRAPE_TIMEOUT;
@@ -195,7 +196,7 @@ impl Postgres {
         if let Some(path) = &self.options.queries {
             Page::new(page).gauge(
                 "pg_exporter_user_queries_load_error",
-                "Whether the file of queries cannot be used.",
+                "Whether loading the custom queries file failed.",
                 &[
                     ("filename", &path.to_string_lossy()),
                     ("hashsum", &file.hash),
@@ -206,7 +207,8 @@ impl Postgres {
         self.say_how_all_went(begun, is_up, has_error, page);
     }
 
-    /// Writes what a server said. Whether something failed that no collector speaks for.
+    /// Writes a server's results. Returns whether a query failed that has no collector status
+    /// metric.
     fn write(
         &self,
         server: &Server,
@@ -223,7 +225,7 @@ impl Postgres {
                 ("version", banner),
                 ("short_version", &short),
             ];
-            Page::new(page).untyped("pg_static", "What the server is.", &labels, 1.0);
+            Page::new(page).untyped("pg_static", "Version of the server.", &labels, 1.0);
         }
         let mut has_error = false;
         for answer in answers {
@@ -254,28 +256,33 @@ impl Postgres {
         let scrapes = self.scrapes.fetch_add(1, Ordering::Relaxed) + 1;
         let flag = |is: bool| f64::from(u8::from(is));
         let mut page = Page::new(page);
-        page.gauge("pg_up", "Whether a server let us in.", &[], flag(is_up));
+        page.gauge(
+            "pg_up",
+            "Whether logging in to a server succeeded.",
+            &[],
+            flag(is_up),
+        );
         page.counter(
             "pg_exporter_scrapes_total",
-            "How often the servers were looked at.",
+            "Number of scrapes.",
             &[],
             scrapes as f64,
         );
         page.gauge(
             "pg_exporter_last_scrape_duration_seconds",
-            "How long this look took.",
+            "Duration of this scrape, in seconds.",
             &[],
             begun.elapsed().as_secs_f64(),
         );
         page.gauge(
             "pg_exporter_last_scrape_error",
-            "Whether something of this look failed.",
+            "Whether this scrape had an error.",
             &[],
             flag(has_error),
         );
     }
 
-    /// The users' own queries, as the file has them now.
+    /// Loads the custom queries, reparsing the file if it changed.
     async fn read(&self) -> File {
         let Some(path) = &self.options.queries else {
             return File::default();
@@ -307,7 +314,7 @@ impl Postgres {
         file.clone()
     }
 
-    /// What the users' own queries say in the other databases of a server.
+    /// Runs the custom queries in a server's discovered databases.
     async fn found(
         &self,
         server: &Server,
@@ -357,7 +364,7 @@ impl Postgres {
         if !self.options.defaults {
             return;
         }
-        // One that this version has nothing for has succeeded.
+        // A collector with no query for this version counts as successful.
         let chosen = self
             .options
             .collectors
@@ -383,13 +390,13 @@ impl Postgres {
             let labels = [("collector", collector)];
             page.gauge(
                 "pg_scrape_collector_duration_seconds",
-                "How long a collector took.",
+                "Duration of the collector, in seconds.",
                 &labels,
                 took.as_secs_f64(),
             );
             page.gauge(
                 "pg_scrape_collector_success",
-                "Whether a collector has found what it looks for.",
+                "Whether the collector succeeded.",
                 &labels,
                 f64::from(u8::from(is_good)),
             );

@@ -1,4 +1,4 @@
-//! What each server is asked.
+//! Selects the queries to run on each server.
 
 use super::{
     Postgres,
@@ -9,14 +9,14 @@ use super::{
 };
 use crate::sql::{Ask, Query, Table, Version, quoted};
 
-/// What an answer is about.
+/// The purpose of a query.
 #[derive(Debug)]
 pub(super) enum Part {
-    /// Something that every data source shows.
+    /// Metrics that are collected from every data source.
     Server(&'static Table),
     Settings,
     Collector(&'static Table),
-    /// The names of the other databases.
+    /// Lists the other databases.
     Databases,
     Own(OwnQuery),
 }
@@ -34,10 +34,10 @@ fn ask(part: Part, name: &str, sql: String) -> Ask<Part> {
 }
 
 impl Postgres {
-    /// What the server at that place of the list is asked.
+    /// Returns the queries for the data source at index `at`.
     pub(super) fn plan(&self, at: usize, version: Version, queries: &[OwnQuery]) -> Vec<Ask<Part>> {
         let mut asks = Vec::new();
-        // Sources can be databases of one server, which says the same in each.
+        // Several data sources can share a server, whose metrics are collected once.
         let name = self.servers[at].source.server();
         let is_new = !self.servers[..at]
             .iter()
@@ -83,7 +83,8 @@ impl Postgres {
         asks
     }
 
-    /// What stands in the tables' queries for names in braces. A value can have names that come after it.
+    /// Values for the `{placeholders}` in table queries. A value can use placeholders that come
+    /// later in the list.
     fn values(&self, version: Version) -> [(&'static str, String); 7] {
         let statements = &self.options.statements;
         let list = |names: &[String]| {
@@ -93,7 +94,7 @@ impl Postgres {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
-        // The tenth that takes the least time is left out.
+        // Skip the cheapest 10% of statements.
         let mut shown = "s.{time} > (SELECT percentile_cont(0.1) WITHIN GROUP (ORDER BY {time})
             FROM pg_stat_statements(false))"
             .to_owned();
@@ -119,7 +120,7 @@ impl Postgres {
     }
 }
 
-/// The users' own queries for this version.
+/// Returns the custom queries that apply to this version.
 pub(super) fn own(queries: &[OwnQuery], version: Version) -> impl Iterator<Item = Ask<Part>> {
     let queries = queries.iter().filter(move |query| query.is_for(version));
     queries.map(|query| Ask {

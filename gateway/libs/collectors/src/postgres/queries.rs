@@ -1,4 +1,4 @@
-//! Queries that users write: the file of `custom_queries_config_path`.
+//! Custom queries from `custom_queries_config_path`.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -10,14 +10,14 @@ use serde::Deserialize;
 
 use crate::sql::{self, Rows, Version, number};
 
-/// A query of the file. Its name is what the names of its metrics begin with.
+/// A custom query. Its name is the prefix of its metric names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct OwnQuery {
     pub name: String,
     pub sql: String,
-    /// Whether it is only for the databases that the configuration names, and not for those found.
+    /// Whether it runs only in the configured databases, and not in discovered ones.
     pub is_for_named: bool,
-    /// For how long an answer is used again.
+    /// How long a result is cached.
     pub cache: Duration,
     versions: Vec<Vec<Bound>>,
     columns: BTreeMap<String, Column>,
@@ -36,9 +36,9 @@ struct Column {
 enum Usage {
     Discard,
     Label,
-    /// With what is added to the metric's name.
+    /// A metric type and a suffix for the metric name.
     Number(MetricKind, &'static str),
-    /// A text such as `1h2m3s`.
+    /// A duration string such as `1h2m3s`.
     Duration,
     Histogram,
 }
@@ -65,13 +65,13 @@ struct Described {
     description: Option<String>,
 }
 
-/// Reads the file's text.
+/// Parses a custom queries file.
 ///
 /// # Errors
-/// A sentence that says where it is wrong.
+/// Fails on invalid YAML, an unknown usage or an invalid version range.
 pub(super) fn parse(text: &str) -> Result<Vec<OwnQuery>, String> {
     let entries: BTreeMap<String, Entry> =
-        serde_saphyr::from_str(text).map_err(|error| format!("is not as it should be: {error}"))?;
+        serde_saphyr::from_str(text).map_err(|error| format!("is invalid: {error}"))?;
     entries
         .into_iter()
         .map(|(name, entry)| {
@@ -79,9 +79,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<OwnQuery>, String> {
             for (column, described) in entry.metrics.into_iter().flatten() {
                 let usage = Usage::named(&described.usage).ok_or_else(|| {
                     format!(
-                        "has a usage {:?} of {name}.{column} that there is not: use LABEL, \
-                         COUNTER, GAUGE, HISTOGRAM, \
-                         DURATION or DISCARD",
+                        "has the unknown usage {:?} of {name}.{column}: expected LABEL, \
+                         COUNTER, GAUGE, HISTOGRAM, DURATION or DISCARD",
                         described.usage
                     )
                 })?;
@@ -89,7 +88,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<OwnQuery>, String> {
                 columns.insert(column, Column { usage, help });
             }
             let versions = versions(&entry.runonserver).ok_or_else(|| {
-                format!("has a runonserver of {name} that is no range such as \">=10.0.0 <15.0.0\"")
+                format!(
+                    "has an invalid runonserver of {name}: expected a range such as \">=10.0.0 \
+                     <15.0.0\""
+                )
             })?;
             Ok(OwnQuery {
                 name,
@@ -117,7 +119,7 @@ impl Usage {
     }
 }
 
-/// Ranges, one of which has to hold: `>=9.4.0 <10.0.0 || >=12.0.0`.
+/// Parses alternative version ranges: `>=9.4.0 <10.0.0 || >=12.0.0`.
 fn versions(text: &str) -> Option<Vec<Vec<Bound>>> {
     if text.trim().is_empty() {
         return Some(Vec::new());
@@ -154,7 +156,8 @@ impl OwnQuery {
                 || self.versions.iter().any(|range| range.iter().all(holds)))
     }
 
-    /// Writes the rows. A series that is in `seen` already is left out: two databases can have the same one.
+    /// Writes the rows. Series in `seen` are skipped, because two databases can return the same
+    /// one.
     pub(super) fn write(
         &self,
         rows: &Rows,
@@ -174,7 +177,7 @@ impl OwnQuery {
                 .collect();
             for (name, text) in rows.columns.iter().zip(row) {
                 let metric = format!("{}_{name}", self.name);
-                // What the database has no value for is no number.
+                // NULL becomes NaN.
                 let number = text.as_deref().map_or(Some(f64::NAN), number);
                 let column = self.columns.get(name);
                 let usage = column.map(|column| column.usage);
@@ -213,7 +216,7 @@ impl OwnQuery {
                             .sample("", &labels, duration);
                     }
                     (None, Some(number)) => {
-                        let help = format!("A column of {} that is not described.", self.name);
+                        let help = format!("Undeclared column of {}.", self.name);
                         page.family(&metric, &help, MetricKind::Unknown)
                             .sample("", &labels, number);
                     }
@@ -223,7 +226,7 @@ impl OwnQuery {
         }
     }
 
-    /// Whether a column belongs to a histogram beside it.
+    /// Whether a column is part of a histogram column.
     fn is_part(&self, name: &str) -> bool {
         ["_bucket", "_sum", "_count"].iter().any(|suffix| {
             let whole = name
@@ -234,7 +237,7 @@ impl OwnQuery {
     }
 }
 
-/// The milliseconds of a duration as Go writes it: `-1h2m3.5s`.
+/// Parses a Go duration such as `-1h2m3.5s` to milliseconds.
 fn milliseconds(text: &str) -> Option<f64> {
     let text = text.trim();
     let (sign, mut rest) = match text.strip_prefix('-') {
@@ -264,7 +267,8 @@ fn milliseconds(text: &str) -> Option<f64> {
     (!text.is_empty()).then_some(sign * sum)
 }
 
-/// Writes a histogram of two arrays, `{1,5}` and `{3,4}`, if all of it is there.
+/// Writes a histogram from arrays of bounds and counts, such as `{1,5}` and `{3,4}`, if all parts
+/// are present.
 fn histogram(
     page: &mut Exposition,
     name: &str,
@@ -319,7 +323,7 @@ pg_jobs:
 "#;
 
     #[test]
-    fn a_file_says_what_columns_are() {
+    fn columns_become_metrics_by_usage() {
         let queries = parse(FILE).unwrap();
         let [query] = &queries[..] else {
             panic!("{queries:?}");
@@ -358,7 +362,7 @@ pg_jobs:
              pg_jobs_age_bucket{queue=\"mail\",server=\"db:5432\",le=\"+Inf\"} 4\n\
              pg_jobs_age_sum{queue=\"mail\",server=\"db:5432\"} 4.5\n\
              pg_jobs_age_count{queue=\"mail\",server=\"db:5432\"} 4\n\
-             # HELP pg_jobs_more A column of pg_jobs that is not described.\n\
+             # HELP pg_jobs_more Undeclared column of pg_jobs.\n\
              # TYPE pg_jobs_more untyped\n\
              pg_jobs_more{queue=\"mail\",server=\"db:5432\"} 1\n\
              pg_jobs_more{queue=\"\",server=\"db:5432\"} NaN\n\
@@ -370,9 +374,9 @@ pg_jobs:
     }
 
     #[test]
-    fn what_is_wrong_in_a_file_is_named() {
+    fn invalid_files_are_reported() {
         for (text, named) in [
-            ("a: [1", "is not as it should be"),
+            ("a: [1", "is invalid"),
             ("a: {metrics: [{b: {usage: SIZE}}]}", "\"SIZE\" of a.b"),
             ("a: {runonserver: new}", "runonserver of a"),
         ] {
@@ -382,7 +386,7 @@ pg_jobs:
     }
 
     #[test]
-    fn durations_are_read_as_go_writes_them() {
+    fn parses_go_durations() {
         for (text, expected) in [
             ("1h2m3s", Some(3_723_000.0)),
             ("-1.5s", Some(-1500.0)),

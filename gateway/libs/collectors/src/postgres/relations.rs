@@ -1,4 +1,4 @@
-//! What the first data source shows of its database's tables and indexes.
+//! Metric definitions for the tables and indexes of the first data source's database.
 
 use crate::sql::{TABLE, Table, counter, gauge};
 
@@ -8,11 +8,11 @@ const OF_A_TABLE: &[(&str, &str)] = &[
     ("relname", "relname"),
 ];
 
-/// A name is known only in the database that one is connected to.
+/// A relation's name can be resolved only in the connected database.
 const RELATION: &str = "CASE WHEN v.datname = current_database() THEN v.relid::regclass::text
     ELSE v.relid::text END";
 
-/// By collectors.
+/// Ordered by collector.
 pub(super) const RELATIONS: &[Table] = &[
     Table {
         collector: "stat_progress_vacuum",
@@ -22,7 +22,8 @@ pub(super) const RELATIONS: &[Table] = &[
             ("relname", RELATION),
             ("phase", "p.phase"),
         ],
-        metrics: &[gauge("phase", "Whether the vacuum is there.").of("(v.phase = p.phase)::int")],
+        metrics: &[gauge("phase", "Whether the vacuum is in the given phase.")
+            .of("(v.phase = p.phase)::int")],
         from: "pg_stat_progress_vacuum v
             CROSS JOIN (VALUES ('initializing'), ('scanning heap'), ('vacuuming indexes'),
                 ('vacuuming heap'), ('cleaning up indexes'), ('truncating heap'),
@@ -34,25 +35,29 @@ pub(super) const RELATIONS: &[Table] = &[
         prefixes: &["pg_stat_progress_vacuum_"],
         labels: &[("datname", "v.datname"), ("relname", RELATION)],
         metrics: &[
-            gauge("heap_blks", "Blocks of the table.").of("heap_blks_total"),
-            gauge("heap_blks_scanned", "Blocks that were scanned."),
-            gauge("heap_blks_vacuumed", "Blocks that were vacuumed."),
-            gauge("index_vacuums", "Rounds through the indexes.").of("index_vacuum_count"),
+            gauge("heap_blks", "Total heap blocks of the table.").of("heap_blks_total"),
+            gauge("heap_blks_scanned", "Heap blocks scanned."),
+            gauge("heap_blks_vacuumed", "Heap blocks vacuumed."),
+            gauge("index_vacuums", "Completed index vacuum cycles.").of("index_vacuum_count"),
             gauge(
                 "max_dead_tuples",
-                "Dead rows that fit before a round through the indexes.",
+                "Dead tuples that can be stored before an index vacuum cycle.",
             )
             .until([17, 0, 0]),
             gauge(
                 "max_dead_tuples",
-                "Bytes of dead rows that fit before such a round.",
+                "Bytes of dead tuples that can be stored before an index vacuum cycle.",
             )
             .of("max_dead_tuple_bytes")
             .since([17, 0, 0]),
-            gauge("num_dead_tuples", "Dead rows since the last round.").until([17, 0, 0]),
             gauge(
                 "num_dead_tuples",
-                "Bytes of dead rows since the last round.",
+                "Dead tuples collected since the last index vacuum cycle.",
+            )
+            .until([17, 0, 0]),
+            gauge(
+                "num_dead_tuples",
+                "Bytes of dead tuples collected since the last index vacuum cycle.",
             )
             .of("dead_tuple_bytes")
             .since([17, 0, 0]),
@@ -65,50 +70,48 @@ pub(super) const RELATIONS: &[Table] = &[
         prefixes: &["pg_stat_user_tables_"],
         labels: OF_A_TABLE,
         metrics: &[
-            counter("seq_scan", "Scans of the whole table."),
-            counter("seq_tup_read", "Rows that scans of the whole table read."),
-            counter("idx_scan", "Scans of indexes."),
-            counter("idx_tup_fetch", "Rows that were fetched by an index."),
-            counter("n_tup_ins", "Rows that were inserted."),
-            counter("n_tup_upd", "Rows that were updated."),
-            counter("n_tup_del", "Rows that were deleted."),
+            counter("seq_scan", "Sequential scans."),
+            counter("seq_tup_read", "Rows read by sequential scans."),
+            counter("idx_scan", "Index scans."),
+            counter("idx_tup_fetch", "Rows fetched by index scans."),
+            counter("n_tup_ins", "Rows inserted."),
+            counter("n_tup_upd", "Rows updated."),
+            counter("n_tup_del", "Rows deleted."),
             counter(
                 "n_tup_hot_upd",
-                "Rows that were updated without the indexes.",
+                "Rows updated without an index change (HOT updates).",
             ),
-            gauge("n_live_tup", "Live rows, as estimated."),
-            gauge("n_dead_tup", "Dead rows, as estimated."),
+            gauge("n_live_tup", "Estimated number of live rows."),
+            gauge("n_dead_tup", "Estimated number of dead rows."),
             gauge(
                 "n_mod_since_analyze",
-                "Rows that changed since the last analysis.",
+                "Estimated number of rows changed since the last analyze.",
             ),
-            gauge("last_vacuum", "When somebody vacuumed the table last.")
+            gauge("last_vacuum", "Unix time of the last manual vacuum.")
                 .of("trunc(extract(epoch FROM last_vacuum))"),
-            gauge(
-                "last_autovacuum",
-                "When the server vacuumed the table last.",
-            )
-            .of("trunc(extract(epoch FROM last_autovacuum))"),
-            gauge("last_analyze", "When somebody analysed the table last.")
+            gauge("last_autovacuum", "Unix time of the last autovacuum.")
+                .of("trunc(extract(epoch FROM last_autovacuum))"),
+            gauge("last_analyze", "Unix time of the last manual analyze.")
                 .of("trunc(extract(epoch FROM last_analyze))"),
             gauge(
                 "last_autoanalyze",
-                "When the server analysed the table last.",
+                "Unix time of the last automatic analyze.",
             )
             .of("trunc(extract(epoch FROM last_autoanalyze))"),
-            counter("vacuum_count", "How often somebody vacuumed the table."),
-            counter(
-                "autovacuum_count",
-                "How often the server vacuumed the table.",
-            ),
-            counter("analyze_count", "How often somebody analysed the table."),
-            counter(
-                "autoanalyze_count",
-                "How often the server analysed the table.",
-            ),
-            gauge("index_size_bytes", "What the indexes have on the disk.")
-                .of("pg_indexes_size(relid)"),
-            gauge("table_size_bytes", "What the table has on the disk.").of("pg_table_size(relid)"),
+            counter("vacuum_count", "Number of manual vacuums."),
+            counter("autovacuum_count", "Number of autovacuums."),
+            counter("analyze_count", "Number of manual analyzes."),
+            counter("autoanalyze_count", "Number of automatic analyzes."),
+            gauge(
+                "index_size_bytes",
+                "Disk space used by the table's indexes, in bytes.",
+            )
+            .of("pg_indexes_size(relid)"),
+            gauge(
+                "table_size_bytes",
+                "Disk space used by the table, in bytes.",
+            )
+            .of("pg_table_size(relid)"),
         ],
         from: "pg_stat_user_tables",
         ..TABLE
@@ -122,11 +125,10 @@ pub(super) const RELATIONS: &[Table] = &[
             ("indexrelname", "indexrelname"),
         ],
         metrics: &[
-            counter("idx_blks_read_total", "Blocks of the index that were read.")
-                .of("idx_blks_read"),
+            counter("idx_blks_read_total", "Index blocks read from disk.").of("idx_blks_read"),
             counter(
                 "idx_blks_hit_total",
-                "Blocks of the index that were in the cache.",
+                "Index blocks found in the buffer cache.",
             )
             .of("idx_blks_hit"),
         ],
@@ -138,36 +140,21 @@ pub(super) const RELATIONS: &[Table] = &[
         prefixes: &["pg_statio_user_tables_"],
         labels: OF_A_TABLE,
         metrics: &[
-            counter("heap_blocks_read", "Blocks of the table that were read.").of("heap_blks_read"),
-            counter(
-                "heap_blocks_hit",
-                "Blocks of the table that were in the cache.",
-            )
-            .of("heap_blks_hit"),
-            counter("idx_blocks_read", "Blocks of its indexes that were read.").of("idx_blks_read"),
-            counter(
-                "idx_blocks_hit",
-                "Blocks of its indexes that were in the cache.",
-            )
-            .of("idx_blks_hit"),
-            counter(
-                "toast_blocks_read",
-                "Blocks of its TOAST table that were read.",
-            )
-            .of("toast_blks_read"),
+            counter("heap_blocks_read", "Heap blocks read from disk.").of("heap_blks_read"),
+            counter("heap_blocks_hit", "Heap blocks found in the buffer cache.")
+                .of("heap_blks_hit"),
+            counter("idx_blocks_read", "Index blocks read from disk.").of("idx_blks_read"),
+            counter("idx_blocks_hit", "Index blocks found in the buffer cache.").of("idx_blks_hit"),
+            counter("toast_blocks_read", "TOAST blocks read from disk.").of("toast_blks_read"),
             counter(
                 "toast_blocks_hit",
-                "Blocks of its TOAST table that were in the cache.",
+                "TOAST blocks found in the buffer cache.",
             )
             .of("toast_blks_hit"),
-            counter(
-                "tidx_blocks_read",
-                "Blocks of its TOAST table's index that were read.",
-            )
-            .of("tidx_blks_read"),
+            counter("tidx_blocks_read", "TOAST index blocks read from disk.").of("tidx_blks_read"),
             counter(
                 "tidx_blocks_hit",
-                "Blocks of its TOAST table's index that were in the cache.",
+                "TOAST index blocks found in the buffer cache.",
             )
             .of("tidx_blks_hit"),
         ],

@@ -1,15 +1,16 @@
-//! The server's own settings, in seconds and bytes.
+//! Exposes `pg_settings`, converted to seconds and bytes.
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use crate::sql::Rows;
 
-/// Asks for all that are numbers or switches. Two of hosted servers say that they are, and are not.
+/// Selects numeric and boolean settings, except two from managed services that only claim to be
+/// numeric.
 pub(super) const QUERY: &str = "SELECT name, setting, unit, vartype FROM pg_settings
     WHERE vartype IN ('bool', 'integer', 'real')
         AND name NOT IN ('sync_commit_cancel_wait', 'google_dataplex.max_messages')";
 
-/// Units, what they are, and how much.
+/// Each unit, its base unit, and the conversion factor.
 const UNITS: [(&str, &str, f64); 10] = [
     ("ms", "seconds", 1e-3),
     ("min", "seconds", 60.0),
@@ -33,23 +34,23 @@ pub(super) fn write(rows: &Rows, server: &str, page: &mut Exposition) {
             _ => normal(setting, unit.as_deref().unwrap_or_default()),
         };
         let Some((value, unit)) = value else {
-            tracing::debug!("the setting {name} is left out: its value or unit is unknown");
+            tracing::debug!("skipping the setting {name}: unknown value or unit");
             continue;
         };
         let mut metric = format!("pg_settings_{}", name.replace(['.', '-'], "_"));
         if !unit.is_empty() {
             metric = format!("{metric}_{unit}");
         }
-        let help = format!("The setting {name}.");
+        let help = format!("Value of the setting {name}.");
         page.family(&metric, &help, MetricKind::Gauge)
             .sample("", &[("server", server)], value);
     }
 }
 
-/// A value in its plain unit. A unit can have a number before it, as `8kB`, and the -1 that stands for something
-/// special has none.
+/// Converts a value to its base unit. A unit can have a multiplier, as in `8kB`. The special value
+/// -1 is not converted.
 fn normal(setting: &str, unit: &str) -> Option<(f64, &'static str)> {
-    // Amazon's Aurora writes units behind some values.
+    // Amazon Aurora appends units to some values.
     let digits = setting.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let value: f64 = digits.trim_end().parse().ok()?;
     if unit.is_empty() {
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_in_plain_units() {
+    fn settings_use_base_units() {
         let rows = Rows::of(
             &[],
             &[

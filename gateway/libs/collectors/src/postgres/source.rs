@@ -1,6 +1,6 @@
-//! Names of data sources, in all forms that libpq and Go's driver take.
+//! Parses data source names in all forms that libpq and the Go driver accept.
 //!
-//! A name has a password in it, so no error repeats any part of it.
+//! Errors never quote the name, because it contains a password.
 
 use std::{collections::BTreeMap, fmt, path::Path, time::Duration};
 
@@ -10,13 +10,13 @@ use tokio_postgres::{
     config::{LoadBalanceHosts, SslMode, SslNegotiation, TargetSessionAttrs},
 };
 
-/// A server and how to log in there.
+/// A server's address and credentials.
 #[derive(Clone, PartialEq)]
 pub struct Source {
     settings: BTreeMap<String, String>,
 }
 
-/// Variables of the environment that stand in for settings, as they do for libpq.
+/// Environment variables that supply defaults for parameters, as in libpq.
 const VARIABLES: [(&str, &str); 18] = [
     ("application_name", "PGAPPNAME"),
     ("connect_timeout", "PGCONNECT_TIMEOUT"),
@@ -38,7 +38,7 @@ const VARIABLES: [(&str, &str); 18] = [
     ("user", "PGUSER"),
 ];
 
-/// Settings of drivers that say nothing to the server.
+/// Driver parameters that are not sent to the server.
 const OF_DRIVERS: [&str; 18] = [
     "binary_parameters",
     "channel_binding",
@@ -61,10 +61,11 @@ const OF_DRIVERS: [&str; 18] = [
 ];
 
 impl Source {
-    /// Reads `postgresql://user:password@host:5432/database?sslmode=disable`, or `host=... dbname=...`.
+    /// Parses `postgresql://user:password@host:5432/database?sslmode=disable` or
+    /// `host=... dbname=...`.
     ///
     /// # Errors
-    /// A sentence that goes on behind the source's name.
+    /// Returns a message that continues after the argument's name.
     pub fn parse(name: &str) -> Result<Self, String> {
         let url = ["postgresql://", "postgres://"]
             .iter()
@@ -84,7 +85,7 @@ impl Source {
         self.settings.get(name).map(String::as_str)
     }
 
-    /// What Alloy shows as `instance`.
+    /// Value of the `instance` label, as in Alloy.
     pub fn instance(&self) -> String {
         let database = self.get("dbname").unwrap_or_default();
         let place = match (self.get("host"), self.get("port")) {
@@ -95,25 +96,25 @@ impl Source {
         format!("postgresql://{place}/{database}")
     }
 
-    /// What the label `server` says.
+    /// Value of the `server` label.
     pub fn server(&self) -> String {
         let host = self.get("host").unwrap_or("localhost");
         format!("{host}:{}", self.get("port").unwrap_or("5432"))
     }
 
-    /// The server's host, if one is named.
+    /// The server's host, if set.
     pub(crate) fn host(&self) -> Option<&str> {
         self.get("host")
     }
 
-    /// The same server, another database.
+    /// Returns a source for another database on the same server.
     pub(crate) fn database(&self, name: &str) -> Self {
         let mut other = self.clone();
         other.settings.insert("dbname".to_owned(), name.to_owned());
         other
     }
 
-    /// The same with what the environment adds.
+    /// Returns a copy with defaults from the environment.
     pub(super) fn completed(&self) -> Self {
         let mut settings = self.settings.clone();
         for (name, variable) in VARIABLES {
@@ -125,9 +126,9 @@ impl Source {
         Self { settings }
     }
 
-    /// How to encrypt, and whom to believe.
+    /// The TLS parameters.
     pub(super) fn tls(&self) -> Tls<'_> {
-        // Anybody can have a certificate of an authority that the system knows.
+        // The system's CAs are meaningful only together with host name verification.
         let usual = match self.get("sslrootcert") {
             Some("system") => "verify-full",
             _ => "prefer",
@@ -141,7 +142,7 @@ impl Source {
         }
     }
 
-    /// What the driver is told. `read` gives the content of a file.
+    /// Builds the driver's configuration. `read` reads a file.
     pub(super) fn config(&self, read: &dyn Fn(&Path) -> Option<String>) -> Result<Config, String> {
         let mut config = Config::new();
         let hosts = self.get("host").unwrap_or("localhost");
@@ -159,7 +160,7 @@ impl Source {
                 "" => Ok(5432),
                 port => port.parse(),
             };
-            config.port(port.map_err(|_| "has a port that is no number up to 65535")?);
+            config.port(port.map_err(|_| "has an invalid port")?);
         }
         for address in self
             .get("hostaddr")
@@ -167,7 +168,7 @@ impl Source {
             .flat_map(|all| all.split(','))
         {
             let address = address.parse();
-            config.hostaddr(address.map_err(|_| "has a hostaddr that is no IP address")?);
+            config.hostaddr(address.map_err(|_| "has a hostaddr that is not an IP address")?);
         }
         if let Some(database) = self.get("dbname") {
             config.dbname(database);
@@ -186,12 +187,12 @@ impl Source {
         if let Some(seconds) = self.get("connect_timeout") {
             let seconds: i64 = seconds
                 .parse()
-                .map_err(|_| "has a connect_timeout that is no number of seconds")?;
+                .map_err(|_| "has a connect_timeout that is not a number of seconds")?;
             if let Some(seconds) = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0) {
                 config.connect_timeout(Duration::from_secs(seconds));
             }
         }
-        // Over a socket of this machine there is nothing to encrypt, and no name to check.
+        // Unix sockets never use TLS.
         config.ssl_mode(match self.tls().mode {
             "disable" => SslMode::Disable,
             "allow" | "prefer" | "require" | "verify-ca" | "verify-full" if is_local => {
@@ -201,9 +202,8 @@ impl Source {
             "require" | "verify-ca" | "verify-full" => SslMode::Require,
             _ => {
                 return Err(
-                    "has an sslmode that there is not: use disable, allow, prefer, require, \
-                            verify-ca or \
-                            verify-full"
+                    "has an invalid sslmode: expected disable, allow, prefer, require, \
+                     verify-ca or verify-full"
                         .to_owned(),
                 );
             }
@@ -212,7 +212,7 @@ impl Source {
             None | Some("postgres") => SslNegotiation::Postgres,
             Some("direct") => SslNegotiation::Direct,
             Some(_) => {
-                let why = "has an sslnegotiation that there is not: use postgres or direct";
+                let why = "has an invalid sslnegotiation: expected postgres or direct";
                 return Err(why.to_owned());
             }
         });
@@ -221,9 +221,8 @@ impl Source {
             Some("read-write" | "primary") => TargetSessionAttrs::ReadWrite,
             Some("read-only" | "standby") => TargetSessionAttrs::ReadOnly,
             Some(_) => {
-                let why = "has target_session_attrs that there are not: use any, read-write, \
-                           read-only, primary, \
-                           standby or prefer-standby";
+                let why = "has invalid target_session_attrs: expected any, read-write, read-only, \
+                     primary, standby or prefer-standby";
                 return Err(why.to_owned());
             }
         });
@@ -237,7 +236,8 @@ impl Source {
         Ok(config)
     }
 
-    /// What the server is told of its own settings: `options`, and whatever is no setting of drivers.
+    /// Builds the server's startup options from `options` and all parameters that are not for the
+    /// driver.
     fn options(&self) -> String {
         let is_known = |name: &str| {
             name.starts_with("ssl")
@@ -252,7 +252,8 @@ impl Source {
         given.into_iter().chain(own).collect::<Vec<_>>().join(" ")
     }
 
-    /// The password that libpq's file has for this source: lines of `host:port:database:user:password`.
+    /// Looks up the password in libpq's password file, whose lines are
+    /// `host:port:database:user:password`.
     fn stored_password(&self, read: &dyn Fn(&Path) -> Option<String>) -> Option<String> {
         let text = match self.get("passfile") {
             Some(path) => read(Path::new(path))?,
@@ -284,24 +285,24 @@ impl fmt::Debug for Source {
     }
 }
 
-/// What a source says of encryption.
+/// The TLS parameters of a data source.
 #[derive(Debug)]
 pub(super) struct Tls<'a> {
     pub mode: &'a str,
     pub authorities: Option<&'a str>,
     pub certificate: Option<&'a str>,
     pub key: Option<&'a str>,
-    /// Whether the three are in PEM themselves, and no paths.
+    /// Whether the values are PEM text instead of paths.
     pub is_inline: bool,
 }
 
-/// The settings in a URL, behind its scheme. Empty ones are none.
+/// Parses the part of a URL after its scheme. Empty values are omitted.
 fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
     let text = |part: &str| {
         let decoded = percent_decode_str(part).decode_utf8();
         decoded
             .map(|text| text.into_owned())
-            .map_err(|_| "has an escaped character that is not in UTF-8".to_owned())
+            .map_err(|_| "has a percent-encoded sequence that is not valid UTF-8".to_owned())
     };
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
@@ -309,7 +310,7 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (mut hosts, mut ports) = (Vec::new(), Vec::new());
     for place in places.split(',') {
-        // The colons of an IPv6 address stand in brackets.
+        // An IPv6 address is in brackets.
         match place
             .rsplit_once(':')
             .filter(|(_, port)| !port.contains(']'))
@@ -336,7 +337,7 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
     Ok(settings)
 }
 
-/// The settings in a text such as `host=db password='it\'s'`.
+/// Parses pairs such as `host=db password='it\'s'`.
 fn of_pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
     const WRONG: &str = "is neither a URL such as postgresql://user@host:5432/database nor pairs \
                          such as host=db \
@@ -376,7 +377,7 @@ fn of_pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
     Ok(settings)
 }
 
-/// The fields of a line of a password file. A backslash takes the colon behind it for a letter.
+/// Splits a line of a password file. A backslash escapes the next character.
 fn fields(line: &str) -> Vec<String> {
     let (mut fields, mut letters) = (vec![String::new()], line.chars());
     while let Some(letter) = letters.next() {
@@ -402,7 +403,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_are_those_of_alloy() {
+    fn instance_labels_match_alloy() {
         for (name, instance, server) in [
             (
                 "postgres://user:pass@host01:5432/dbname?sslmode=disable",
@@ -443,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_says_how_to_log_in() {
+    fn parses_urls_and_pairs() {
         let both = [
             r"user=linus password='it\'s \\ me' host=db port=6000 dbname=app sslmode=verify-full
               work_mem='1 MB'",
@@ -462,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_of_this_machine_is_not_encrypted() {
+    fn unix_socket_disables_tls() {
         let source = Source::parse("host=/run/postgresql sslmode=require").unwrap();
         let config = source.config(&|_| None).unwrap();
         assert_eq!(config.get_ssl_mode(), SslMode::Disable);
@@ -470,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_can_be_in_a_file() {
+    fn reads_password_file() {
         let source = Source::parse("host=db user=me dbname=app passfile=/p").unwrap();
         let file = "other:*:*:me:wrong\n*:5432:app:me:a\\:b\n*:*:*:*:late\n";
         let read = |path: &Path| (path == Path::new("/p")).then(|| file.to_owned());
@@ -479,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_shows_no_secret() {
+    fn errors_do_not_reveal_secrets() {
         for name in [
             "host=db password=my secret",
             "password='secret",

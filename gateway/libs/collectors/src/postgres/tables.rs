@@ -1,22 +1,20 @@
-//! What is asked of each PostgreSQL server, and the metrics that the answers become.
+//! Metric definitions that are collected from every PostgreSQL server.
 
 use crate::sql::{TABLE, Table, counter, gauge, untyped};
 
-/// What every data source shows, with the label `server`.
+/// These metrics have the `server` label.
 pub(super) const SERVER: &[Table] = &[
     Table {
         prefixes: &["pg_replication_slots_"],
         labels: &[("slot_name", "slot_name"), ("database", "database")],
         metrics: &[
-            gauge("active", "Whether somebody uses the slot.").of("active::int"),
-            gauge(
-                "pg_wal_lsn_diff",
-                "Bytes of WAL that are kept for the slot.",
-            )
-            .of("coalesce(pg_wal_lsn_diff(
+            gauge("active", "Whether the slot is in use.").of("active::int"),
+            gauge("pg_wal_lsn_diff", "Bytes of WAL retained for the slot.").of(
+                "coalesce(pg_wal_lsn_diff(
                     CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn()
                         ELSE pg_current_wal_lsn() END,
-                    restart_lsn), 'NaN')"),
+                    restart_lsn), 'NaN')",
+            ),
         ],
         from: "pg_replication_slots",
         ..TABLE
@@ -55,14 +53,11 @@ pub(super) const SERVER: &[Table] = &[
     Table {
         prefixes: &["pg_stat_archiver_"],
         metrics: &[
-            counter("archived_count", "WAL files that were archived."),
-            counter(
-                "failed_count",
-                "Attempts to archive a WAL file that failed.",
-            ),
+            counter("archived_count", "WAL files archived."),
+            counter("failed_count", "Failed attempts to archive a WAL file."),
             gauge(
                 "last_archive_age",
-                "Seconds since a WAL file was archived last.",
+                "Seconds since a WAL file was last archived.",
             )
             .of("coalesce(extract(epoch FROM now() - last_archived_time), 'NaN')"),
         ],
@@ -75,15 +70,21 @@ pub(super) const SERVER: &[Table] = &[
         metrics: &[
             counter(
                 "confl_tablespace",
-                "Queries that a dropped tablespace ended.",
+                "Queries cancelled because of dropped tablespaces.",
             ),
-            counter("confl_lock", "Queries that a lock's timeout ended."),
-            counter("confl_snapshot", "Queries that an old snapshot ended."),
-            counter("confl_bufferpin", "Queries that a pinned buffer ended."),
-            counter("confl_deadlock", "Queries that a deadlock ended."),
+            counter("confl_lock", "Queries cancelled because of lock timeouts."),
+            counter(
+                "confl_snapshot",
+                "Queries cancelled because of old snapshots.",
+            ),
+            counter(
+                "confl_bufferpin",
+                "Queries cancelled because of pinned buffers.",
+            ),
+            counter("confl_deadlock", "Queries cancelled because of deadlocks."),
             untyped(
                 "confl_active_logicalslot",
-                "Uses of logical slots that were ended.",
+                "Uses of logical slots that were cancelled.",
             )
             .since([16, 0, 0]),
         ],
@@ -92,7 +93,7 @@ pub(super) const SERVER: &[Table] = &[
     },
     Table {
         prefixes: &["pg_stat_replication_"],
-        // One standby can have several connections, as pg_basebackup has.
+        // A standby can have several connections, as pg_basebackup does.
         labels: &[
             ("application_name", "r.application_name"),
             ("client_addr", "host(r.client_addr)"),
@@ -100,11 +101,14 @@ pub(super) const SERVER: &[Table] = &[
             ("slot_name", "s.slot_name"),
         ],
         metrics: &[
-            gauge("pg_current_wal_lsn_bytes", "Position in the WAL in bytes.")
-                .of("max(w.lsn - '0/0')"),
-            gauge("pg_wal_lsn_diff", "Bytes that the standby is behind.")
+            gauge(
+                "pg_current_wal_lsn_bytes",
+                "Current WAL position, in bytes.",
+            )
+            .of("max(w.lsn - '0/0')"),
+            gauge("pg_wal_lsn_diff", "Replay lag of the standby, in bytes.")
                 .of("coalesce(max(w.lsn - r.replay_lsn), 'NaN')"),
-            untyped("reply_time", "When the standby answered last.")
+            untyped("reply_time", "Unix time of the standby's last reply.")
                 .of("trunc(extract(epoch FROM max(r.reply_time)))")
                 .since([12, 0, 0])
                 .if_known(),
@@ -126,11 +130,11 @@ mod tests {
     };
     use crate::sql::missing;
 
-    /// What postgres_exporter 0.19 and 0.20 show of a server of version 15.
+    /// The metrics of postgres_exporter 0.19 and 0.20 for PostgreSQL 15.
     const ORIGINAL: &str = include_str!("original.txt");
 
     #[test]
-    fn nothing_of_the_original_is_missing() {
+    fn covers_all_postgres_exporter_metrics() {
         assert_eq!(
             missing(ORIGINAL, &[SERVER, COLLECTORS, RELATIONS], [15, 0, 0]),
             [""; 0]

@@ -1,4 +1,4 @@
-//! Encryption as `sslmode` has it: from no check of the server at all to that of its name.
+//! Implements `sslmode`, from encryption without verification to full host name verification.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -19,7 +19,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::source::Tls;
 use crate::x509;
 
-/// Makes the client's side. Reads files.
+/// Builds the TLS connector. This reads the certificate files.
 pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
@@ -41,28 +41,28 @@ pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
     Ok(MakeRustlsConnect::new(config))
 }
 
-/// Whom to believe.
+/// The trusted CAs.
 #[derive(Debug)]
 struct Trusted {
     webpki: Arc<WebPkiServerVerifier>,
-    /// The certificates in `sslrootcert`. One that a server made for itself alone is among them, which webpki
-    /// does not take from a server.
+    /// The certificates in `sslrootcert`. They can include the server's self-signed certificate,
+    /// which webpki would reject.
     named: Vec<CertificateDer<'static>>,
 }
 
-/// Nobody needs to be believed where only encryption is wanted. As for libpq, authorities that are there are
-/// used all the same.
+/// Loads the trusted CAs, or returns `None` if the mode needs no verification. As in libpq, a root
+/// certificate that exists is used in every mode.
 fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trusted>, String> {
     let mut roots = RootCertStore::empty();
     let mut named = Vec::new();
     match pem(tls, "sslrootcert", tls.authorities, "root.crt")? {
         Some(text) => {
             for certificate in CertificateDer::pem_slice_iter(&text) {
-                let certificate =
-                    certificate.map_err(|error| format!("sslrootcert is not in PEM: {error}"))?;
+                let certificate = certificate
+                    .map_err(|error| format!("sslrootcert is not valid PEM: {error}"))?;
                 roots
                     .add(certificate.clone())
-                    .map_err(|error| format!("sslrootcert cannot be used: {error}"))?;
+                    .map_err(|error| format!("sslrootcert has an invalid certificate: {error}"))?;
                 named.push(certificate);
             }
         }
@@ -75,7 +75,7 @@ fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trust
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
     let webpki = webpki
         .build()
-        .map_err(|error| format!("sslrootcert has no authority: {error}"))?;
+        .map_err(|error| format!("sslrootcert has no CA certificate: {error}"))?;
     Ok(Some(Trusted { webpki, named }))
 }
 
@@ -88,13 +88,13 @@ fn identity(tls: &Tls<'_>) -> Result<Option<Identity>, String> {
     let key = pem(tls, "sslkey", tls.key, "postgresql.key")?.ok_or("sslcert needs an sslkey")?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&certificates).collect();
     Ok(Some((
-        certificates.map_err(|error| format!("sslcert is not in PEM: {error}"))?,
+        certificates.map_err(|error| format!("sslcert is not valid PEM: {error}"))?,
         PrivateKeyDer::from_pem_slice(&key)
-            .map_err(|error| format!("sslkey is not in PEM: {error}"))?,
+            .map_err(|error| format!("sslkey is not valid PEM: {error}"))?,
     )))
 }
 
-/// What a setting names, or the file that libpq looks for where it is not set.
+/// Reads the PEM data of a parameter, or libpq's default file if it is not set.
 fn pem(
     tls: &Tls<'_>,
     name: &str,
@@ -115,7 +115,7 @@ fn pem(
         .map_err(|error| format!("cannot read the {name} {}: {error}", path.display()))
 }
 
-/// Believes what the mode says.
+/// Verifies the server as far as `sslmode` requires.
 #[derive(Debug)]
 struct Verifier {
     trusted: Option<Trusted>,
@@ -152,7 +152,7 @@ impl ServerCertVerifier for Verifier {
             .webpki
             .verify_server_cert(certificate, others, name, ocsp, now);
         match result {
-            // The name is looked at last: all else was good.
+            // The name is checked last, so this error implies a valid chain.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if !self.checks_name => Ok(ServerCertVerified::assertion()),

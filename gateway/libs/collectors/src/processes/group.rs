@@ -1,4 +1,4 @@
-//! Adds up the processes of a group.
+//! Aggregates processes into groups.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +13,7 @@ use crate::{files::count, page::Page};
 #[derive(Debug, Default)]
 pub(super) struct Groups(BTreeMap<String, Group>);
 
-/// A group: what it has used since the beginning, and what it is now.
+/// The cumulative counters and current gauges of a group.
 #[derive(Debug, Default)]
 struct Group {
     counts: Counts,
@@ -21,7 +21,7 @@ struct Group {
     now: Now,
 }
 
-/// What is true only while its processes run.
+/// Gauges over the group's running processes.
 #[derive(Debug, Default)]
 struct Now {
     processes: u64,
@@ -33,13 +33,13 @@ struct Now {
     proportional_swapped_bytes: u64,
     open_files: u64,
     open_files_ratio: f64,
-    /// In seconds since 1970.
+    /// Start of the oldest process, as a Unix time.
     oldest: Option<f64>,
     states: HashMap<State, u64>,
     wait_in: BTreeMap<String, u64>,
 }
 
-/// The threads of one name.
+/// The threads that share a name.
 #[derive(Clone, Copy, Debug, Default)]
 struct Threads {
     number: u64,
@@ -47,7 +47,7 @@ struct Threads {
 }
 
 impl Groups {
-    /// Takes in what a look has found.
+    /// Updates the groups with the results of a scan.
     pub(super) fn update(&mut self, processes: &[Process], forget_empty: bool) {
         for group in self.0.values_mut() {
             group.now = Now::default();
@@ -66,7 +66,7 @@ impl Groups {
             }
         }
         for group in self.0.values_mut() {
-            // There can be any number of names in the long run.
+            // Thread names are unbounded over time, so evict unused ones.
             group.threads.retain(|_, threads| threads.number > 0);
         }
         if forget_empty {
@@ -115,29 +115,30 @@ impl Group {
         for (metric, help, value) in [
             (
                 "namedprocess_namegroup_num_procs",
-                "Processes of a group.",
+                "Number of processes in the group.",
                 count(now.processes),
             ),
             (
                 "namedprocess_namegroup_num_threads",
-                "Threads of a group.",
+                "Number of threads in the group.",
                 count(now.threads),
             ),
             (
                 "namedprocess_namegroup_open_filedesc",
-                "Files that a group has open.",
+                "Number of open file descriptors in the group.",
                 count(now.open_files),
             ),
             (
                 "namedprocess_namegroup_worst_fd_ratio",
-                "The part of the files that a process may open which it has open: the most in a group.",
+                "Highest ratio of open file descriptors to their limit among the group's \
+                 processes.",
                 now.open_files_ratio,
             ),
         ] {
             page.gauge(metric, help, &[group], value);
         }
         if let Some(oldest) = now.oldest {
-            let help = "When the oldest process of a group was started, in seconds since 1970.";
+            let help = "Unix time at which the group's oldest process started.";
             let metric = "namedprocess_namegroup_oldest_start_time_seconds";
             page.gauge(metric, help, &[group], oldest.floor());
         }
@@ -152,13 +153,14 @@ impl Group {
             memory.push(("proportionalSwapped", swapped));
         }
         for (kind, bytes) in memory {
-            let help = "Memory of a group. Proportional: of what processes share, each has a part.";
+            let help = "Memory usage of the group, in bytes. Proportional values divide shared memory \
+                 among its users.";
             let labels = [group, ("memtype", kind)];
             page.gauge("namedprocess_namegroup_memory_bytes", help, &labels, bytes);
         }
         for (state, label) in State::ALL {
             let number = now.states.get(&state).copied().unwrap_or_default();
-            let help = "What the processes of a group and their threads are doing.";
+            let help = "Number of processes and threads in each state.";
             let labels = [group, ("state", label)];
             page.gauge(
                 "namedprocess_namegroup_states",
@@ -168,7 +170,7 @@ impl Group {
             );
         }
         for (place, number) in &now.wait_in {
-            let help = "Threads that wait in a function of the kernel.";
+            let help = "Number of threads blocked in each kernel function.";
             let labels = [group, ("wchan", place)];
             let metric = "namedprocess_namegroup_threads_wchan";
             page.gauge(metric, help, &labels, count(*number));
@@ -177,7 +179,7 @@ impl Group {
         if options.threads {
             for (thread, threads) in &self.threads {
                 let labels = [group, ("threadname", thread)];
-                let help = "Threads of a group that have one name.";
+                let help = "Number of threads with this name.";
                 let metric = "namedprocess_namegroup_thread_count";
                 page.gauge(metric, help, &labels, count(threads.number));
                 threads.counts.show(&OF_THREADS, page, &labels);
@@ -186,7 +188,7 @@ impl Group {
     }
 }
 
-/// How the counts of something are called.
+/// Metric names for a set of counters.
 struct Names {
     seconds: &'static str,
     read: (&'static str, Option<(&'static str, &'static str)>),
@@ -222,18 +224,18 @@ const OF_THREADS: Names = Names {
 
 impl Counts {
     fn show(&self, names: &Names, page: &mut Page, labels: &[(&str, &str)]) {
-        let of_disks = "Bytes that were read from disks or written to them.";
+        let of_disks = "Bytes read from or written to storage.";
         for (name, label, help, value) in [
             (
                 names.seconds,
                 Some(("mode", "user")),
-                "Time of processors.",
+                "CPU time used, in seconds.",
                 count(self.user_ticks) / TICKS,
             ),
             (
                 names.seconds,
                 Some(("mode", "system")),
-                "Time of processors.",
+                "CPU time used, in seconds.",
                 count(self.system_ticks) / TICKS,
             ),
             (names.read.0, names.read.1, of_disks, count(self.read_bytes)),
@@ -246,25 +248,25 @@ impl Counts {
             (
                 names.major_faults,
                 None,
-                "Pages of memory that had to be read from a disk.",
+                "Number of major page faults.",
                 count(self.major_faults),
             ),
             (
                 names.minor_faults,
                 None,
-                "Pages of memory that were new, without a disk.",
+                "Number of minor page faults.",
                 count(self.minor_faults),
             ),
             (
                 names.switches,
                 Some(("ctxswitchtype", "voluntary")),
-                "Times that a processor went on to something else.",
+                "Number of context switches.",
                 count(self.voluntary_switches),
             ),
             (
                 names.switches,
                 Some(("ctxswitchtype", "nonvoluntary")),
-                "Times that a processor went on to something else.",
+                "Number of context switches.",
                 count(self.other_switches),
             ),
         ] {

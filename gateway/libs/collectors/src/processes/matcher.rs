@@ -1,56 +1,57 @@
-//! Which processes are in which group.
+//! Assigns processes to groups.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use regex::Regex;
 
-/// What the name of a group can be made of.
+/// The attributes of a process that matchers and name templates can use.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct About {
-    /// Its name in the kernel, of which 15 bytes are kept.
+    /// The process name, which the kernel truncates to 15 bytes.
     pub comm: String,
-    /// The command line, by its arguments.
+    /// The command line arguments.
     pub arguments: Vec<String>,
-    /// Paths of its control groups.
+    /// Paths of the process's cgroups.
     pub control_groups: Vec<String>,
-    /// Whose rights it has: a name, or a number that nobody has given a name.
+    /// The effective user's name, or its ID if it has no name.
     pub user: String,
-    /// Its number.
+    /// The process ID.
     pub pid: u32,
-    /// When it was started, in seconds since 1970.
+    /// Start time as a Unix time.
     pub started: f64,
 }
 
 impl About {
-    /// The program as it was called; the kernel's name for threads of the kernel, which nobody has called.
+    /// Returns `argv[0]`, or the process name for a kernel thread.
     pub fn program(&self) -> &str {
         self.arguments.first().map_or(&*self.comm, |first| first)
     }
 
-    /// The last part of [`About::program`].
+    /// The base name of [`About::program`].
     pub fn program_name(&self) -> &str {
         base(self.program())
     }
 }
 
-/// Makes a group's name of a process and of what its command line's patterns have captured by name.
+/// Builds a group name from a process and the named captures of its command line.
 pub type Name = Arc<dyn Fn(&About, &BTreeMap<String, String>) -> String + Send + Sync>;
 
-/// Takes processes into a group. Each kind of condition that is given must hold.
+/// Selects processes for a group. Every condition that is set must match.
 #[derive(Clone)]
 pub struct Matcher {
-    /// Names in the kernel, of which one must be the process's.
+    /// Process names, one of which must match.
     pub comm: Vec<String>,
-    /// Programs, of which one must be the process's: with a slash as it was called, otherwise its last part.
+    /// Executables, one of which must match: the full `argv[0]` if it has a slash, otherwise its
+    /// base name.
     pub programs: Vec<String>,
-    /// Patterns that must all be in the command line, whose arguments are joined by spaces.
+    /// Regular expressions that must all match the space-joined command line.
     pub command_line: Vec<Regex>,
-    /// The group's name.
+    /// Builds the group's name.
     pub name: Name,
 }
 
 impl Matcher {
-    /// The name of the process's group, if it is taken.
+    /// Returns the group name if the process matches.
     pub(super) fn group(&self, about: &About) -> Option<String> {
         let is_comm = self.comm.is_empty() || self.comm.contains(&about.comm);
         let is_program = self.programs.is_empty() || self.programs.iter().any(|it| is(it, about));
@@ -81,7 +82,7 @@ fn is(program: &str, about: &About) -> bool {
     }
 }
 
-/// The last part of a path, as Go has it.
+/// The base name of a path, as Go's `path.Base` computes it.
 fn base(path: &str) -> &str {
     let trimmed = path.trim_end_matches('/');
     match trimmed.rsplit('/').next() {

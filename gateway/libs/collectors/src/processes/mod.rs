@@ -1,7 +1,7 @@
-//! What groups of processes use, with the names of ncabatoff's process exporter.
+//! Collects the resource usage of process groups, named as in ncabatoff's `process-exporter`.
 //!
-//! The kernel tells what a process has used since it began, and forgets it when the process ends. So that the
-//! counters of a group never go back, they are made of what was added from one look to the next.
+//! The kernel discards a process's counters when it exits. Group counters therefore accumulate the
+//! increases between scans, so that they never decrease.
 
 mod group;
 mod matcher;
@@ -22,26 +22,26 @@ use self::{
 };
 use crate::{files::count, page::Page};
 
-/// What can be set.
+/// Options of the process collector.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Where the machine's `/proc` is.
+    /// Mount point of the host's procfs.
     pub proc: PathBuf,
-    /// Which processes are shown, and in which group; the first that matches counts.
+    /// Selects processes and their groups. The first match wins.
     pub matchers: Vec<Matcher>,
-    /// Whether processes that nothing matches are in the group of the process that started them.
+    /// Whether unmatched processes join their parent's group.
     pub children: bool,
-    /// Whether threads are shown by their names.
+    /// Whether to collect metrics per thread name.
     pub threads: bool,
-    /// Whether to show the memory that is shared in proportion, which costs the kernel time.
+    /// Whether to collect proportional memory, which is expensive for the kernel.
     pub shared_memory: bool,
-    /// Whether processes that nothing has matched are looked at again each time.
+    /// Whether to recheck unmatched processes on every scan.
     pub recheck: bool,
-    /// Whether a group is forgotten when its last process ends.
+    /// Whether to remove a group when its last process exits.
     pub forget_empty: bool,
 }
 
-/// Looks at processes.
+/// The process collector.
 #[derive(Debug)]
 pub struct Processes {
     options: Options,
@@ -55,19 +55,19 @@ struct State {
     faults: Faults,
 }
 
-/// What went wrong since the beginning.
+/// Error counters.
 #[derive(Clone, Copy, Debug, Default)]
 struct Faults {
-    /// Looks of which nothing came.
+    /// Scans that failed completely.
     looks: u64,
-    /// Processes of which nothing could be read, though they were there.
+    /// Existing processes that could not be read.
     processes: u64,
-    /// Processes of which a part could not be read.
+    /// Processes that could be read only in part.
     parts: u64,
 }
 
 impl Processes {
-    /// For these settings. What processes use from now on counts.
+    /// Creates the collector. Only usage from now on is counted.
     pub fn new(options: Options) -> Self {
         let state = Mutex::new(State {
             tracker: Tracker::new(),
@@ -77,16 +77,16 @@ impl Processes {
         Self { options, state }
     }
 
-    /// Writes what is to be seen now. Blocks while the kernel answers.
+    /// Scans processes and writes all metrics. This blocks on procfs.
     ///
     /// # Errors
-    /// If another look has not ended yet: it waits for the kernel, and this one would as well.
+    /// Fails if the previous scan is still blocked, because this one would block too.
     pub fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
         let mut state = match self.state.try_lock() {
             Ok(state) => state,
             Err(std::sync::TryLockError::Poisoned(state)) => PoisonError::into_inner(state),
             Err(std::sync::TryLockError::WouldBlock) => {
-                return Err("the kernel has not answered the last look at processes yet".to_owned());
+                return Err("the previous process scan is still blocked in the kernel".to_owned());
             }
         };
         let State {
@@ -108,7 +108,7 @@ impl Processes {
             }
             Err(error) => {
                 faults.looks += 1;
-                tracing::warn!("processes cannot be looked at: {error}");
+                tracing::warn!("failed to scan processes: {error}");
             }
         }
         faults.show(&mut page);
@@ -121,17 +121,17 @@ impl Faults {
         for (name, help, value) in [
             (
                 "namedprocess_scrape_errors",
-                "Scrapes that found no processes.",
+                "Number of process scans that failed.",
                 self.looks,
             ),
             (
                 "namedprocess_scrape_procread_errors",
-                "Processes that could not be read.",
+                "Number of times a process could not be read.",
                 self.processes,
             ),
             (
                 "namedprocess_scrape_partial_errors",
-                "Processes of which a part could not be read.",
+                "Number of times a process could be read only in part.",
                 self.parts,
             ),
         ] {

@@ -1,4 +1,4 @@
-//! What the kernel tells of a process and of its threads.
+//! Reads the procfs files of a process or thread.
 
 use std::{
     fs, io,
@@ -8,15 +8,15 @@ use std::{
 
 use crate::files::text;
 
-/// A process: numbers are given again, but not at the same moment.
+/// Identifies a process. The start time distinguishes reused PIDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Id {
     pub(super) pid: u32,
-    /// Ticks from the machine's start to the process's.
+    /// Start time, in clock ticks since boot.
     pub(super) started: u64,
 }
 
-/// What only grows while a process or a thread lives.
+/// The cumulative counters of a process or thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     pub(super) user_ticks: u64,
@@ -25,14 +25,14 @@ pub(super) struct Counts {
     pub(super) written_bytes: u64,
     pub(super) major_faults: u64,
     pub(super) minor_faults: u64,
-    /// Times that it had to wait for something.
+    /// Voluntary context switches.
     pub(super) voluntary_switches: u64,
-    /// Times that others had their turn.
+    /// Involuntary context switches.
     pub(super) other_switches: u64,
 }
 
 impl Counts {
-    /// What was added since `before`.
+    /// The increase since `before`.
     pub(super) fn since(self, before: Self) -> Self {
         self.with(before, u64::saturating_sub)
     }
@@ -65,22 +65,22 @@ impl AddAssign for Counts {
     }
 }
 
-/// A `stat`, of a process or of a thread.
+/// The contents of a `stat` file.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Stat {
     pub(super) comm: String,
     pub(super) state: State,
     pub(super) parent: u32,
     pub(super) threads: u64,
-    /// Ticks from the machine's start.
+    /// Start time, in clock ticks since boot.
     pub(super) started: u64,
     pub(super) virtual_bytes: u64,
     pub(super) resident_pages: u64,
-    /// Those that stand in this file.
+    /// Only the counters that `stat` contains are set.
     counts: Counts,
 }
 
-/// What a process or a thread is doing.
+/// The scheduling state of a process or thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum State {
     Running,
@@ -91,7 +91,7 @@ pub(super) enum State {
 }
 
 impl State {
-    /// All, as they are called in metrics.
+    /// All states and their label values.
     pub(super) const ALL: [(Self, &'static str); 5] = [
         (Self::Running, "Running"),
         (Self::Sleeping, "Sleeping"),
@@ -102,7 +102,7 @@ impl State {
 }
 
 impl Stat {
-    /// The name stands in brackets, and may have brackets and spaces in it.
+    /// The name is in parentheses, and can itself contain parentheses and spaces.
     fn parse(text: &str) -> Option<Self> {
         let (before, behind) = text.rsplit_once(')')?;
         let (_, comm) = before.split_once('(')?;
@@ -132,14 +132,14 @@ impl Stat {
         })
     }
 
-    /// Reads the one in the folder of a process or a thread.
+    /// Reads `stat` from the directory of a process or thread.
     pub(super) fn read(folder: &Path) -> io::Result<Self> {
         let text = text(&folder.join("stat"))?;
         Self::parse(&text).ok_or_else(|| unknown("stat", &text))
     }
 }
 
-/// A file of lines with a name and a value, as `status` and `io` are.
+/// A file of `name: value` lines, such as `status` or `io`.
 pub(super) struct Lines(String);
 
 impl Lines {
@@ -147,13 +147,13 @@ impl Lines {
         text(&folder.join(file)).map(Self)
     }
 
-    /// What stands behind `name` and a colon.
+    /// Returns the value of a field.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let mut lines = self.0.lines();
         lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
     }
 
-    /// The first number there; none is 0.
+    /// Returns the first number of a field, or 0.
     pub(super) fn number(&self, name: &str) -> u64 {
         let first = self
             .get(name)
@@ -163,26 +163,26 @@ impl Lines {
             .unwrap_or_default()
     }
 
-    /// The number of kilobytes there, as bytes.
+    /// Returns a field in kilobytes as bytes.
     pub(super) fn bytes(&self, name: &str) -> u64 {
         self.number(name).saturating_mul(1024)
     }
 }
 
-/// What a process or a thread uses and does.
+/// The resource usage and state of a process or thread.
 #[derive(Clone, Debug)]
 pub(super) struct Usage {
     pub(super) stat: Stat,
     pub(super) counts: Counts,
     pub(super) swapped_bytes: u64,
-    /// In which function of the kernel it waits.
+    /// The kernel function it is blocked in.
     pub(super) waits_in: Option<String>,
-    /// Whether something could not be read, mostly because the process is another user's.
+    /// Whether some files could not be read, usually because another user owns the process.
     pub(super) is_partial: bool,
 }
 
 impl Usage {
-    /// Reads it in the folder of a process or a thread.
+    /// Reads the usage from the directory of a process or thread.
     pub(super) fn read(folder: &Path) -> io::Result<Self> {
         let stat = Stat::read(folder)?;
         let status = Lines::read(folder, "status")?;
@@ -211,17 +211,17 @@ impl Usage {
     }
 }
 
-/// How many files a process has open.
+/// Counts the open file descriptors of a process.
 pub(super) fn open_files(folder: &Path) -> io::Result<u64> {
     let folder = folder.join("fd");
-    // Since Linux 6.2 this is the number; before, it is 0.
+    // Since Linux 6.2 the directory size is the count. Before, it is 0.
     match fs::metadata(&folder)?.len() {
         0 => Ok(fs::read_dir(&folder)?.count() as u64),
         known => Ok(known),
     }
 }
 
-/// How many files a process may have open: infinitely many where there is no limit.
+/// Returns the soft limit on open files, which is infinite if unlimited.
 pub(super) fn open_files_max(folder: &Path) -> io::Result<f64> {
     let limits = text(&folder.join("limits"))?;
     let mut lines = limits.lines();
@@ -235,10 +235,10 @@ pub(super) fn open_files_max(folder: &Path) -> io::Result<f64> {
     }
 }
 
-/// Memory and swapped memory of a process, of which each that shares it has a part.
+/// Returns the proportional set size and proportional swap of a process.
 pub(super) fn proportional_bytes(folder: &Path) -> io::Result<(u64, u64)> {
     let mappings = match text(&folder.join("smaps_rollup")) {
-        // Before Linux 4.14 nobody adds them up.
+        // `smaps_rollup` was added in Linux 4.14.
         Err(error) if error.kind() == io::ErrorKind::NotFound => text(&folder.join("smaps"))?,
         read => read?,
     };
@@ -251,7 +251,7 @@ pub(super) fn proportional_bytes(folder: &Path) -> io::Result<(u64, u64)> {
     Ok((sum("Pss:"), sum("SwapPss:")))
 }
 
-/// The numbers of the processes or threads in a folder.
+/// Lists the process or thread IDs in a directory.
 pub(super) fn numbers(folder: &Path) -> io::Result<Vec<u32>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -262,6 +262,6 @@ pub(super) fn numbers(folder: &Path) -> io::Result<Vec<u32>> {
 }
 
 fn unknown(file: &str, text: &str) -> io::Error {
-    let why = format!("{file} is in an unknown form: {:?}", text.lines().next());
+    let why = format!("unexpected format of {file}: {:?}", text.lines().next());
     io::Error::new(io::ErrorKind::InvalidData, why)
 }

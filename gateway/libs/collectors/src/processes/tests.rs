@@ -4,10 +4,10 @@ use regex::Regex;
 
 use super::*;
 
-/// Long after this test: what a process has used counts from its start then.
+/// A start time far in the future, so that all usage of the process counts.
 const YOUNG: u64 = 1 << 50;
 
-/// A `/proc` of which tests are the kernel.
+/// A fake procfs.
 struct Kernel(tempfile::TempDir);
 
 impl Kernel {
@@ -17,7 +17,7 @@ impl Kernel {
         kernel
     }
 
-    /// A process that has used `ticks` of a processor for itself and the double of it in the kernel.
+    /// Creates a process with `ticks` of user time and twice as much system time.
     fn run(
         &self,
         pid: u32,
@@ -109,7 +109,7 @@ fn assert_lines(text: &str, lines: &[&str]) {
 }
 
 #[test]
-fn a_group_shows_what_its_processes_use() {
+fn group_exposes_usage_of_its_processes() {
     let kernel = Kernel::new();
     kernel.run(
         10,
@@ -128,7 +128,7 @@ fn a_group_shows_what_its_processes_use() {
     assert_lines(
         &page(&processes),
         &[
-            // What was used before nobody looked does not count.
+            // Usage from before the collector started does not count.
             r#"namegroup_cpu_seconds_total{groupname="web",mode="user"} 0"#,
             r#"namegroup_num_procs{groupname="web"} 1"#,
             r#"namegroup_num_threads{groupname="web"} 3"#,
@@ -158,7 +158,7 @@ fn a_group_shows_what_its_processes_use() {
             r#"namegroup_cpu_seconds_total{groupname="web",mode="user"} 0.5"#,
             r#"namegroup_cpu_seconds_total{groupname="web",mode="system"} 1"#,
             r#"namegroup_thread_cpu_seconds_total{groupname="web",threadname="worker",mode="user"} 1"#,
-            // It began since the last look.
+            // This thread started after the last scan.
             r#"namegroup_thread_cpu_seconds_total{groupname="web",threadname="new",mode="user"} 1.5"#,
             r#"namegroup_context_switches_total{groupname="web",ctxswitchtype="voluntary"} 10"#,
         ],
@@ -166,7 +166,7 @@ fn a_group_shows_what_its_processes_use() {
 }
 
 #[test]
-fn counters_stay_when_processes_end() {
+fn counters_survive_process_exit() {
     let kernel = Kernel::new();
     kernel.run(10, 1, YOUNG, "job", 300, &[]);
     let options = Options {
@@ -199,14 +199,14 @@ fn counters_stay_when_processes_end() {
     );
     assert!(!text.contains("oldest_start_time"), "{text}");
     assert!(!page(&forgetting).contains("job"));
-    // The same number, and another process.
+    // The PID is reused by another process.
     kernel.run(10, 1, YOUNG + 1, "job", 100, &[]);
     assert_lines(&page(&keeping), &[&used(4)]);
     assert_lines(&page(&forgetting), &[&used(1)]);
 }
 
 #[test]
-fn children_are_in_the_group_of_who_started_them() {
+fn children_join_parent_group() {
     let kernel = Kernel::new();
     for (pid, parent, command) in [
         (1, 0, "init"),
@@ -233,7 +233,7 @@ fn children_are_in_the_group_of_who_started_them() {
         &page(&processes),
         &[r#"namegroup_num_procs{groupname="shop"} 3"#],
     );
-    // A child of a child that is known, and a shell that has become another program.
+    // A new grandchild, and a shell that called exec.
     kernel.run(32, 31, 1, "sleep", 0, &[]);
     kernel.run(40, 1, 1, "late", 0, &[]);
     assert_lines(
@@ -246,7 +246,7 @@ fn children_are_in_the_group_of_who_started_them() {
 }
 
 #[test]
-fn matchers_see_programs_and_command_lines() {
+fn matches_executables_and_command_lines() {
     let about = About {
         comm: "java".to_owned(),
         arguments: ["/opt/jdk/bin/java", "-jar", "/srv/shop.jar"]
@@ -284,7 +284,7 @@ fn matchers_see_programs_and_command_lines() {
 }
 
 #[test]
-fn what_a_name_is_made_of_is_read() {
+fn reads_attributes_for_name_templates() {
     let kernel = Kernel::new();
     kernel.run(77, 1, 300, "/bin/a b", 0, &[]);
     let name: Name = Arc::new(|about, _| {
@@ -308,7 +308,7 @@ fn what_a_name_is_made_of_is_read() {
 }
 
 #[test]
-fn what_cannot_be_read_is_counted() {
+fn unreadable_processes_are_counted() {
     let kernel = Kernel::new();
     kernel.run(10, 1, 1, "web", 0, &[]);
     kernel.run(11, 1, 1, "db", 0, &[]);

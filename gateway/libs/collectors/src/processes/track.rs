@@ -1,4 +1,4 @@
-//! Follows processes from one look to the next.
+//! Tracks processes between scans.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -13,48 +13,48 @@ use super::{
 };
 use crate::files::{count, page_size, text};
 
-/// Ticks in a second: `USER_HZ`, which is the same on all of Linux's architectures.
+/// Clock ticks per second: `USER_HZ`, which is the same on all Linux architectures.
 pub(super) const TICKS: f64 = 100.0;
 
-/// How many parents are asked: processes that end meanwhile could make a circle of them.
+/// Limit on the parent chain, which PID reuse during a scan could turn into a cycle.
 const ANCESTORS_MAX: usize = 1000;
 
-/// What is known of processes.
+/// The processes seen in earlier scans.
 #[derive(Debug)]
 pub(super) struct Tracker {
-    /// When it began, in seconds since 1970: what a younger process has used was used since then.
+    /// Unix time at which tracking started. All usage of a younger process counts.
     begun: f64,
     followed: HashMap<Id, Followed>,
-    /// Processes that are in no group, by the name that they had.
+    /// Unmatched processes, with the name they had.
     passed_by: HashMap<Id, String>,
 }
 
-/// A process that is in a group.
+/// A process that belongs to a group.
 #[derive(Debug)]
 struct Followed {
     group: String,
-    /// What it had used at the last look; none before the first.
+    /// Its counters at the last scan, or `None` before the first.
     counts: Option<Counts>,
-    /// The same of its threads, if it has several.
+    /// The counters of its threads, if it has several.
     threads: HashMap<Id, Counts>,
 }
 
-/// What a look has found.
+/// The results of a scan.
 pub(super) struct Look {
     pub(super) processes: Vec<Process>,
-    /// Processes that are there and could not be read.
+    /// Existing processes that could not be read.
     pub(super) unreadable: u64,
-    /// Processes that could be read in part.
+    /// Processes that could be read only in part.
     pub(super) partial: u64,
 }
 
-/// A process in its group.
+/// The usage of a process that belongs to a group.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) group: String,
-    /// What it has used since the last look.
+    /// The increase since the last scan.
     pub(super) added: Counts,
-    /// In seconds since 1970.
+    /// Start time as a Unix time.
     pub(super) started: f64,
     pub(super) thread_count: u64,
     pub(super) resident_bytes: f64,
@@ -63,25 +63,25 @@ pub(super) struct Process {
     pub(super) proportional_bytes: u64,
     pub(super) proportional_swapped_bytes: u64,
     pub(super) open_files: u64,
-    /// The part of the files that it may open which it has open.
+    /// Ratio of open file descriptors to their limit.
     pub(super) open_files_ratio: f64,
-    /// What the process and each of its threads are doing.
+    /// The states of the process and each of its threads.
     pub(super) states: Vec<State>,
-    /// Where they wait.
+    /// The kernel functions they are blocked in.
     pub(super) wait_in: Vec<String>,
     /// Its threads, if it has several.
     pub(super) threads: Vec<Thread>,
 }
 
-/// A thread.
+/// The usage of a thread.
 #[derive(Debug)]
 pub(super) struct Thread {
     pub(super) name: String,
-    /// What it has used since the last look.
+    /// The increase since the last scan.
     pub(super) added: Counts,
 }
 
-/// A process that was not in a group at the last look.
+/// A process that had no group at the last scan.
 struct Candidate {
     id: Id,
     parent: u32,
@@ -99,10 +99,10 @@ impl Tracker {
         }
     }
 
-    /// Reads all processes that are in a group.
+    /// Reads all processes that belong to a group.
     ///
     /// # Errors
-    /// If `/proc` is not there.
+    /// Fails if procfs cannot be read.
     pub(super) fn look(&mut self, options: &Options) -> io::Result<Look> {
         let stat = text(&options.proc.join("stat"))?;
         let booted = stat.lines().find_map(|line| line.strip_prefix("btime "));
@@ -138,7 +138,7 @@ impl Tracker {
         Ok(look)
     }
 
-    /// Finds out which processes there are, and to which group new ones belong.
+    /// Lists the processes and assigns new ones to groups.
     fn find(&mut self, options: &Options, booted: f64, look: &mut Look) -> io::Result<()> {
         let mut present = HashSet::new();
         let mut by_pid = HashMap::new();
@@ -159,7 +159,7 @@ impl Tracker {
             };
             present.insert(id);
             by_pid.insert(pid, id);
-            // One that has another name now runs another program.
+            // A changed name means that the process called exec.
             if self.followed.contains_key(&id) || self.passed_by.get(&id) == Some(&stat.comm) {
                 continue;
             }
@@ -186,7 +186,7 @@ impl Tracker {
         Ok(())
     }
 
-    /// Follows the candidates that are in a group by themselves or by who started them.
+    /// Starts tracking the candidates that match directly or through an ancestor.
     fn take(&mut self, options: &Options, candidates: Vec<Candidate>, by_pid: &HashMap<u32, Id>) {
         let parents: HashMap<Id, (u32, Option<String>)> = candidates
             .iter()
@@ -220,7 +220,7 @@ impl Tracker {
                     self.passed_by.remove(&one.id);
                     self.followed.insert(one.id, followed);
                 }
-                // Without children a look at a process is cheap: its own name decides.
+                // Without child tracking, rechecking is cheap, so the result is not cached.
                 None if options.recheck || !options.children => {}
                 None => drop(self.passed_by.insert(one.id, one.comm)),
             }
@@ -229,8 +229,8 @@ impl Tracker {
 }
 
 impl Followed {
-    /// Reads the process, and whether a part of it could not be read. What a young one has used was used since
-    /// the last look.
+    /// Reads the process, and returns whether the read was partial. All usage of a young process
+    /// counts as new.
     fn read(&mut self, options: &Options, id: Id, is_young: bool) -> io::Result<(Process, bool)> {
         let folder = options.proc.join(id.pid.to_string());
         let Usage {
@@ -257,14 +257,15 @@ impl Followed {
         let mut threads = Vec::new();
         let mut known = HashMap::new();
         if stat.threads > 1 {
-            // The process has its first thread's switches alone.
+            // The process's own file has only the main thread's context switches.
             (counts.voluntary_switches, counts.other_switches) = (0, 0);
             for (thread, usage) in read_threads(&folder)? {
                 counts.voluntary_switches += usage.counts.voluntary_switches;
                 counts.other_switches += usage.counts.other_switches;
                 states.push(usage.stat.state);
                 wait_in.extend(usage.waits_in);
-                // A new thread of a known process began since the last look; the first one has the process's id.
+                // An unknown thread of a known process is new, except the main thread, which has
+                // the process's ID.
                 let is_new = match self.counts {
                     Some(_) => thread != id,
                     None => is_young,
@@ -308,7 +309,7 @@ impl Followed {
     }
 }
 
-/// The threads of a process that are still there.
+/// Reads the threads of a process, skipping those that have exited.
 fn read_threads(folder: &Path) -> io::Result<Vec<(Id, Usage)>> {
     let folder = folder.join("task");
     let mut found = Vec::new();
@@ -321,7 +322,7 @@ fn read_threads(folder: &Path) -> io::Result<Vec<(Id, Usage)>> {
     Ok(found)
 }
 
-/// What can be asked of a process by its matcher.
+/// Reads the attributes that matchers use.
 fn about(folder: &Path, pid: u32, stat: Stat, started: f64, users: &str) -> io::Result<About> {
     let command_line = text(&folder.join("cmdline"))?;
     let command_line = command_line.trim_end_matches('\0');
@@ -332,7 +333,7 @@ fn about(folder: &Path, pid: u32, stat: Stat, started: f64, users: &str) -> io::
     let status = Lines::read(folder, "status")?;
     let ids = status.get("Uid").unwrap_or_default();
     let user = ids.split_whitespace().nth(1).unwrap_or_default();
-    // Not every kernel has control groups.
+    // Not every kernel has cgroups.
     let groups = text(&folder.join("cgroup")).unwrap_or_default();
     let groups = groups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
     Ok(About {
@@ -345,7 +346,7 @@ fn about(folder: &Path, pid: u32, stat: Stat, started: f64, users: &str) -> io::
     })
 }
 
-/// The name of the user with this number, in the form of `/etc/passwd`.
+/// Looks up a user ID in the contents of `/etc/passwd`.
 fn user_name<'a>(users: &'a str, id: &str) -> Option<&'a str> {
     users.lines().find_map(|line| {
         let mut fields = line.split(':');
@@ -354,7 +355,7 @@ fn user_name<'a>(users: &'a str, id: &str) -> Option<&'a str> {
     })
 }
 
-/// Whether a process has ended meanwhile, which is nobody's fault.
+/// Whether an error only means that the process has exited.
 fn is_gone(error: &io::Error) -> bool {
     const NO_SUCH_PROCESS: i32 = 3;
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(NO_SUCH_PROCESS)

@@ -1,37 +1,37 @@
-//! Where a server is, and in whose name it is asked.
+//! Parses Redis addresses and resolves credentials.
 
 use std::{collections::HashMap, fmt, path::PathBuf};
 
 use percent_encoding::percent_decode_str;
 
-/// The port where none is given.
+/// The default port.
 const PORT: &str = "6379";
 
-/// A server, as `redis://user:password@host:port/database` or one of the shorter forms.
+/// A server address: `redis://user:password@host:port/database` or a shorter form.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Address {
     scheme: String,
-    /// A host with its port, or the path of a socket.
+    /// `host:port`, or the path of a Unix socket.
     place: String,
     user: String,
     password: String,
-    /// A single word before the `@`: the user where a password is given elsewhere, and otherwise the password,
-    /// as redis-cli has it.
+    /// A single word before the `@`. As in redis-cli, it is the password, unless a password is set
+    /// elsewhere; then it is the user.
     word: String,
     database: i64,
-    /// As it was given, without user and password.
+    /// The address as written, without credentials.
     shown: String,
 }
 
 impl Address {
-    /// Reads one.
+    /// Parses an address.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with it, without the password.
+    /// Returns a message that never contains the password.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         if rest.is_empty() {
-            return Err("must name a server, as localhost:6379 does".to_owned());
+            return Err("must name a server, such as localhost:6379".to_owned());
         }
         let mut address = Self {
             scheme: match scheme {
@@ -50,8 +50,10 @@ impl Address {
             return Ok(address);
         }
         if !["redis", "rediss", "tcp"].contains(&&*address.scheme) {
-            let why =
-                format!("has {scheme:?}, where redis, rediss, valkey, valkeys, tcp or unix can be");
+            let why = format!(
+                "has the unsupported scheme {scheme:?}: expected redis, rediss, valkey, \
+                     valkeys, tcp or unix"
+            );
             return Err(why);
         }
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -68,10 +70,10 @@ impl Address {
         if !path.is_empty() {
             let database = path.parse().ok().filter(|database| *database >= 0);
             address.database =
-                database.ok_or("has a path that is no number of a database, as /1 would be")?;
+                database.ok_or("has a path that is not a database number, such as /1")?;
         }
         let (name, port) = match host.rsplit_once(':') {
-            // The colons of an address of IPv6 are in brackets, or stand before no port.
+            // An IPv6 address is either in brackets or has no port.
             Some((name, port))
                 if !port.contains(']') && (!name.contains(':') || name.ends_with(']')) =>
             {
@@ -86,7 +88,7 @@ impl Address {
         };
         let port = if port.is_empty() { PORT } else { port };
         if port.parse::<u16>().is_err() {
-            return Err(format!("has {port:?}, which is no port"));
+            return Err(format!("has the invalid port {port:?}"));
         }
         address.place = format!("{name}:{port}");
         let before = text.len() - rest.len();
@@ -94,7 +96,7 @@ impl Address {
         Ok(address)
     }
 
-    /// Whether it wants TLS.
+    /// Whether the scheme requires TLS.
     pub fn is_encrypted(&self) -> bool {
         self.scheme == "rediss"
     }
@@ -103,13 +105,13 @@ impl Address {
         &self.place
     }
 
-    /// The database that scripts are run in.
+    /// The database that scripts run in.
     pub(super) fn database(&self) -> i64 {
         self.database
     }
 }
 
-/// As it was given, without user and password.
+/// The address as written, without credentials.
 impl fmt::Display for Address {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.shown)
@@ -122,18 +124,18 @@ impl fmt::Debug for Address {
     }
 }
 
-/// Where the password is, if it is not in the address.
+/// The source of the password, if the address has none.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum Password {
-    /// There is none.
+    /// No password.
     #[default]
     None,
-    /// It was given.
+    /// A literal password.
     Text(String),
-    /// In a file, which is read for each connection, so that a new one counts at once.
+    /// A file, read for each connection so that changes take effect immediately.
     File(PathBuf),
-    /// In a file with a JSON object that has passwords by address, read for each connection, too. The text is
-    /// for addresses that are not in it.
+    /// A JSON file that maps addresses to passwords, also read for each connection. The string is
+    /// the fallback.
     Map(PathBuf, String),
 }
 
@@ -143,10 +145,10 @@ impl fmt::Debug for Password {
     }
 }
 
-/// The user and the password for a server; none if it wants none.
+/// Returns the username and password for a server, or `None` if there is no password.
 ///
 /// # Errors
-/// A sentence that names the file that cannot be read.
+/// Fails if a password file is unreadable or invalid.
 pub fn account(
     address: &Address,
     user: &str,
@@ -164,13 +166,13 @@ pub fn account(
             let passwords: HashMap<String, String> =
                 serde_json::from_str(&read(path)?).map_err(|_| {
                     let path = path.display();
-                    format!("{path} is no JSON object with a password for each address")
+                    format!("{path} is not a JSON object that maps addresses to passwords")
                 })?;
             let key = address.key(user);
             passwords.get(&key).unwrap_or(otherwise).clone()
         }
     };
-    // What the address says goes before the rest.
+    // Credentials in the address take precedence.
     let pick = |first: &str, second: &str| match first {
         "" => second.to_owned(),
         first => first.to_owned(),
@@ -184,7 +186,7 @@ pub fn account(
 }
 
 impl Address {
-    /// By what its password is found in a file with several.
+    /// The key of this address in a password map.
     fn key(&self, user: &str) -> String {
         let shown = match self.shown.split_once("://") {
             Some((_, rest)) => rest,
@@ -204,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_and_shown_without_passwords() {
+    fn parses_addresses_and_hides_passwords() {
         for (text, place, database, shown) in [
             ("localhost:6379", "localhost:6379", 0, "localhost:6379"),
             ("cache", "cache:6379", 0, "cache"),
@@ -236,8 +238,8 @@ mod tests {
         for (text, why) in [
             ("", "must name a server"),
             ("http://cache", "\"http\""),
-            ("redis://me:secret@cache:port", "\"port\", which is no port"),
-            ("redis://me:secret@cache/first", "no number of a database"),
+            ("redis://me:secret@cache:port", "invalid port \"port\""),
+            ("redis://me:secret@cache/first", "not a database number"),
         ] {
             let error = Address::parse(text).unwrap_err();
             assert!(error.contains(why) && !error.contains("secret"), "{error}");
@@ -245,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_goes_before_other_passwords() {
+    fn address_credentials_take_precedence() {
         let folder = tempfile::tempdir().unwrap();
         let (file, map) = (folder.path().join("one"), folder.path().join("map"));
         std::fs::write(&file, "from file\n").unwrap();

@@ -1,4 +1,4 @@
-//! Asks one server, and for keys the members of its cluster that have them.
+//! A client for one server, which follows Redis Cluster redirects for keys.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -9,17 +9,17 @@ use super::{
     resp::{Command, Connection, Error, Reply},
 };
 
-/// How often a command for a key is sent on, at most: a key can move while it is looked for.
+/// Maximum number of redirects per command, because a key can move during the lookup.
 const HOPS: usize = 5;
 
-/// How connections are made.
+/// Connection settings.
 #[derive(Clone, Debug)]
 pub(super) struct Access {
     pub(super) dialer: Dialer,
     pub(super) address: Address,
     pub(super) user: String,
     pub(super) password: Password,
-    /// What the server's own list of clients calls the connection.
+    /// Client name to set on the connection.
     pub(super) name: Option<&'static str>,
     pub(super) limit: Duration,
 }
@@ -37,7 +37,7 @@ impl Access {
             };
         }
         if let Some(name) = self.name {
-            // Some hosted servers refuse it, and answer all the rest.
+            // Some managed services reject this command but allow the others.
             let named = connection
                 .ask(&[b"CLIENT", b"SETNAME", name.as_bytes()])
                 .await;
@@ -49,13 +49,13 @@ impl Access {
     }
 }
 
-/// A server, and what else was connected to for it.
+/// Connections to a server and to other nodes of its cluster.
 pub(super) struct Client {
     access: Access,
     own: Connection,
-    /// Whether keys are looked for in the whole cluster.
+    /// Whether to look up keys across the cluster.
     is_cluster: bool,
-    /// The other members of the cluster, by place.
+    /// Connections to other cluster nodes, by address.
     others: BTreeMap<String, Connection>,
 }
 
@@ -77,12 +77,12 @@ impl Client {
         })
     }
 
-    /// The server's reply to a command.
+    /// Sends a command and returns its reply.
     pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, Error> {
         self.own.ask(words).await
     }
 
-    /// Goes to a database. A cluster has one only.
+    /// Selects a database. Does nothing in a cluster, which has only one.
     pub(super) async fn select(&mut self, database: i64) -> Result<(), Error> {
         if self.is_cluster {
             return Ok(());
@@ -92,8 +92,7 @@ impl Client {
         selected.map(drop)
     }
 
-    /// The replies to commands that each name a key behind the command's own name. What is refused is among
-    /// them.
+    /// Pipelines commands that each operate on one key. Error replies are included in the result.
     pub(super) async fn ask_for_keys(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Error> {
         let mut replies = self.own.ask_all(commands).await?;
         if self.is_cluster {
@@ -104,7 +103,7 @@ impl Client {
         Ok(replies)
     }
 
-    /// Asks those who are said to have the key instead: `MOVED 3999 10.0.0.2:6379`.
+    /// Follows redirects such as `MOVED 3999 10.0.0.2:6379`.
     async fn follow(&mut self, command: &Command, reply: &mut Reply) -> Result<(), Error> {
         for _ in 0..HOPS {
             let Reply::Refusal(why) = &*reply else {
@@ -124,7 +123,8 @@ impl Client {
         Ok(())
     }
 
-    /// Who has keys: in a cluster all masters, otherwise the server itself, which has no name then.
+    /// Returns the nodes that store keys: all masters of a cluster, or else an empty string for
+    /// this server.
     pub(super) async fn holders(&mut self) -> Result<Vec<String>, Error> {
         if !self.is_cluster {
             return Ok(vec![String::new()]);
@@ -133,7 +133,7 @@ impl Client {
         let masters = slots.list().iter().filter_map(|range| {
             let master = range.list().get(2)?.list();
             let (host, port) = (master.first()?.text()?, master.get(1)?.text()?);
-            // Without a name it is the server that was asked.
+            // An empty host means this server.
             Some(if host.is_empty() {
                 host
             } else {
@@ -146,7 +146,7 @@ impl Client {
         Ok(masters)
     }
 
-    /// The reply of one of those who have keys.
+    /// Sends a command to one of the [`Self::holders`].
     pub(super) async fn ask_holder(
         &mut self,
         place: &str,

@@ -1,4 +1,4 @@
-//! Keys in groups by what their names have in common, counted where they are.
+//! Counts keys in groups defined by name patterns, with a server-side script.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{client::Client, metrics::Metrics, resp::Error};
 
-/// Looks at one page of keys. Its arguments are where the page begins, how long it is, and the patterns.
+/// Processes one `SCAN` page. Its arguments are the cursor, the count and the patterns.
 const SCRIPT: &str = "
 local page = redis.call('SCAN', ARGV[1], 'COUNT', ARGV[2])
 local sums = {}
@@ -33,10 +33,10 @@ end
 return {page[1], rows}
 ";
 
-/// Keys and bytes of each group.
+/// Key count and memory usage of each group.
 type Groups = BTreeMap<String, (f64, f64)>;
 
-/// The patterns of a list: what is separated by commas, in quotes where it has commas itself.
+/// Splits comma-separated patterns. A pattern that contains commas must be quoted.
 pub(super) fn patterns(list: &[String]) -> Vec<String> {
     let text = list.join(",");
     let mut patterns = vec![String::new()];
@@ -57,8 +57,8 @@ pub(super) fn patterns(list: &[String]) -> Vec<String> {
     patterns.filter(|pattern| !pattern.is_empty()).collect()
 }
 
-/// Counts the keys of all databases by these patterns, which are Lua's. `page` is how many are looked at at
-/// once: the server does nothing else meanwhile.
+/// Counts the keys of all databases by Lua `patterns`. `page` is the batch size; the server is
+/// blocked during each batch.
 pub(super) async fn collect(
     client: &mut Client,
     patterns: &[String],
@@ -71,13 +71,13 @@ pub(super) async fn collect(
     let databases = if patterns.is_empty() { 0 } else { databases };
     for database in 0..databases {
         match client.select(database).await {
-            // There are no more than these.
+            // There are no more databases.
             Err(Error::Refused(_)) => break,
             selected => selected?,
         }
         let groups = look(client, patterns, page).await?;
         let database = format!("db{database}");
-        let help = "Groups of keys.";
+        let help = "Number of distinct key groups.";
         let count = groups.len() as f64;
         metrics.gauge(
             "number_of_distinct_key_groups",
@@ -87,12 +87,17 @@ pub(super) async fn collect(
         );
         for (group, (keys, bytes)) in largest(groups, max) {
             let labels = [("db", &*database), ("key_group", &*group)];
-            metrics.gauge("key_group_count", "Keys of a group.", &labels, keys);
-            let help = "Bytes of memory that a group of keys takes.";
+            metrics.gauge(
+                "key_group_count",
+                "Number of keys in the group.",
+                &labels,
+                keys,
+            );
+            let help = "Memory used by the group's keys, in bytes.";
             metrics.gauge("key_group_memory_usage_bytes", help, &labels, bytes);
         }
     }
-    let help = "How long it took to look at groups of keys.";
+    let help = "Time spent collecting key groups, in milliseconds.";
     let milliseconds = begun.elapsed().as_millis() as f64;
     metrics.gauge(
         "last_key_groups_scrape_duration_milliseconds",
@@ -117,7 +122,9 @@ async fn look(client: &mut Client, patterns: &[String], page: i64) -> Result<Gro
             let words: Vec<&[u8]> = words.collect();
             let reply = client.ask_holder(&holder, &words).await?;
             let [next, rows] = reply.list() else {
-                return Err(Error::Refused("the script has no such answer".to_owned()));
+                return Err(Error::Refused(
+                    "unexpected reply from the key group script".to_owned(),
+                ));
             };
             for row in rows.list() {
                 let [name, keys, bytes] = row.list() else {
@@ -136,7 +143,7 @@ async fn look(client: &mut Client, patterns: &[String], page: i64) -> Result<Gro
     Ok(groups)
 }
 
-/// The groups that take the most memory, and the others as one.
+/// Keeps the groups with the most memory, and merges the rest into `overflow`.
 fn largest(groups: Groups, max: usize) -> Vec<(String, (f64, f64))> {
     let mut groups: Vec<_> = groups.into_iter().collect();
     if groups.len() <= max {
@@ -163,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn small_groups_become_one() {
+    fn small_groups_are_merged_into_overflow() {
         let groups = [
             ("a", (1.0, 9.0)),
             ("b", (2.0, 50.0)),

@@ -1,4 +1,4 @@
-//! What the answer to `INFO` says: fields in sections, each a line.
+//! Parses the reply to `INFO`, which has one field per line, grouped in sections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,10 @@ use protos::prometheus::MetricKind;
 
 use super::{metrics::Metrics, names};
 
-/// The answer to `INFO`, or to `CLUSTER INFO`, which has no sections.
+/// The reply to `INFO`, or to `CLUSTER INFO`, which has no sections.
 pub(super) struct Info(String);
 
-/// Calls of a command, and microseconds that they took.
+/// Call count and total microseconds of a command.
 type Calls = (f64, f64);
 
 impl Info {
@@ -31,7 +31,7 @@ impl Info {
         })
     }
 
-    /// The value of a field; nothing if it is not there.
+    /// The value of a field, or an empty string.
     pub(super) fn get(&self, name: &str) -> &str {
         let mut fields = self.fields();
         let found = fields.find_map(|(_, found, value)| (found == name).then_some(value));
@@ -42,8 +42,7 @@ impl Info {
         self.fields().any(|(section, ..)| section == name)
     }
 
-    /// Microseconds that were spent on a command and on those that are a part of it: `config` has
-    /// `config|get`.
+    /// Microseconds spent on a command and its subcommands, such as `config` and `config|get`.
     pub(super) fn microseconds_of(&self, command: &str) -> f64 {
         let fields = self.fields();
         let spent = fields.filter_map(|(_, name, value)| {
@@ -54,12 +53,12 @@ impl Info {
         spent.sum()
     }
 
-    /// Writes what is shown of the fields. `now` is in seconds since 1970.
+    /// Writes the metrics of all fields. `now` is a Unix time.
     pub(super) fn write(&self, now: u64, with_system: bool, metrics: &mut Metrics) {
         let mut calls: BTreeMap<&str, Calls> = BTreeMap::new();
-        // KeyDB has several masters; each one's host and port stand before the rest of it.
+        // KeyDB can have several masters, each with its host and port before its other fields.
         let mut master = ("", "");
-        // Some hosted servers say a thing twice, and a series must stand once.
+        // Some managed services repeat fields, which would give duplicate series.
         let mut seen = BTreeSet::new();
         for (section, name, value) in self.fields() {
             match of_master(name) {
@@ -79,7 +78,7 @@ impl Info {
                 "Errorstats" => {
                     let kind = name.strip_prefix("errorstat_").unwrap_or(name);
                     if let Some(count) = numbers(value).get("count") {
-                        let help = "Errors that were answered, by their first word.";
+                        let help = "Number of error replies, by error prefix.";
                         metrics.counter("errors_total", help, &[("err", kind)], *count);
                     }
                     true
@@ -115,7 +114,7 @@ impl Info {
             quantiles.sort_by(|a, b| a.0.total_cmp(&b.0));
             metrics.summary(
                 "latency_percentiles_usec",
-                "Microseconds that a command takes.",
+                "Command latency, in microseconds.",
                 &[("cmd", command)],
                 &quantiles,
                 (sum, count),
@@ -140,14 +139,24 @@ impl Info {
         let of_valkey = ["valkey_version", "valkey_release_stage"];
         let of_valkey = of_valkey.map(|name| (name, self.get(name)));
         labels.extend(of_valkey.into_iter().filter(|(_, value)| !value.is_empty()));
-        metrics.gauge("instance_info", "What the server is.", &labels, 1.0);
+        metrics.gauge(
+            "instance_info",
+            "Version, mode and role of the server.",
+            &labels,
+            1.0,
+        );
         if self.get("role") == "slave" {
             let labels = [
                 ("master_host", self.get("master_host")),
                 ("master_port", self.get("master_port")),
                 ("read_only", self.get("slave_read_only")),
             ];
-            metrics.gauge("slave_info", "Whose replica the server is.", &labels, 1.0);
+            metrics.gauge(
+                "slave_info",
+                "Master that this server replicates.",
+                &labels,
+                1.0,
+            );
         }
     }
 
@@ -162,7 +171,7 @@ impl Info {
     }
 }
 
-/// A field that is one number.
+/// Writes a field with a single numeric value.
 pub(super) fn field(name: &str, value: &str, with_system: bool, metrics: &mut Metrics) {
     let (metric, kind) = match name {
         "total_system_memory" if with_system => ("total_system_memory_bytes", MetricKind::Gauge),
@@ -183,19 +192,19 @@ pub(super) fn field(name: &str, value: &str, with_system: bool, metrics: &mut Me
         "latest_fork_usec" => ("latest_fork_seconds", value / 1e6),
         metric => (metric, value),
     };
-    let help = format!("The field {name} of the server's own report.");
+    let help = format!("Value of the INFO field {name}.");
     metrics.sample(metric, &help, kind, &[], value);
 }
 
-/// The numbers of a value such as `calls=21,usec=175`, by name.
+/// Parses the numbers of a value such as `calls=21,usec=175`.
 fn numbers(value: &str) -> BTreeMap<&str, f64> {
     let pairs = value.split(',').filter_map(|pair| pair.split_once('='));
     let numbers = pairs.filter_map(|(name, number)| Some((name, number.parse().ok()?)));
     numbers.collect()
 }
 
-/// The rest of the name of a field that says something of a master: `master_host`, or with several
-/// `master_1_host`.
+/// Strips the prefix from a field about a master: `master_host`, or `master_1_host` if there are
+/// several.
 fn of_master(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("master_")?;
     let behind_number = rest.trim_start_matches(|letter: char| letter.is_ascii_digit());
@@ -211,15 +220,15 @@ fn server(name: &str, value: &str, now: u64, metrics: &mut Metrics) -> bool {
     };
     match name {
         "uptime_in_seconds" => {
-            let help = "When the server started, in seconds since 1970.";
+            let help = "Unix time at which the server started.";
             metrics.gauge("start_time_seconds", help, &[], now as f64 - number);
         }
         "configured_hz" => {
-            let help = "How often in a second the server is to do its own work.";
+            let help = "Configured frequency of background tasks, per second.";
             metrics.gauge("configured_hz", help, &[], number);
         }
         "hz" => {
-            let help = "How often in a second the server does its own work.";
+            let help = "Current frequency of background tasks, per second.";
             metrics.gauge("hz", help, &[], number);
         }
         _ => {}
@@ -238,17 +247,17 @@ fn replication(name: &str, value: &str, master: (&str, &str), metrics: &mut Metr
         ),
         (_, Some("last_io_seconds_ago")) => (
             "master_last_io_seconds_ago",
-            "Seconds since the master was last heard of.",
+            "Seconds since the last interaction with the master.",
             number(),
         ),
         (_, Some("sync_in_progress")) => (
             "master_sync_in_progress",
-            "Whether the master is sending all that it has.",
+            "Whether a full sync from the master is in progress.",
             number(),
         ),
         ("slave_repl_offset", _) => (
             "slave_repl_offset",
-            "How far the replica has read what its master sends.",
+            "Replication offset of this replica.",
             number(),
         ),
         _ => return replica(name, value, metrics),
@@ -257,7 +266,7 @@ fn replication(name: &str, value: &str, master: (&str, &str), metrics: &mut Metr
     true
 }
 
-/// A replica that the server has: `slave0:ip=10.0.0.1,port=6379,state=online,offset=7,lag=0`.
+/// Writes a connected replica: `slave0:ip=10.0.0.1,port=6379,state=online,offset=7,lag=0`.
 fn replica(name: &str, value: &str, metrics: &mut Metrics) -> bool {
     let is_one = name
         .strip_prefix("slave")
@@ -277,16 +286,17 @@ fn replica(name: &str, value: &str, metrics: &mut Metrics) -> bool {
         ("slave_port", text("port")),
         ("slave_state", text("state")),
     ];
-    let help = "How far a replica has read what the server sends.";
+    let help = "Replication offset of the connected replica.";
     metrics.gauge("connected_slave_offset_bytes", help, &labels, *offset);
     if let Some(lag) = numbers.get("lag") {
-        let help = "Seconds since a replica was last heard of.";
+        let help = "Seconds since the replica's last acknowledgement.";
         metrics.gauge("connected_slave_lag_seconds", help, &labels, *lag);
     }
     true
 }
 
-/// A command: `cmdstat_get:calls=21,usec=175,usec_per_call=8.33,rejected_calls=0,failed_calls=0`.
+/// Writes command statistics:
+/// `cmdstat_get:calls=21,usec=175,usec_per_call=8.33,rejected_calls=0,failed_calls=0`.
 fn command<'a>(name: &'a str, value: &str, metrics: &mut Metrics) -> Option<(&'a str, Calls)> {
     let command = name.strip_prefix("cmdstat_")?;
     let numbers = numbers(value);
@@ -294,46 +304,46 @@ fn command<'a>(name: &'a str, value: &str, metrics: &mut Metrics) -> Option<(&'a
     let labels = [("cmd", command)];
     let mut write =
         |name: &str, help: &str, value: f64| metrics.counter(name, help, &labels, value);
-    write("commands_total", "Calls of a command.", calls);
-    let help = "Seconds that were spent on a command.";
+    write("commands_total", "Number of calls of the command.", calls);
+    let help = "Time spent on the command, in seconds.";
     write("commands_duration_seconds_total", help, spent / 1e6);
-    // There since Redis 6.2.
+    // Available since Redis 6.2.
     if let Some(rejected) = numbers.get("rejected_calls") {
-        let help = "Calls of a command that were refused before it ran.";
+        let help = "Number of calls rejected before execution.";
         write("commands_rejected_calls_total", help, *rejected);
     }
     if let Some(failed) = numbers.get("failed_calls") {
-        let help = "Calls of a command that failed while it ran.";
+        let help = "Number of calls that failed during execution.";
         write("commands_failed_calls_total", help, *failed);
     }
     Some((command, (calls, spent)))
 }
 
-/// A database: `db0:keys=1,expires=0,avg_ttl=0`.
+/// Writes keyspace statistics: `db0:keys=1,expires=0,avg_ttl=0`.
 fn database(name: &str, value: &str, metrics: &mut Metrics) -> bool {
     let numbers = numbers(value);
     let (Some(keys), Some(expiring)) = (numbers.get("keys"), numbers.get("expires")) else {
         return false;
     };
     let labels = [("db", name)];
-    metrics.gauge("db_keys", "Keys of a database.", &labels, *keys);
-    let help = "Keys of a database that expire.";
+    metrics.gauge("db_keys", "Number of keys in the database.", &labels, *keys);
+    let help = "Number of keys with an expiry.";
     metrics.gauge("db_keys_expiring", help, &labels, *expiring);
     if let Some(milliseconds) = numbers.get("avg_ttl") {
-        let help = "Seconds that expiring keys have left, on average.";
+        let help = "Average TTL of keys with an expiry, in seconds.";
         metrics.gauge("db_avg_ttl_seconds", help, &labels, milliseconds / 1e3);
     }
-    // Redis 7.4 and Valkey 9, in this order.
+    // The field names of Redis 7.4 and Valkey 9, respectively.
     let partly = numbers
         .get("subexpiry")
         .or_else(|| numbers.get("keys_with_volatile_items"));
     if let Some(partly) = partly {
-        let help = "Keys of a database with fields that expire.";
+        let help = "Number of keys that have expiring fields.";
         metrics.gauge("db_keys_with_expiring_items", help, &labels, *partly);
     }
     // KeyDB.
     if let Some(cached) = numbers.get("cached_keys") {
-        let help = "Keys of a database that are in memory.";
+        let help = "Number of keys cached in memory.";
         metrics.gauge("db_keys_cached", help, &labels, *cached);
     }
     true

@@ -1,4 +1,4 @@
-//! Keys that are looked at one by one: how large they are, and what they say.
+//! Size and value metrics of individual keys.
 
 use std::collections::BTreeSet;
 
@@ -10,22 +10,23 @@ use super::{
     resp::{Command, Error, Reply},
 };
 
-/// Longest value that stands in a label: backends refuse longer ones, and with them all that was sent.
+/// Maximum length of a value in a label. Backends reject longer ones, along with the whole request.
 const LABEL_BYTES: f64 = 2048.0;
 
-/// Longest value that is read at all: no HyperLogLog is longer, which has a size of its own.
+/// Maximum length of a value to fetch. This is the largest HyperLogLog, whose size is its
+/// cardinality.
 pub(super) const VALUE_BYTES: f64 = 12_304.0;
 
-/// Keys that are looked at for one pattern: each has three series.
+/// Maximum number of keys per pattern. Each key has three series.
 const KEYS_MAX: usize = 100_000;
 
-/// Keys that are asked for together.
+/// Number of keys per pipeline.
 const BATCH: usize = 500;
 
-/// What `key_size` is.
-const SIZE: &str = "Length of a key's value, or how much is in it.";
+/// HELP text of `key_size`.
+const SIZE: &str = "Length or number of elements of the key's value.";
 
-/// A key, or a pattern for several, in a database.
+/// A key or key pattern in a database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
     pub(super) database: i64,
@@ -33,11 +34,11 @@ pub struct Key {
 }
 
 impl Key {
-    /// Reads what is separated by commas: `db3=sessions:*`, or without a database `sessions:*`. What cannot
-    /// stand there is written as in a URL, `%2C` for a comma. What lacks a key is passed by.
+    /// Parses a comma-separated list such as `db3=sessions:*` or `sessions:*`. Special characters
+    /// are URL-encoded, such as `%2C` for a comma. Entries without a key are skipped.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with it.
+    /// Fails on an invalid database or an unencoded `=`.
     pub fn parse(text: &str) -> Result<Vec<Self>, String> {
         let mut keys = Vec::new();
         for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -46,7 +47,7 @@ impl Key {
                 [database, name] => (database.trim().replace("db", ""), name),
                 _ => {
                     return Err(format!(
-                        "has {part:?}, which has more than one =: write those of the key as %3D"
+                        "contains {part:?} with more than one =: write = in a key as %3D"
                     ));
                 }
             };
@@ -58,7 +59,8 @@ impl Key {
             let database = database.parse().ok().filter(|database| *database >= 0);
             let Some(database) = database else {
                 return Err(format!(
-                    "has {part:?}, whose database is no number, as in db0=key"
+                    "contains {part:?} with an invalid database: expected a form such as \
+                     db0=key"
                 ));
             };
             keys.push(Self { database, name });
@@ -70,19 +72,19 @@ impl Key {
         self.name.contains(['?', '*', '[', ']', '^'])
     }
 
-    /// What the label `db` says.
+    /// Value of the `db` label.
     pub(super) fn label(&self) -> String {
         format!("db{}", self.database)
     }
 }
 
-/// What is to be known of a pattern's keys.
+/// Where to accumulate the results of a scan.
 enum Scan<'a> {
     Names(&'a mut BTreeSet<Vec<u8>>),
     Count(&'a mut f64),
 }
 
-/// Goes through the keys that match a pattern.
+/// Scans the keys that match a pattern.
 async fn scan(client: &mut Client, key: &Key, page: i64, into: &mut Scan<'_>) -> Result<(), Error> {
     let page = page.to_string();
     client.select(key.database).await?;
@@ -99,7 +101,7 @@ async fn scan(client: &mut Client, key: &Key, page: i64, into: &mut Scan<'_>) ->
             ];
             let reply = client.ask_holder(&holder, &words).await?;
             let [next, found] = reply.list() else {
-                return Err(Error::Refused("SCAN has no such answer".to_owned()));
+                return Err(Error::Refused("unexpected reply to SCAN".to_owned()));
             };
             match into {
                 Scan::Count(count) => **count += found.list().len() as f64,
@@ -124,7 +126,7 @@ async fn scan(client: &mut Client, key: &Key, page: i64, into: &mut Scan<'_>) ->
     Ok(())
 }
 
-/// The keys that are meant, each once, with their databases: patterns are looked up.
+/// Expands patterns, and returns the distinct keys with their databases.
 pub(super) async fn expand(
     client: &mut Client,
     patterns: &[Key],
@@ -144,7 +146,7 @@ pub(super) async fn expand(
     Ok(all)
 }
 
-/// Counts the keys of patterns.
+/// Counts the keys that match each pattern.
 pub(super) async fn count(
     client: &mut Client,
     patterns: &[Key],
@@ -155,12 +157,17 @@ pub(super) async fn count(
         let mut count = 0.0;
         scan(client, key, page, &mut Scan::Count(&mut count)).await?;
         let labels = [("db", &*key.label()), ("key", &*key.name)];
-        metrics.gauge("keys_count", "Keys that match a pattern.", &labels, count);
+        metrics.gauge(
+            "keys_count",
+            "Number of keys that match the pattern.",
+            &labels,
+            count,
+        );
     }
     Ok(())
 }
 
-/// Looks at keys.
+/// Collects the metrics of `keys`.
 pub(super) async fn collect(
     client: &mut Client,
     keys: &BTreeSet<(i64, Vec<u8>)>,
@@ -179,7 +186,7 @@ pub(super) async fn collect(
     Ok(())
 }
 
-/// A command about a key.
+/// Builds a command for a key.
 fn about(words: &[&str], key: &[u8]) -> Command {
     let words = words.iter().map(|word| word.as_bytes().to_vec());
     words.chain([key.to_vec()]).collect()
@@ -204,12 +211,12 @@ async fn look(
         .flat_map(|name| [about(&["TYPE"], name), about(&["MEMORY", "USAGE"], name)])
         .collect();
     let replies = client.ask_for_keys(&commands).await?;
-    // Those that are there, with the command for their size.
+    // Existing keys, with the command that returns their size.
     let mut sized = Vec::new();
     let mut texts = Vec::new();
     for (index, pair) in replies.chunks_exact(2).enumerate() {
         if let Reply::Number(bytes) = pair[1] {
-            let help = "Bytes of memory that a key takes.";
+            let help = "Memory used by the key, in bytes.";
             metrics.gauge("key_memory_usage_bytes", help, &labels(index), bytes as f64);
         }
         let command = match pair[0].text().as_deref() {
@@ -220,12 +227,12 @@ async fn look(
             Some("hash") => "HLEN",
             Some("stream") => "XLEN",
             Some("array") => "ARCOUNT",
-            // An empty list is removed, and is one of no length to who watches it.
+            // Redis deletes empty collections, so a missing key has size 0.
             Some("none") => {
                 metrics.gauge("key_size", SIZE, &labels(index), 0.0);
                 continue;
             }
-            // Of a type that only its module knows.
+            // A module type, whose size is unknown.
             _ => continue,
         };
         sized.push((index, command));
@@ -254,7 +261,7 @@ async fn look(
         .collect();
     let replies = client.ask_for_keys(&commands).await?;
     for ((index, bytes), reply) in texts.into_iter().zip(&replies) {
-        // PFCOUNT of any other text would count among the server's errors.
+        // `PFCOUNT` on any other string would increase the server's error counters.
         if matches!(reply, Reply::Text(value) if value.starts_with(b"HYLL")) {
             let counted = client
                 .ask_for_keys(&[about(&["PFCOUNT"], names[index])])
@@ -274,7 +281,7 @@ async fn look(
         if let Ok(number) = value.parse() {
             metrics.gauge(
                 "key_value",
-                "The number that a key says.",
+                "Numeric value of the key.",
                 &labels(index),
                 number,
             );
@@ -283,7 +290,7 @@ async fn look(
             let labels = [database, key, ("val", &*value)];
             metrics.gauge(
                 "key_value_as_string",
-                "The text that a key says.",
+                "String value of the key.",
                 &labels,
                 1.0,
             );
@@ -297,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_read_with_their_databases() {
+    fn parses_keys_with_databases() {
         let key = |database, name: &str| Key {
             database,
             name: name.to_owned(),
@@ -315,8 +322,8 @@ mod tests {
         }
         for (text, why) in [
             ("db0=a=b", "%3D"),
-            ("x=a", "no number"),
-            ("db-1=a", "no number"),
+            ("x=a", "invalid database"),
+            ("db-1=a", "invalid database"),
         ] {
             let error = Key::parse(text).unwrap_err();
             assert!(error.contains(why), "{error}");

@@ -1,10 +1,10 @@
-//! Writes metrics under the namespace that they are to have.
+//! Writes metrics with the configured namespace prefix.
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use crate::page::{Labels, Page, number_label};
 
-/// The metrics of one look.
+/// The metrics of one collection.
 pub(super) struct Metrics<'a> {
     page: Page<'a>,
     namespace: &'a str,
@@ -36,7 +36,7 @@ impl<'a> Metrics<'a> {
             .sample(&self.full(name), help, kind, labels, value);
     }
 
-    /// The time that something took, as a summary without quantiles or with these.
+    /// Writes a summary, with optional quantiles.
     pub(super) fn summary(
         &mut self,
         name: &str,
@@ -64,7 +64,7 @@ impl<'a> Metrics<'a> {
         }
     }
 
-    /// A histogram of buckets that count all up to their bound.
+    /// Writes a histogram from cumulative buckets.
     pub(super) fn histogram(
         &mut self,
         name: &str,

@@ -1,8 +1,7 @@
-//! What a server of Redis tells of itself, as `redis_exporter` shows it; Valkey, KeyDB, Dragonfly and Tile38
-//! speak the same protocol.
+//! Collects metrics from Redis, Valkey, KeyDB, Dragonfly and Tile38, named as in `redis_exporter`.
 //!
-//! The protocol is small, and what is asked for is a handful of commands, so it is spoken here and not by a
-//! client library. One connection is kept from one look to the next.
+//! The protocol is small and only a few commands are needed, so no client library is used. One
+//! connection is reused across collections.
 
 mod address;
 mod client;
@@ -38,70 +37,69 @@ use info::Info;
 use metrics::Metrics;
 use resp::{Error, Reply};
 
-/// How long a connection of an earlier look may be silent before a new one is tried: what lies between may have
-/// forgotten it.
+/// Timeout for checking a reused connection, which a firewall or NAT may have dropped silently.
 const KEPT: Duration = Duration::from_secs(1);
 
-/// Databases of a server that does not say how many it has: Redis's default.
+/// Redis's default number of databases, used if the server does not report it.
 const DATABASES: i64 = 16;
 
-/// What the server's list of clients calls the connection, as people know it.
+/// The client name, the same as that of `redis_exporter`.
 const NAME: &str = "redis_exporter";
 
-/// Who is asked, and for what.
+/// Options of the Redis collector.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Makes the connections.
+    /// Opens connections.
     pub dialer: Dialer,
-    /// The server.
+    /// The server's address.
     pub address: Address,
-    /// In whose name it is asked, where the address does not say it.
+    /// The username, unless the address has one.
     pub user: String,
-    /// The password, where the address does not say it.
+    /// The password, unless the address has one.
     pub password: Password,
-    /// What the names of all metrics begin with.
+    /// Prefix of all metric names.
     pub namespace: String,
-    /// What `CONFIG` is called there; none to leave it alone.
+    /// Name of the `CONFIG` command, or `None` to skip it.
     pub config_command: Option<String>,
-    /// Keys, or patterns for them, whose size and value are shown.
+    /// Keys or key patterns whose size and value to expose.
     pub check_keys: Vec<Key>,
-    /// The same for keys only, whose names may have the letters of patterns.
+    /// Literal key names whose size and value to expose.
     pub check_single_keys: Vec<Key>,
-    /// Streams, or patterns for them.
+    /// Streams or stream patterns to expose.
     pub check_streams: Vec<Key>,
-    /// The same for streams only.
+    /// Literal stream names to expose.
     pub check_single_streams: Vec<Key>,
     /// Patterns whose keys are counted.
     pub count_keys: Vec<Key>,
-    /// Patterns of Lua, by whose captures keys are put in groups.
+    /// Lua patterns whose captures define key groups.
     pub key_groups: Vec<String>,
-    /// Groups that are shown, at most.
+    /// Maximum number of key groups to expose.
     pub key_groups_max: usize,
-    /// Keys that are looked at at once.
+    /// Number of keys per `SCAN`.
     pub page: i64,
-    /// Whether the values of keys are shown.
+    /// Whether to expose key values.
     pub key_values: bool,
-    /// Scripts of Lua that return names and numbers, each with what it is called.
+    /// Name and source of each Lua script, which returns names and values.
     pub scripts: Vec<(String, String)>,
-    /// How long a connection, and each command, may take.
+    /// Timeout for connecting and for each command.
     pub timeout: Duration,
-    /// Whether the connection gets a name.
+    /// Whether to set the client name.
     pub set_name: bool,
-    /// Whether it is Tile38.
+    /// Whether the server is Tile38.
     pub is_tile38: bool,
-    /// Whether keys are looked for in the whole cluster.
+    /// Whether to look up keys across the cluster.
     pub is_cluster: bool,
-    /// Whether the server's clients are shown.
+    /// Whether to expose connected clients.
     pub clients: bool,
-    /// Whether they are shown with their ports.
+    /// Whether to include client ports.
     pub client_ports: bool,
-    /// Whether the time of a `PING` is shown.
+    /// Whether to measure `PING` latency.
     pub ping: bool,
-    /// Whether the machine's memory is shown.
+    /// Whether to expose the host's total memory.
     pub system: bool,
 }
 
-/// Looks at a server.
+/// The Redis collector.
 #[derive(Debug)]
 pub struct Redis {
     options: Options,
@@ -112,7 +110,7 @@ pub struct Redis {
     said: Said,
 }
 
-/// The looks so far.
+/// Number and total duration of scrapes.
 #[derive(Debug, Default)]
 struct Past {
     looks: f64,
@@ -120,7 +118,7 @@ struct Past {
 }
 
 impl Redis {
-    /// For these settings.
+    /// Creates the collector.
     pub fn new(options: Options) -> Self {
         let access = Access {
             dialer: options.dialer.clone(),
@@ -140,7 +138,7 @@ impl Redis {
         }
     }
 
-    /// Writes what there is to be seen now; if the server does not answer, that.
+    /// Collects and writes all metrics. If the server is down, only the status metrics are written.
     pub async fn collect(&self, page: &mut Exposition) {
         let begun = Instant::now();
         let mut metrics = Metrics::new(page, &self.options.namespace);
@@ -157,18 +155,18 @@ impl Redis {
         let error = looked.err().map(Error::sentence);
         if self.said.is_news("server", error.as_deref()) {
             let (address, why) = (&self.options.address, error.as_deref().unwrap_or_default());
-            tracing::warn!("metrics of Redis at {address} are missing: {why}");
+            tracing::warn!("failed to collect metrics from Redis at {address}: {why}");
         }
         let labels = [("err", error.as_deref().unwrap_or_default())];
-        let help = "Whether something went wrong in the last look, and what.";
+        let help = "Whether the last scrape had an error, which is in the err label.";
         let has_failed = f64::from(u8::from(error.is_some()));
         metrics.gauge("exporter_last_scrape_error", help, &labels, has_failed);
-        let help = "Whether the server answers.";
+        let help = "Whether the server responded.";
         metrics.gauge("up", help, &[], f64::from(u8::from(is_up)));
         self.account_for(begun.elapsed().as_secs_f64(), &mut metrics);
     }
 
-    /// Writes how the looks went.
+    /// Writes the exporter's own scrape metrics.
     fn account_for(&self, seconds: f64, metrics: &mut Metrics) {
         let (looks, all_seconds) = {
             let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
@@ -176,21 +174,21 @@ impl Redis {
             past.seconds += seconds;
             (past.looks, past.seconds)
         };
-        let help = "Seconds that the last look took.";
+        let help = "Duration of the last scrape, in seconds.";
         metrics.gauge("exporter_last_scrape_duration_seconds", help, &[], seconds);
-        metrics.counter("exporter_scrapes_total", "Looks so far.", &[], looks);
-        let help = "Seconds that looks took.";
+        metrics.counter("exporter_scrapes_total", "Number of scrapes.", &[], looks);
+        let help = "Duration of scrapes, in seconds.";
         let name = "exporter_scrape_duration_seconds";
         metrics.summary(name, help, &[], &[], (all_seconds, looks));
-        let help = "Scrapes that asked for something that cannot be.";
+        let help = "Number of scrapes with an invalid target.";
         metrics.counter("target_scrape_request_errors_total", help, &[], 0.0);
     }
 
-    /// A connection over which the server answers, and what it says.
+    /// Returns a working connection and the server's `INFO`.
     async fn reach(&self, metrics: &mut Metrics<'_>) -> Result<(Client, Info), Error> {
         let begun = Instant::now();
         let connected = |metrics: &mut Metrics<'_>| {
-            let help = "Seconds until there was a connection; a moment where one was kept.";
+            let help = "Time to connect, or to check the reused connection, in seconds.";
             let name = "exporter_last_scrape_connect_time_seconds";
             metrics.gauge(name, help, &[], begun.elapsed().as_secs_f64());
         };
@@ -217,11 +215,11 @@ impl Redis {
         if self.options.ping {
             let begun = Instant::now();
             client.ask(&[b"PING"]).await?;
-            let help = "Seconds that the server took to answer a PING.";
+            let help = "Latency of a PING, in seconds.";
             let name = "exporter_last_scrape_ping_time_seconds";
             metrics.gauge(name, help, &[], begun.elapsed().as_secs_f64());
         }
-        // Servers that know no sections refuse the first, or say nothing.
+        // Servers without INFO sections reject `INFO ALL` or return nothing.
         let all = match client.ask(&[b"INFO", b"ALL"]).await {
             Err(Error::Broken(why)) => return Err(Error::Broken(why)),
             all => all.ok().and_then(|reply| reply.text()),
@@ -233,7 +231,7 @@ impl Redis {
         Ok(Info::new(text))
     }
 
-    /// Writes all that was asked for. A part that the server refuses is missing by itself.
+    /// Writes all enabled metrics. A rejected command omits only its own.
     async fn look(
         &self,
         client: &mut Client,
@@ -303,13 +301,18 @@ impl Redis {
                 Ok(_) => 1.0,
                 Err(_) => 0.0,
             };
-            let help = "How a script went: 1 well, 2 without an answer, 0 not at all.";
+            let help = "Result of the script: 0 error, 1 success, 2 no values.";
             metrics.gauge("script_result", help, &[("filename", name)], result);
             match values {
                 Ok(values) => {
                     for (key, value) in values {
                         let labels = [("key", &*key), ("filename", name)];
-                        metrics.gauge("script_values", "What a script says.", &labels, value);
+                        metrics.gauge(
+                            "script_values",
+                            "Value returned by the script.",
+                            &labels,
+                            value,
+                        );
                     }
                 }
                 Err(Error::Broken(why)) => return Err(Error::Broken(why)),
@@ -319,7 +322,7 @@ impl Redis {
         failed
     }
 
-    /// What a part gave; nothing if the server refuses it.
+    /// Logs a rejected command once and returns `None`. Connection errors are propagated.
     fn part<T>(&self, name: &'static str, result: Result<T, Error>) -> Result<Option<T>, Error> {
         let (result, why) = match result {
             Ok(value) => (Some(value), None),
@@ -328,18 +331,18 @@ impl Redis {
         };
         if self.said.is_news(name, why.as_deref()) {
             let (address, why) = (&self.options.address, why.unwrap_or_default());
-            tracing::warn!("a part of the metrics of Redis at {address} is missing, {name}: {why}");
+            tracing::warn!("failed to collect {name} from Redis at {address}: {why}");
         }
         Ok(result)
     }
 }
 
-/// The names and numbers that a script returned.
+/// Parses the names and values that a script returned.
 fn values(script: &str, answer: &Reply) -> Result<Vec<(String, f64)>, Error> {
     let values = answer.pairs().map(|(key, value)| match value.number() {
         Some(number) => Ok((key, number)),
         None => {
-            let why = format!("the script {script} says something of {key} that is no number");
+            let why = format!("the script {script} returned a non-numeric value for {key}");
             Err(Error::Refused(why))
         }
     });

@@ -1,10 +1,10 @@
-//! What the fields of `INFO` are called as metrics.
+//! Maps `INFO` fields to metric names.
 
 use std::{collections::HashMap, sync::LazyLock};
 
 use protos::prometheus::MetricKind;
 
-/// Fields that go up and down: `field`, or `field=metric` where the metric has another name.
+/// Gauges, as `field`, or `field=metric` if the names differ.
 const GAUGES: &str = "
     active_defrag_hits=defrag_hits active_defrag_key_hits=defrag_key_hits
     active_defrag_key_misses=defrag_key_misses active_defrag_misses=defrag_misses
@@ -90,7 +90,7 @@ const GAUGES: &str = "
     used_memory_vm_total=memory_used_vm_total watching_clients
 ";
 
-/// Fields that only grow.
+/// Counters, in the same format.
 const COUNTERS: &str = "
     acl_access_denied_auth=acl_access_denied_auth_total
     acl_access_denied_channel=acl_access_denied_channel_total
@@ -161,7 +161,7 @@ static METRICS: LazyLock<HashMap<&str, (&str, MetricKind)>> = LazyLock::new(|| {
     all.collect()
 });
 
-/// The metric for a field, if it is shown: those above, and all of clusters and databases.
+/// Returns the metric for a listed field, or for any cluster or database field.
 pub(super) fn metric(field: &str) -> Option<(&str, MetricKind)> {
     let known = METRICS.get(field).copied();
     let is_shown = || field.starts_with("cluster_") || field.starts_with("db");

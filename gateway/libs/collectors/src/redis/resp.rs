@@ -1,4 +1,4 @@
-//! Redis's protocol, RESP 2: commands go out as lists of texts, and each gets one reply.
+//! The Redis protocol, RESP2. A command is an array of strings, and gets one reply.
 
 use std::time::Duration;
 
@@ -9,26 +9,26 @@ use tokio::{
 
 use crate::dial::Stream;
 
-/// Bytes of one reply. The largest that is asked for is a page of keys, or a value up to
+/// Maximum reply size. The largest expected reply is a page of keys, or a value up to
 /// [`super::keys::VALUE_BYTES`].
 const REPLY_BYTES: u64 = 64 << 20;
 
-/// Lists within lists of one reply: `XINFO` has three.
+/// Maximum nesting of arrays in a reply. `XINFO` has three levels.
 const DEPTH: usize = 8;
 
-/// What a server answers.
+/// A reply from the server.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Reply {
     Nothing,
     Number(i64),
     Text(Vec<u8>),
     List(Vec<Self>),
-    /// What the server says against a command.
+    /// An error reply.
     Refusal(String),
 }
 
 impl Reply {
-    /// As a text, whatever bytes are in it.
+    /// The reply as a string, with invalid UTF-8 replaced.
     pub(super) fn text(&self) -> Option<String> {
         match self {
             Self::Text(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
@@ -45,7 +45,7 @@ impl Reply {
         }
     }
 
-    /// The replies in it; none if it is no list.
+    /// The elements of an array, or none for other replies.
     pub(super) fn list(&self) -> &[Self] {
         match self {
             Self::List(items) => items,
@@ -53,25 +53,25 @@ impl Reply {
         }
     }
 
-    /// Names and what stands behind each of them: how RESP 2 writes a map.
+    /// Iterates over a RESP2 map, which is an array of alternating names and values.
     pub(super) fn pairs(&self) -> impl Iterator<Item = (String, &Self)> {
         let pairs = self.list().chunks_exact(2);
         pairs.filter_map(|pair| Some((pair[0].text()?, &pair[1])))
     }
 
-    /// What stands behind a name.
+    /// Looks up a name in a RESP2 map.
     pub(super) fn get(&self, name: &str) -> Option<&Self> {
         let mut pairs = self.pairs();
         pairs.find_map(|(found, value)| (found == name).then_some(value))
     }
 }
 
-/// Why a command has no reply.
+/// The reason a command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Error {
-    /// The server does not do it.
+    /// The server rejected the command.
     Refused(String),
-    /// The connection cannot be used any longer.
+    /// The connection is no longer usable.
     Broken(String),
 }
 
@@ -94,7 +94,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Over this stream. Each command may take so long.
+    /// Wraps a stream. `limit` is the timeout for each command.
     pub(super) fn new(stream: Stream, limit: Duration) -> Self {
         Self {
             stream: BufReader::new(stream),
@@ -103,35 +103,35 @@ impl Connection {
         }
     }
 
-    /// Whether it is of no use any longer.
+    /// Whether the connection is no longer usable.
     pub(super) fn is_broken(&self) -> bool {
         self.broken.is_some()
     }
 
-    /// The reply to a command.
+    /// Sends a command and returns its reply.
     pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, Error> {
         let command = words.iter().map(|word| word.to_vec()).collect();
         let mut replies = self.ask_all(&[command]).await?;
         match replies.pop() {
             Some(Reply::Refusal(why)) => Err(Error::Refused(why)),
             Some(reply) => Ok(reply),
-            None => Err(Error::Broken("there was no reply".to_owned())),
+            None => Err(Error::Broken("missing reply".to_owned())),
         }
     }
 
-    /// The replies to several commands that go out together.
+    /// Pipelines several commands and returns their replies.
     pub(super) async fn ask_all(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Error> {
         if let Some(why) = &self.broken {
             return Err(Error::Broken(why.clone()));
         }
-        // Until all is read: who drops this half way leaves a connection that cannot be used.
-        self.broken = Some("an earlier command was given up".to_owned());
+        // If this future is cancelled, replies remain unread and the connection must not be reused.
+        self.broken = Some("an earlier command was cancelled".to_owned());
         let asked = timeout(self.limit, self.exchange(commands)).await;
         let asked = asked.unwrap_or_else(|_| {
             let name = commands.first().and_then(|words| words.first());
             let name = name.map(|name| String::from_utf8_lossy(name));
             let name = name.unwrap_or_default();
-            Err(format!("no answer to {name} within {:?}", self.limit))
+            Err(format!("no reply to {name} within {:?}", self.limit))
         });
         self.broken = asked.as_ref().err().cloned();
         asked.map_err(Error::Broken)
@@ -147,7 +147,7 @@ impl Connection {
                 request.extend_from_slice(b"\r\n");
             }
         }
-        let failed = |error: std::io::Error| format!("the connection broke: {error}");
+        let failed = |error: std::io::Error| format!("connection failed: {error}");
         self.stream.write_all(&request).await.map_err(failed)?;
         self.stream.flush().await.map_err(failed)?;
         let mut replies = Vec::with_capacity(commands.len());
@@ -159,14 +159,14 @@ impl Connection {
 
     async fn reply(&mut self) -> Result<Reply, String> {
         let mut left = REPLY_BYTES;
-        // Lists that are not complete, each with how many replies it lacks.
+        // Incomplete arrays, each with its number of missing elements.
         let mut open: Vec<(usize, Vec<Reply>)> = Vec::new();
         loop {
             let line = self.line(&mut left).await?;
             let (kind, rest) = line.split_at_checked(1).unwrap_or_default();
             let number = || {
                 let number = rest.parse::<i64>();
-                number.map_err(|_| format!("the server does not speak Redis's protocol: {line:?}"))
+                number.map_err(|_| format!("invalid RESP reply: {line:?}"))
             };
             let mut reply = match kind {
                 "+" => Reply::Text(rest.as_bytes().to_vec()),
@@ -179,7 +179,7 @@ impl Connection {
                 "*" => match usize::try_from(number()?) {
                     Ok(0) => Reply::List(Vec::new()),
                     Ok(_) if open.len() == DEPTH => {
-                        return Err(format!("a reply has lists within more than {DEPTH} lists"));
+                        return Err(format!("reply is nested more than {DEPTH} levels deep"));
                     }
                     Ok(length) => {
                         open.push((length, Vec::new()));
@@ -188,9 +188,7 @@ impl Connection {
                     Err(_) => Reply::Nothing,
                 },
                 _ => {
-                    return Err(format!(
-                        "the server does not speak Redis's protocol: {line:?}"
-                    ));
+                    return Err(format!("invalid RESP reply: {line:?}"));
                 }
             };
             loop {
@@ -208,14 +206,14 @@ impl Connection {
         }
     }
 
-    /// A line without its end.
+    /// Reads a line without its terminator.
     async fn line(&mut self, left: &mut u64) -> Result<String, String> {
         let mut line = Vec::new();
         let read = (&mut self.stream)
             .take(*left)
             .read_until(b'\n', &mut line)
             .await;
-        let read = read.map_err(|error| format!("the connection broke: {error}"))?;
+        let read = read.map_err(|error| format!("connection failed: {error}"))?;
         *left -= read as u64;
         match line.strip_suffix(b"\r\n") {
             Some(line) => Ok(String::from_utf8_lossy(line).into_owned()),
@@ -229,7 +227,7 @@ impl Connection {
         *left = left.checked_sub(whole).ok_or_else(too_large)?;
         let mut bytes = Vec::new();
         let read = (&mut self.stream).take(whole).read_to_end(&mut bytes).await;
-        read.map_err(|error| format!("the connection broke: {error}"))?;
+        read.map_err(|error| format!("connection failed: {error}"))?;
         if bytes.len() as u64 != whole {
             return Err("the server closed the connection".to_owned());
         }
@@ -248,7 +246,7 @@ mod tests {
 
     use super::*;
 
-    /// The reply that these bytes say.
+    /// Parses `bytes` as a reply.
     async fn read(bytes: &[u8]) -> Result<Reply, Error> {
         let (mut server, client) = duplex(1 << 16);
         server.write_all(bytes).await.unwrap();
@@ -262,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn replies_are_read() {
+    async fn parses_replies() {
         let text = |text: &str| Reply::Text(text.into());
         for (bytes, reply) in [
             ("+PONG\r\n", text("PONG")),
@@ -285,16 +283,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_reply_is_an_error_that_says_so() {
+    async fn invalid_replies_are_errors() {
         let nested = "*1\r\n".repeat(DEPTH + 1);
         for (bytes, why) in [
             ("-NOAUTH no\r\n", "NOAUTH no"),
-            ("HTTP/1.1 400 Bad Request\r\n", "does not speak"),
-            ("\r\n", "does not speak"),
+            ("HTTP/1.1 400 Bad Request\r\n", "invalid RESP"),
+            ("\r\n", "invalid RESP"),
             ("$5\r\nab", "closed"),
             ("", "closed"),
             ("$99999999999\r\n", "more than"),
-            (&nested, "lists within"),
+            (&nested, "levels deep"),
         ] {
             let error = read(bytes.as_bytes()).await.unwrap_err().sentence();
             assert!(error.contains(why), "{bytes:?}: {error}");
@@ -302,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_that_hangs_is_asked_once() {
+    async fn hung_server_times_out_only_once() {
         let (_server, client) = duplex(1 << 10);
         let mut connection = Connection::new(Box::new(client), Duration::from_secs(5));
         let begun = tokio::time::Instant::now();
@@ -310,7 +308,7 @@ mod tests {
             let error = connection.ask(&[b"INFO"]).await.unwrap_err();
             assert_eq!(
                 error,
-                Error::Broken("no answer to INFO within 5s".to_owned())
+                Error::Broken("no reply to INFO within 5s".to_owned())
             );
         }
         assert_eq!(begun.elapsed(), Duration::from_secs(5));

@@ -1,4 +1,4 @@
-//! What a sentinel says of the masters that it watches.
+//! Redis Sentinel metrics about monitored masters.
 
 use super::{
     client::Client,
@@ -6,21 +6,21 @@ use super::{
     resp::{Error, Reply},
 };
 
-/// A field of `INFO`; whether it is one of a sentinel's own.
+/// Writes an `INFO` field if it is specific to Sentinel, and returns whether it is.
 pub(super) fn field(name: &str, value: &str, metrics: &mut Metrics) -> bool {
     let help = match name {
-        "sentinel_masters" => "Masters that the sentinel watches.",
-        "sentinel_tilt" => "Whether the sentinel does not trust its own clock, and only watches.",
-        "sentinel_running_scripts" => "Scripts that the sentinel runs.",
-        "sentinel_scripts_queue_length" => "Scripts that wait until the sentinel runs them.",
-        "sentinel_simulate_failure_flags" => "Failures that the sentinel simulates.",
+        "sentinel_masters" => "Number of masters that the sentinel monitors.",
+        "sentinel_tilt" => "Whether the sentinel is in TILT mode.",
+        "sentinel_running_scripts" => "Number of running scripts.",
+        "sentinel_scripts_queue_length" => "Number of queued scripts.",
+        "sentinel_simulate_failure_flags" => "Flags of simulated failures.",
         _ => return master(name, value, metrics),
     };
     metrics.gauge(name, help, &[], value.parse().unwrap_or_default());
     true
 }
 
-/// A master: `master0:name=a,status=ok,address=10.0.0.1:6379,slaves=1,sentinels=5`.
+/// Writes a master: `master0:name=a,status=ok,address=10.0.0.1:6379,slaves=1,sentinels=5`.
 fn master(name: &str, value: &str, metrics: &mut Metrics) -> bool {
     let is_one = name
         .strip_prefix("master")
@@ -42,17 +42,17 @@ fn master(name: &str, value: &str, metrics: &mut Metrics) -> bool {
         ("master_address", get("address")),
         ("master_status", status),
     ];
-    let help = "Whether a master is well.";
+    let help = "Whether the master's status is ok.";
     let is_ok = f64::from(u8::from(status == "ok"));
     metrics.gauge("sentinel_master_status", help, &labels, is_ok);
-    let help = "Replicas of a master.";
+    let help = "Number of replicas of the master.";
     metrics.gauge("sentinel_master_slaves", help, &labels[..2], slaves);
-    let help = "Sentinels that watch a master.";
+    let help = "Number of sentinels that monitor the master.";
     metrics.gauge("sentinel_master_sentinels", help, &labels[..2], sentinels);
     true
 }
 
-/// Asks for the masters, and for whoever else watches them.
+/// Collects the settings, sentinels and replicas of each master.
 pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
     let masters = client.ask(&[b"SENTINEL", b"MASTERS"]).await?;
     for master in masters.list() {
@@ -66,32 +66,32 @@ pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> R
         for (metric, help, value) in [
             (
                 "sentinel_master_setting_ckquorum",
-                "Sentinels that must agree that a master is down.",
+                "Number of sentinels that must agree that the master is down.",
                 number("quorum"),
             ),
             (
                 "sentinel_master_setting_failover_timeout",
-                "Milliseconds that a failover may take.",
+                "Failover timeout, in milliseconds.",
                 number("failover-timeout"),
             ),
             (
                 "sentinel_master_setting_parallel_syncs",
-                "Replicas that turn to a new master at once.",
+                "Number of replicas that are reconfigured in parallel after a failover.",
                 number("parallel-syncs"),
             ),
             (
                 "sentinel_master_setting_down_after_milliseconds",
-                "Milliseconds of silence after which a master is down.",
+                "Time without a reply after which the master is down, in milliseconds.",
                 number("down-after-milliseconds"),
             ),
             (
                 "sentinel_master_config_epoch",
-                "Failovers of a master so far.",
+                "Configuration epoch of the master.",
                 number("config-epoch"),
             ),
             (
                 "sentinel_master_last_ok_ping_reply_seconds",
-                "Seconds since a master last answered.",
+                "Seconds since the master's last valid reply to a PING.",
                 number("last-ok-ping-reply") / 1e3,
             ),
         ] {
@@ -108,27 +108,27 @@ pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> R
         };
         metrics.gauge(
             "sentinel_master_ckquorum_status",
-            "Whether enough sentinels are there for a failover.",
+            "Whether enough sentinels are reachable for a failover.",
             &[("master_name", &name), ("message", &message)],
             has_quorum,
         );
 
         let sentinels = well(client, b"SENTINELS", &name).await?;
         let replicas = well(client, b"SLAVES", &name).await?;
-        let help = "Sentinels that watch a master and are well, this one among them.";
+        let help = "Number of healthy sentinels for the master, including this one.";
         metrics.gauge(
             "sentinel_master_ok_sentinels",
             help,
             &labels,
             sentinels + 1.0,
         );
-        let help = "Replicas of a master that are well.";
+        let help = "Number of healthy replicas of the master.";
         metrics.gauge("sentinel_master_ok_slaves", help, &labels, replicas);
     }
     Ok(())
 }
 
-/// Those of a master's sentinels or replicas that nobody takes for down.
+/// Counts a master's sentinels or replicas that are not flagged as down.
 async fn well(client: &mut Client, of: &[u8], master: &str) -> Result<f64, Error> {
     let all = client.ask(&[b"SENTINEL", of, master.as_bytes()]).await?;
     let flags = all.list().iter().filter_map(|one| one.get("flags")?.text());

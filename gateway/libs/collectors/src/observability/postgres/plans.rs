@@ -1,4 +1,4 @@
-//! How the server would go about the statements that it runs. None of them is run for it.
+//! Collects explain plans of recent statements, without executing them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -21,27 +21,28 @@ use crate::{
     sql::{Fault, Lease},
 };
 
-/// Statements whose texts are asked for at once.
+/// Number of statement texts to fetch per query.
 const STATEMENTS: usize = 200;
 
-/// What errors say that come again each time.
+/// Error messages that indicate a permanent failure.
 const LASTING: [&str; 2] = ["permission denied", "syntax error"];
 
-/// A statement: its database, and the server's number for it.
+/// Identifies a statement by database and query ID.
 type Key = (String, String);
 
-/// Asks for plans.
+/// The `explain_plans` collector.
 pub(super) struct Plans<'o> {
     interval: Duration,
-    /// Which part of the statements is asked for in one look.
+    /// Fraction of the pending statements to explain per run.
     ratio: f64,
     server: &'o Server,
     excluded: Excluded<'o>,
     version: String,
-    /// Statements whose turn comes, and how many of them at once.
+    /// Statements waiting to be explained, and how many to take per run.
     waiting: Vec<Key>,
     batch: usize,
-    /// How often each had run when its plan was asked for; none if there is never going to be one.
+    /// Call count of each statement when it was last explained. `None` means it can never be
+    /// explained.
     asked: HashMap<Key, Option<u64>>,
     told: Throttle,
 }
@@ -68,9 +69,9 @@ impl<'o> Plans<'o> {
         }
     }
 
-    /// Finds out which statements have run since they were asked for.
+    /// Queues the statements that have run since they were last explained.
     async fn find(&mut self) -> Result<(), String> {
-        // Without their texts, which are many, and in a file.
+        // Skip the statement texts, which are large and stored in a file.
         let query = format!(
             "SELECT d.datname, s.queryid, sum(s.calls) \
              FROM pg_stat_statements(false) s JOIN pg_database d ON d.oid = s.dbid \
@@ -85,7 +86,7 @@ impl<'o> Plans<'o> {
         self.told.keep(|key| keys.contains(key));
         for (key, calls) in found {
             let asked = self.asked.entry(key.clone()).or_insert(Some(0));
-            // That there is never going to be one is told again now and then.
+            // Denylisted statements are reported again periodically.
             if *asked != Some(calls) && self.told.is_due(&joined(&key)) {
                 *asked = asked.map(|_| calls);
                 self.waiting.push(key);
@@ -95,7 +96,7 @@ impl<'o> Plans<'o> {
         Ok(())
     }
 
-    /// The texts of statements.
+    /// Fetches the texts of statements.
     async fn texts(&self, keys: &[Key]) -> Result<BTreeMap<Key, String>, String> {
         let numbers = keys.iter().map(|(_, number)| number.as_str());
         let numbers: BTreeSet<&str> = numbers.collect();
@@ -113,7 +114,7 @@ impl<'o> Plans<'o> {
         Ok(texts.collect())
     }
 
-    /// Asks for the plans of statements of one database.
+    /// Explains the statements of one database.
     async fn explain(
         &mut self,
         database: &str,
@@ -141,7 +142,10 @@ impl<'o> Plans<'o> {
                 match plan(lease, &text).await {
                     Ok(step) => Some(Ok(step)),
                     Err(Fault::Refused(why)) => {
-                        tracing::debug!("no plan of statement {} in {database}: {why}", key.1);
+                        tracing::debug!(
+                            "failed to explain statement {} in {database}: {why}",
+                            key.1
+                        );
                         if LASTING.iter().any(|lasting| why.contains(lasting)) {
                             self.asked.insert(key.clone(), None);
                         }
@@ -209,7 +213,7 @@ fn joined((database, number): &Key) -> String {
     format!("{number} {database}")
 }
 
-/// Sets a session up in which nothing can be written, and plans are those for all values.
+/// Makes the session read-only and forces generic plans.
 async fn prepare<'l>(
     mut lease: Lease<'l, Connection>,
     database: &str,
@@ -242,11 +246,11 @@ async fn plan(lease: &mut Lease<'_, Connection>, statement: &str) -> Result<Step
     lease.ask("DEALLOCATE corten_plan").await?;
     let rows = explained?;
     let plans: Value = serde_json::from_str(single(&rows))
-        .map_err(|error| Fault::Refused(format!("the plan cannot be read: {error}")))?;
+        .map_err(|error| Fault::Refused(format!("invalid plan: {error}")))?;
     Ok(step(&plans[0]["Plan"]))
 }
 
-/// How many values a statement wants: the highest number of a place for one.
+/// Returns the number of parameters, which is the highest placeholder number.
 fn parameters(statement: &str) -> usize {
     let places =
         tokens(statement, Dialect::PostgreSql).filter(|token| token.kind == Kind::Parameter);
@@ -284,7 +288,7 @@ fn step(node: &Value) -> Step {
     }
 }
 
-/// What a step does, in a few words: `Partial Hashed Aggregate`.
+/// Names a plan node's operation, such as `Partial Hashed Aggregate`.
 fn operation(node: &Value) -> String {
     let text = |name: &str| node[name].as_str().unwrap_or_default();
     let strategy = match text("Strategy") {
@@ -308,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_told_in_the_words_of_all_databases() {
+    fn converts_plan_to_common_format() {
         let plan = json!({
             "Node Type": "Aggregate", "Strategy": "Hashed", "Partial Mode": "Finalize", "Total Cost": 20.5,
             "Plan Rows": 3, "Group Key": ["a.b"],

@@ -1,5 +1,5 @@
-//! What sessions do at a moment. A statement is told once, when it has ended: with how long it took, and for what it
-//! has waited.
+//! Samples `pg_stat_activity`. Each statement is reported once, after it has finished, with its
+//! duration and wait events.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -16,33 +16,33 @@ use super::{
     waits::{Seen, Wait, Waits, sorted},
 };
 
-/// The first version that says which statement a session runs.
+/// The first version with `query_id` in `pg_stat_activity`.
 const SINCE: u32 = 14;
 
-/// Looks at sessions.
+/// The `query_samples` collector.
 pub(super) struct Sessions<'o> {
     options: &'o Samples,
     server: &'o Server,
     excluded: Excluded<'o>,
     running: HashMap<Key, Statement>,
-    /// What had ended in the last look and was told: sessions show it until they run something else.
+    /// Finished statements that were already reported. A session lists one until it runs the next.
     told: HashSet<Key>,
 }
 
-/// A statement that runs, or has: the session, what it is, and since when.
+/// Identifies an execution by process ID, query ID and start time.
 type Key = (i64, i64, Option<i64>);
 
-/// A statement as it was seen.
+/// A statement that is being tracked.
 #[derive(Debug)]
 struct Statement {
     last: Session,
-    /// Nanoseconds on the processor without a wait, at the last look that saw some.
+    /// CPU time in nanoseconds, as of the last sample without a wait event.
     on_processor: Option<i64>,
     waits: Waits,
     end: Option<i64>,
 }
 
-/// A session at a moment. Times are nanoseconds since 1970.
+/// A row of `pg_stat_activity`. Times are Unix nanoseconds.
 #[derive(Clone, Debug, Default)]
 struct Session {
     now: i64,
@@ -99,7 +99,7 @@ impl<'o> Sessions<'o> {
         )
     }
 
-    /// Takes what there is now, and gives what has ended.
+    /// Processes a sample of sessions, and returns lines for the statements that have finished.
     fn see(&mut self, sessions: impl Iterator<Item = Session>) -> Vec<Line> {
         let (mut active, mut ended) = (HashSet::new(), HashSet::new());
         for session in sessions {
@@ -167,14 +167,12 @@ impl Collector for Sessions<'_> {
         let query = self.query();
         let mut lease = self.server.lease().await?;
         if lease.connection().version[0] < SINCE {
-            return Err(format!(
-                "PostgreSQL {SINCE} is the first version that says what sessions run"
-            ));
+            return Err(format!("query samples require PostgreSQL {SINCE} or later"));
         }
         let rows = lease.ask(&query).await.map_err(|fault| fault.to_string())?;
         drop(lease);
         let sessions = rows.rows.iter().map(|row| Session::read(row));
-        // What another user runs is not shown to everybody.
+        // Other users' statements are hidden without the right privileges.
         let sessions = sessions.filter(|session| session.text != "<insufficient privilege>");
         let lines = self.see(sessions);
         teller.tell(lines).await;
@@ -183,7 +181,7 @@ impl Collector for Sessions<'_> {
 }
 
 impl Session {
-    /// In the order of the query's columns.
+    /// Reads the columns in the order of the query.
     fn read(row: &[Option<String>]) -> Self {
         let mut fields = Fields::of(row);
         let time = |fields: &mut Fields<'_>| Some(fields.number::<i64>()? * 1000);
@@ -295,7 +293,7 @@ mod tests {
         sql::{Pool, Rows},
     };
 
-    /// A session of pid 7 in database `app`, at so many seconds.
+    /// A session with PID 7 in the database `app`, at `now` seconds.
     fn session(now: i64, state: &str, wait: &str, text: &str) -> Session {
         let now = (now * 1_000_000).to_string();
         let (kind, event) = if wait.is_empty() {
@@ -351,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_told_when_it_has_ended() {
+    fn statement_is_reported_when_it_finishes() {
         let text = "SELECT 'secret' /*traceparent='00-1-2-01'*/";
         let mut idle = session(6, "idle", "", text);
         idle.state_change = Some(5_500_000_000);
@@ -386,10 +384,10 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_told_to_who_wants_them() {
+    fn statement_text_is_optional() {
         let looks = told(&[&[session(3, "idle", "", "SELECT 'secret'")]], true);
         assert!(looks[0][0].text.ends_with("query=\"SELECT 'secret'\""));
-        // One that is gone without having been idle ends when it was last seen.
+        // A statement that disappears without becoming idle ends at its last sample.
         let looks = told(&[&[session(3, "active", "", "x")], &[]], false);
         assert!(looks[1][0].text.contains("state=\"active\""));
         assert!(looks[1][0].text.contains("query_time=\"1s\""));

@@ -1,4 +1,5 @@
-//! The tables of all databases: that they are there at each look, and what they look like once in half an hour.
+//! Collects the table schemas of all databases. Every run lists the tables, and each definition is
+//! sent once per half hour.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,17 +21,17 @@ use crate::{
     sql::{Lease, Rows, quoted},
 };
 
-/// Tables whose columns are asked for at once.
+/// Number of tables to describe per query.
 const TABLES: usize = 200;
 
-/// Schemas of the server's own.
+/// SQL condition that excludes the system schemas.
 const OWN: &str = "n.nspname NOT IN ('information_schema', 'pg_catalog', 'pg_toast') \
                    AND n.nspname NOT LIKE 'pg\\_temp\\_%' AND n.nspname NOT LIKE 'pg\\_toast\\_%'";
 
-/// A schema and a table.
+/// A schema name and a table name.
 type Place = (String, String);
 
-/// Looks at catalogues.
+/// The `schema_details` collector.
 pub(super) struct Schema<'o> {
     interval: Duration,
     server: &'o Server,
@@ -111,7 +112,7 @@ impl Collector for Schema<'_> {
         );
         let rows = self.server.ask(|_| query).await?;
         let databases: Vec<String> = rows.rows.into_iter().flatten().flatten().collect();
-        // One that cannot be looked into keeps nothing from the others.
+        // A failing database does not stop the others.
         let mut failed = Vec::new();
         for database in &databases {
             if let Err(why) = self.look_into(database, teller).await {
@@ -135,7 +136,7 @@ impl Collector for Schema<'_> {
     }
 }
 
-/// No name has a zero in it.
+/// Joins names with NUL, which cannot occur in them.
 fn key(database: &str, (schema, table): &Place) -> String {
     [database, schema, table].join("\0")
 }
@@ -155,7 +156,7 @@ async fn ask(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, Strin
     lease.ask(sql).await.map_err(|fault| fault.to_string())
 }
 
-/// What tables look like.
+/// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
     lease: &mut Lease<'_, Connection>,
     places: &[Place],
@@ -177,7 +178,7 @@ async fn describe(
             LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum \
          WHERE {chosen} AND a.attnum > 0 AND NOT a.attisdropped ORDER BY 1, 2, a.attnum"
     );
-    // A column that is none is an expression.
+    // Column number 0 means an expression.
     let indexes = format!(
         "SELECT n.nspname, t.relname, i.relname, m.amname, x.indisunique, \
             json_agg(a.attname ORDER BY p) FILTER (WHERE x.indkey[p] <> 0), \
@@ -263,7 +264,7 @@ fn index(mut fields: Fields<'_>) -> Index {
         name,
         kind,
         columns,
-        // What an expression gives can be nothing.
+        // An expression can evaluate to NULL.
         nullable: fields.flag() || !expressions.is_empty(),
         expressions,
         unique,
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_and_indexes_are_read() {
+    fn parses_columns_and_indexes() {
         let rows = Rows::of(
             &[],
             &[&[

@@ -1,4 +1,4 @@
-//! The statements that take the most time, by their ids, and the tables that they name.
+//! Collects the most expensive statements and the tables they reference.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,16 +13,16 @@ use super::{
     Excluded, Server, Tables, lock,
 };
 
-/// Looks at `pg_stat_statements`.
+/// The `query_details` collector, which reads `pg_stat_statements`.
 pub(super) struct Statements<'o> {
     pub(super) interval: Duration,
-    /// How many are told.
+    /// Maximum number of statements.
     pub(super) limit: u64,
     pub(super) server: &'o Server,
     pub(super) excluded: Excluded<'o>,
-    /// What tables there are, if somebody looks.
+    /// The known tables, if the schema collector is enabled.
     pub(super) tables: Option<Tables>,
-    /// Whether they have the numbers by which errors in the log name them.
+    /// Whether to add the fingerprints that logged errors refer to.
     pub(super) with_fingerprints: bool,
 }
 
@@ -90,7 +90,7 @@ fn write(
     }
 }
 
-/// Whether there is such a table; without a schema it can be in any.
+/// Whether the table exists. An unqualified name can match any schema.
 fn is_known(name: &Name, known: &BTreeSet<(String, String)>) -> bool {
     match &name.schema {
         Some(schema) => known.contains(&(schema.clone(), name.table.clone())),
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_statement_is_told_with_its_tables() {
+    fn statement_is_reported_with_its_tables() {
         let known = [("public", "orders"), ("shop", "Items")];
         let known = known.map(|(schema, table)| (schema.to_owned(), table.to_owned()));
         let mut lines = Vec::new();

@@ -1,27 +1,27 @@
-//! What a statement waits for, put together out of looks at it: the same wait in two looks is one.
+//! Reconstructs a statement's wait events from samples. Equal consecutive samples are one event.
 
-/// A wait, as far as it was seen.
+/// A wait event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wait {
     pub(super) kind: String,
     pub(super) event: String,
-    /// Sessions that hold what is waited for, in order.
+    /// Process IDs of the blocking sessions, sorted.
     pub(super) blockers: Vec<i64>,
-    /// What the session did then.
+    /// The session's state during the wait.
     pub(super) state: String,
-    /// Nanoseconds since 1970.
+    /// Unix nanoseconds.
     begun: i64,
     seen: i64,
 }
 
 impl Wait {
-    /// For how many nanoseconds, at least.
+    /// Lower bound of the duration, in nanoseconds.
     pub(super) fn length(&self) -> i64 {
         (self.seen - self.begun).max(0)
     }
 }
 
-/// What is seen of a wait in one look.
+/// A wait event in one sample.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     pub(super) kind: String,
@@ -30,17 +30,17 @@ pub(super) struct Seen {
     pub(super) state: String,
 }
 
-/// The waits of one statement.
+/// The wait events of one statement.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Waits {
     found: Vec<Wait>,
-    /// Whether the last one may go on.
+    /// Whether the last event may still be in progress.
     is_open: bool,
 }
 
 impl Waits {
-    /// Takes what was seen at `now`. A new wait has begun with the session's state, `since`, but not before the
-    /// statement was last seen without it.
+    /// Records a sample taken at `now`. A new event starts at the session's state change `since`,
+    /// but not before the previous sample.
     pub(super) fn see(
         &mut self,
         seen: Option<Seen>,
@@ -76,7 +76,7 @@ impl Waits {
     }
 }
 
-/// What events begin with that are about replication, whatever their type.
+/// Prefixes of replication events, regardless of their type.
 const REPLICATION: [&str; 11] = [
     "SyncRep",
     "WalSender",
@@ -91,7 +91,7 @@ const REPLICATION: [&str; 11] = [
     "ReplicationOrigin",
 ];
 
-/// The few kinds that all databases have in common.
+/// Classifies a wait event into the categories common to all databases.
 pub(super) fn sorted(kind: &str, event: &str) -> &'static str {
     if REPLICATION.iter().any(|start| event.starts_with(start)) {
         return "Replication Wait";
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_wait_is_seen_in_several_looks() {
+    fn consecutive_samples_form_one_wait() {
         let seen = |event: &str, blockers: &[i64]| {
             Some(Seen {
                 kind: "Lock".to_owned(),
