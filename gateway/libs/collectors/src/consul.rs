@@ -206,9 +206,14 @@ impl Consul {
     }
 
     /// Go encodes an empty list or map as `null`, such as the WAN members of a client agent.
+    async fn decode<T: DeserializeOwned + Default>(&self, path: &str) -> Result<T, Failure> {
+        let response = self.web.json::<Option<T>>(path).await?;
+        Ok(response.unwrap_or_default())
+    }
+
+    /// Requests `path` and logs a failure.
     async fn ask<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
-        let response = self.web.json::<Option<T>>(path).await;
-        self.account(path, response.map(Option::unwrap_or_default))
+        self.account(path, self.decode(path).await)
     }
 
     /// Like [`Self::ask`], for endpoints that support consistency modes.
@@ -257,7 +262,7 @@ impl Consul {
                 async move {
                     let path = format!("/v1/health/service/{}", utf8_percent_encode(&name, PATH));
                     let path = self.with_consistency(&path);
-                    let answer = self.web.json::<Vec<Instance>>(&path).await;
+                    let answer = self.decode::<Vec<Instance>>(&path).await;
                     if let (Err(failure), Ok(mut why)) = (&answer, why.lock()) {
                         why.get_or_insert_with(|| failure.to_string());
                     }
@@ -296,7 +301,7 @@ impl Consul {
         }
         let prefix = utf8_percent_encode(prefix.trim_start_matches('/'), PATH);
         let path = self.with_consistency(&format!("/v1/kv/{prefix}?recurse"));
-        let answer = match self.web.json::<Vec<Key>>(&path).await {
+        let answer = match self.decode::<Vec<Key>>(&path).await {
             // No key has this prefix.
             Err(Failure::Unanswered(why)) if why.ends_with("404 Not Found") => Ok(Vec::new()),
             answer => answer,

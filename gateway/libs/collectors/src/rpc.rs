@@ -1,4 +1,4 @@
-//! One question to a gRPC server, over a connection that is there.
+//! Makes a single unary gRPC call over an established connection.
 
 use http::uri::PathAndQuery;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -10,10 +10,10 @@ use tokio::{
 use tonic::{Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 
-/// Bytes that an answer may have: what an engine tells of a thousand containers is far less.
+/// Maximum response size. Far more than a container runtime returns for a thousand containers.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Asks, and gives the answer. `origin` is a URL without a path.
+/// Sends the request and returns the response. `origin` is a URL without a path.
 pub(crate) async fn ask<Question, Answer>(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     origin: &str,
@@ -29,8 +29,8 @@ where
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (sender, connection) = speaking
         .await
-        .map_err(|error| unavailable(format!("it does not speak HTTP/2: {error}")))?;
-    // Ends with this.
+        .map_err(|error| unavailable(format!("HTTP/2 handshake failed: {error}")))?;
+    // Dropping the set aborts the connection task.
     let mut driver = JoinSet::new();
     driver.spawn(async { drop(connection.await) });
     let service = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
@@ -38,7 +38,7 @@ where
         async move { sender.send_request(request).await }
     });
     let uri = origin.parse();
-    let uri = uri.map_err(|_| unavailable(format!("{origin:?} is no URL")))?;
+    let uri = uri.map_err(|_| unavailable(format!("invalid URL {origin:?}")))?;
     let mut client = Grpc::with_origin(service, uri).max_decoding_message_size(ANSWER_BYTES_MAX);
     client
         .ready()

@@ -1,4 +1,4 @@
-//! What is said in the log of parts that fail: once, and again when the reason changes.
+//! Logs a collection failure once, and again only when its cause changes.
 
 use std::{
     collections::BTreeMap,
@@ -6,12 +6,13 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// The last reason of each part that fails.
+/// The last logged error of each failing part of a collector.
 #[derive(Debug, Default)]
 pub(crate) struct Said(Mutex<BTreeMap<String, String>>);
 
 impl Said {
-    /// Whether it is still to be said why a part fails. None if it does not.
+    /// Records the result of `part` and returns whether its error needs to be logged. `None` means
+    /// success.
     pub(crate) fn is_news(&self, part: &str, why: Option<&str>) -> bool {
         let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(why) = why else {
@@ -25,12 +26,12 @@ impl Said {
         is_news
     }
 
-    /// Says why a part has no metrics; none if it has.
+    /// Logs the error of `part` unless it is a repeat. `None` means success.
     pub(crate) fn failed(&self, part: &str, why: Option<&impl Display>) {
         let why = why.map(ToString::to_string);
         if self.is_news(part, why.as_deref()) {
             let why = why.unwrap_or_default();
-            tracing::warn!("metrics are missing of {part}: {why}");
+            tracing::warn!("failed to collect metrics from {part}: {why}");
         }
     }
 }

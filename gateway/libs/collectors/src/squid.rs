@@ -1,4 +1,4 @@
-//! What Squid's cache manager tells, as `squid-exporter` shows it.
+//! Collects metrics from Squid's cache manager, named as in `squid-exporter`.
 
 use std::collections::BTreeMap;
 
@@ -10,36 +10,36 @@ use crate::{
     web::{Failure, Web},
 };
 
-/// Counters: their name in Squid, the end of their metric's name, and what they mean.
+/// One counter per line: its name in Squid, the metric name suffix, and the help text.
 const COUNTERS: &str = "\
-client_http.requests total Requests of clients.
-client_http.hits total Requests of clients that the cache could answer.
-client_http.errors total Requests of clients that failed.
-client_http.kbytes_in kbytes_total Kilobytes from clients.
-client_http.kbytes_out kbytes_total Kilobytes to clients.
-client_http.hit_kbytes_out bytes_total Kilobytes to clients that came from the cache.
-server.http.requests total Requests to HTTP servers.
-server.http.errors total Requests to HTTP servers that failed.
-server.http.kbytes_in kbytes_total Kilobytes from HTTP servers.
-server.http.kbytes_out kbytes_total Kilobytes to HTTP servers.
-server.all.requests total Requests to servers.
-server.all.errors total Requests to servers that failed.
-server.all.kbytes_in kbytes_total Kilobytes from servers.
-server.all.kbytes_out kbytes_total Kilobytes to servers.
-server.ftp.requests total Requests to FTP servers.
-server.ftp.errors total Requests to FTP servers that failed.
-server.ftp.kbytes_in kbytes_total Kilobytes from FTP servers.
-server.ftp.kbytes_out kbytes_total Kilobytes to FTP servers.
-server.other.requests total Requests to other servers.
-server.other.errors total Requests to other servers that failed.
-server.other.kbytes_in kbytes_total Kilobytes from other servers.
-server.other.kbytes_out kbytes_total Kilobytes to other servers.
-swap.ins total Objects that were read from the disk.
-swap.outs total Objects that were written to the disk.
-swap.files_cleaned total Files that nobody needed and that were removed.
+client_http.requests total Number of client requests.
+client_http.hits total Number of client requests served from the cache.
+client_http.errors total Number of failed client requests.
+client_http.kbytes_in kbytes_total Kilobytes received from clients.
+client_http.kbytes_out kbytes_total Kilobytes sent to clients.
+client_http.hit_kbytes_out bytes_total Kilobytes sent to clients from the cache.
+server.http.requests total Number of requests to HTTP servers.
+server.http.errors total Number of failed requests to HTTP servers.
+server.http.kbytes_in kbytes_total Kilobytes received from HTTP servers.
+server.http.kbytes_out kbytes_total Kilobytes sent to HTTP servers.
+server.all.requests total Number of requests to servers.
+server.all.errors total Number of failed requests to servers.
+server.all.kbytes_in kbytes_total Kilobytes received from servers.
+server.all.kbytes_out kbytes_total Kilobytes sent to servers.
+server.ftp.requests total Number of requests to FTP servers.
+server.ftp.errors total Number of failed requests to FTP servers.
+server.ftp.kbytes_in kbytes_total Kilobytes received from FTP servers.
+server.ftp.kbytes_out kbytes_total Kilobytes sent to FTP servers.
+server.other.requests total Number of requests to other servers.
+server.other.errors total Number of failed requests to other servers.
+server.other.kbytes_in kbytes_total Kilobytes received from other servers.
+server.other.kbytes_out kbytes_total Kilobytes sent to other servers.
+swap.ins total Number of objects read from disk.
+swap.outs total Number of objects written to disk.
+swap.files_cleaned total Number of orphaned cache files removed.
 ";
 
-/// What `info` tells with a number, and its unit.
+/// The numeric fields of the `info` report and their units.
 const INFO: &str = "\
 Number_of_clients_accessing_cache number
 Number_of_HTTP_requests_received number
@@ -89,7 +89,7 @@ Hot_Object_Cache_Items number
 on_disk_objects number
 ";
 
-/// What `service_times` tells, of the last five minutes.
+/// The exposed rows of the `service_times` report, which covers the last five minutes.
 const TIMES: [&str; 5] = [
     "HTTP_Requests_All",
     "Cache_Misses",
@@ -98,7 +98,7 @@ const TIMES: [&str; 5] = [
     "DNS_Lookups",
 ];
 
-/// A proxy.
+/// Collects metrics from one Squid proxy.
 #[derive(Debug)]
 pub struct Squid {
     web: Web,
@@ -107,7 +107,7 @@ pub struct Squid {
 }
 
 impl Squid {
-    /// One that has asked nothing yet. `host` is what it is called in `squid_up`.
+    /// Creates the collector. `host` is the `host` label of `squid_up`.
     pub fn new(web: Web, host: String) -> Self {
         Self {
             web,
@@ -116,7 +116,7 @@ impl Squid {
         }
     }
 
-    /// Asks for all reports at once, and shows those that are there.
+    /// Fetches all reports concurrently and exposes those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let (counters, times, info) = tokio::join!(
             self.report("counters"),
@@ -125,7 +125,7 @@ impl Squid {
         );
         let page = &mut Page::new(exposition);
         let is_up = f64::from(u8::from(counters.is_some()));
-        let help = "Whether the proxy tells its counters.";
+        let help = "Whether the counters report could be fetched from Squid.";
         page.gauge("squid_up", help, &[("host", &self.host)], is_up);
         write_counters(&counters.unwrap_or_default(), page);
         write_times(&times.unwrap_or_default(), page);
@@ -137,7 +137,7 @@ impl Squid {
         let part = format!("Squid at {} ({name})", self.host);
         let why = answer.as_ref().err().map(|why| match why {
             Failure::Unanswered(why) if why.ends_with("403 Forbidden") => {
-                format!("{why}: let this machine in with `http_access allow manager`")
+                format!("{why}: grant this host access with `http_access allow manager`")
             }
             why => why.to_string(),
         });
@@ -146,7 +146,7 @@ impl Squid {
     }
 }
 
-/// Shows lines such as `client_http.requests = 12`.
+/// Exposes lines such as `client_http.requests = 12`.
 fn write_counters(report: &str, page: &mut Page) {
     let lines = report.lines().filter_map(|line| line.split_once('='));
     let found: BTreeMap<&str, f64> = lines
@@ -164,7 +164,7 @@ fn write_counters(report: &str, page: &mut Page) {
     }
 }
 
-/// Shows lines such as `Cache Hits:  50%  0.00179  0.00286`, the first number of two.
+/// Exposes the first value of lines such as `Cache Hits:  50%  0.00179  0.00286`.
 fn write_times(report: &str, page: &mut Page) {
     for line in report.lines() {
         let Some((name, values)) = line.split_once(':') else {
@@ -176,7 +176,7 @@ fn write_times(report: &str, page: &mut Page) {
         };
         if let (true, Some(value)) = (TIMES.contains(&&*name), first_number(values)) {
             let metric = format!("squid_{name}_{}", percent.trim());
-            let help = "Seconds within which this share of them was done in the last five minutes.";
+            let help = "Service time percentile over the last five minutes in seconds.";
             page.gauge(&metric, help, &[], value);
         }
     }
@@ -224,12 +224,12 @@ fn write_info(report: &str, page: &mut Page) {
         }
     }
     if !about.is_empty() {
-        let help = "What the proxy is.";
+        let help = "Version, build and service name of the proxy.";
         page.sample("squid_info_service", help, MetricKind::Gauge, &about, 1.0);
     }
 }
 
-/// What a line is about, as it stands in names of metrics.
+/// Converts a line's caption to a metric name fragment.
 fn word(name: &str) -> String {
     let kept = name
         .trim()
@@ -242,7 +242,7 @@ fn word(name: &str) -> String {
     .collect()
 }
 
-/// The number with which a text begins, whatever its unit.
+/// Parses the leading number of `text`, ignoring its unit.
 fn first_number(text: &str) -> Option<f64> {
     let word = text.split_whitespace().next()?;
     word.trim_end_matches(['%', ',']).parse().ok()
@@ -287,7 +287,7 @@ Internal Data Structures:
 ";
 
     #[tokio::test]
-    async fn a_proxy_is_shown_as_squid_exporter_shows_it() {
+    async fn metrics_match_squid_exporter() {
         let web = serving(&[
             ("/squid-internal-mgr/counters", 200, COUNTED),
             ("/squid-internal-mgr/service_times", 200, TIMED),
@@ -322,7 +322,7 @@ Internal Data Structures:
     }
 
     #[tokio::test]
-    async fn a_proxy_that_lets_nobody_in_is_down() {
+    async fn forbidden_proxy_is_down() {
         let web = serving(&[("/squid-internal-mgr/counters", 403, "")]);
         let mut page = Exposition::new();
         Squid::new(web, "proxy".to_owned()).collect(&mut page).await;

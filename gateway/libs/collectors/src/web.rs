@@ -1,5 +1,5 @@
-//! Questions to servers that answer over HTTP. Who uses this crate sends them, as it is the one who knows of TLS,
-//! proxies and passwords.
+//! The HTTP client interface of the collectors. The caller supplies the transport, including TLS,
+//! proxies and authentication.
 
 use std::{fmt, pin::Pin, sync::Arc};
 
@@ -9,7 +9,7 @@ use http::{Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS};
 use serde::de::DeserializeOwned;
 
-/// What cannot stand in a path as it is; a slash can.
+/// The characters to percent-encode in a path. Slashes are kept.
 pub(crate) const PATH: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -19,39 +19,40 @@ pub(crate) const PATH: &AsciiSet = &CONTROLS
     .add(b'>')
     .add(b'?');
 
-/// An answer that is under way, or a sentence that says why there is none.
+/// A pending response, or the message of the error that prevented it.
 pub type Asking = Pin<Box<dyn Future<Output = Result<Response<Bytes>, String>> + Send>>;
 
-/// Asks one server. Its requests have a path where others have a URL: `/_cluster/health?level=indices`.
+/// An HTTP client for one server. Request URIs consist of a path and query, such as
+/// `/_cluster/health?level=indices`.
 #[derive(Clone)]
 pub struct Web(Arc<dyn Fn(Request<Bytes>) -> Asking + Send + Sync>);
 
-/// Waits for all of these, of which `at_once` are under way at most, and keeps their order.
+/// Runs at most `at_once` futures concurrently and returns their results in order.
 pub(crate) async fn some_at_a_time<F: Future>(at_once: usize, questions: Vec<F>) -> Vec<F::Output> {
     stream::iter(questions).buffered(at_once).collect().await
 }
 
-/// Why there is nothing to show.
+/// The reason a request yielded no data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// Nobody answered, or with an error.
+    /// The request failed or returned an error status.
     Unanswered(String),
-    /// The answer is not what it should be.
+    /// The response could not be decoded.
     Unreadable(String),
 }
 
 impl Web {
-    /// One that sends them in this way, and gives up by itself.
+    /// Wraps a function that sends a request. The function must apply its own timeout.
     pub fn new(ask: impl Fn(Request<Bytes>) -> Asking + Send + Sync + 'static) -> Self {
         Self(Arc::new(ask))
     }
 
-    /// The answer, whatever its status.
+    /// Returns the response regardless of its status.
     pub(crate) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
         (self.0)(request).await
     }
 
-    /// The body of an answer that is fine.
+    /// Returns the body of a 200 response.
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
         let request = Request::get(path).body(Bytes::new());
         let request = request.map_err(|error| Failure::Unanswered(format!("{path}: {error}")))?;
@@ -59,17 +60,18 @@ impl Web {
         match answer.status() {
             StatusCode::OK => Ok(answer.into_body()),
             status => {
-                let why = format!("{path} is answered with {status}");
+                let why = format!("{path} returned HTTP status {status}");
                 Err(Failure::Unanswered(why))
             }
         }
     }
 
-    /// The same where it is JSON.
+    /// Decodes the JSON body of a 200 response.
     pub(crate) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         let body = self.get(path).await?;
-        serde_json::from_slice(&body)
-            .map_err(|error| Failure::Unreadable(format!("the answer to {path}: {error}")))
+        serde_json::from_slice(&body).map_err(|error| {
+            Failure::Unreadable(format!("failed to decode the response to {path}: {error}"))
+        })
     }
 }
 
@@ -89,13 +91,13 @@ impl fmt::Display for Failure {
 
 #[cfg(test)]
 pub(crate) mod testing {
-    //! A server that answers from a table.
+    //! A mock server with canned responses.
 
     use http::HeaderValue;
 
     use super::*;
 
-    /// Answers these paths, each with a status and a body, and every other with 404.
+    /// Serves each `(path, status, body)`, and 404 for other paths.
     pub(crate) fn serving(answers: &[(&str, u16, &str)]) -> Web {
         let answers: Vec<_> = answers
             .iter()

@@ -1,4 +1,4 @@
-//! What a server tells beside `INFO`: settings, slow commands, latencies, its clients.
+//! Collects from commands other than `INFO`: configuration, slow log, latency and clients.
 
 use super::{
     client::Client,
@@ -7,7 +7,8 @@ use super::{
     resp::{Error, Reply},
 };
 
-/// Settings that are shown. How many databases there are, if it says so.
+/// Exposes selected configuration parameters and returns the number of databases, if the server
+/// reports it.
 pub(super) async fn settings(
     client: &mut Client,
     command: &str,
@@ -17,21 +18,28 @@ pub(super) async fn settings(
     for name in ["io-threads", "maxclients", "maxmemory", "repl-backlog-size"] {
         if let Some(value) = settings.get(name).and_then(Reply::number) {
             let metric = format!("config_{}", name.replace('-', "_"));
-            metrics.gauge(&metric, &format!("The setting {name}."), &[], value);
+            metrics.gauge(
+                &metric,
+                &format!("Value of the {name} configuration parameter."),
+                &[],
+                value,
+            );
         }
     }
     let limits = settings.get("client-output-buffer-limit");
     let limits = limits.and_then(Reply::text).unwrap_or_default();
     let limits: Vec<&str> = limits.split(' ').collect();
-    // "normal 0 0 0 slave 268435456 67108864 60": a hard limit, a soft one, and for how long.
+    // "normal 0 0 0 slave 268435456 67108864 60": class, hard limit, soft limit, soft limit
+    // duration.
     for of_class in limits.chunks_exact(4) {
         let [class, hard, soft, seconds] = *of_class else {
             continue;
         };
         let bytes = "config_client_output_buffer_limit_bytes";
         let overcome = "config_client_output_buffer_limit_overcome_seconds";
-        let help = "Bytes that may wait for a client of this class.";
-        let help_seconds = "How long more may wait for a client of this class.";
+        let help = "Output buffer limit for this client class in bytes.";
+        let help_seconds = "How long a client of this class may exceed the soft output buffer limit, in \
+             seconds.";
         for (metric, help, limit, value) in [
             (bytes, help, "hard", hard),
             (bytes, help, "soft", soft),
@@ -48,18 +56,18 @@ pub(super) async fn settings(
         .map(|count| count as i64))
 }
 
-/// The last of the commands that were slow.
+/// Exposes the length of the slow log and its latest entry.
 pub(super) async fn slow_log(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
     if let Reply::Number(length) = client.ask(&[b"SLOWLOG", b"LEN"]).await? {
-        let help = "Commands in the log of slow ones.";
+        let help = "Number of entries in the slow log.";
         metrics.gauge("slowlog_length", help, &[], length as f64);
     }
     let last = client.ask(&[b"SLOWLOG", b"GET", b"1"]).await?;
     let last = last.list().first().map_or(&[][..], Reply::list);
     let number = |index: usize| last.get(index).and_then(Reply::number).unwrap_or_default();
-    let help = "Number of the last slow command.";
+    let help = "ID of the latest slow log entry.";
     metrics.gauge("slowlog_last_id", help, &[], number(0));
-    let help = "Seconds that the last slow command took.";
+    let help = "Execution time of the latest slow command in seconds.";
     metrics.gauge(
         "last_slow_execution_duration_seconds",
         help,
@@ -69,7 +77,7 @@ pub(super) async fn slow_log(client: &mut Client, metrics: &mut Metrics<'_>) -> 
     Ok(())
 }
 
-/// Moments at which the server was slow, by what it did.
+/// Exposes the latest latency spike of each event.
 pub(super) async fn spikes(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
     let latest = client.ask(&[b"LATENCY", b"LATEST"]).await?;
     for event in latest.list() {
@@ -82,9 +90,9 @@ pub(super) async fn spikes(client: &mut Client, metrics: &mut Metrics<'_>) -> Re
             continue;
         };
         let labels = [("event_name", &*name)];
-        let help = "When the server last was slow, in seconds since 1970.";
+        let help = "Unix time at which the latest latency spike occurred.";
         metrics.gauge("latency_spike_last", help, &labels, at);
-        let help = "For how many seconds the server last was slow.";
+        let help = "Duration of the latest latency spike in seconds.";
         metrics.gauge(
             "latency_spike_duration_seconds",
             help,
@@ -95,7 +103,7 @@ pub(super) async fn spikes(client: &mut Client, metrics: &mut Metrics<'_>) -> Re
     Ok(())
 }
 
-/// How long commands take.
+/// Exposes a latency histogram per command.
 pub(super) async fn latencies(
     client: &mut Client,
     info: &Info,
@@ -113,7 +121,7 @@ pub(super) async fn latencies(
         });
         metrics.histogram(
             "commands_latencies_usec",
-            "Microseconds that calls of a command took.",
+            "Command latency in microseconds.",
             &[("cmd", &command)],
             &buckets.collect::<Vec<_>>(),
             (info.microseconds_of(&command), calls),
@@ -122,7 +130,7 @@ pub(super) async fn latencies(
     Ok(())
 }
 
-/// The state of the cluster that the server is in.
+/// Exposes the output of `CLUSTER INFO`.
 pub(super) async fn cluster(
     client: &mut Client,
     info: &Info,
@@ -133,7 +141,7 @@ pub(super) async fn cluster(
     Ok(())
 }
 
-/// What Tile38 has to tell.
+/// Exposes Tile38's extended server statistics.
 pub(super) async fn tile38(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
     let server = client.ask(&[b"SERVER", b"EXT"]).await?;
     for (name, value) in server.pairs() {
@@ -146,7 +154,7 @@ pub(super) async fn tile38(client: &mut Client, metrics: &mut Metrics<'_>) -> Re
     Ok(())
 }
 
-/// The server's clients, one by one. `now` is in seconds since 1970.
+/// Exposes metrics for each connected client. `now` is in Unix seconds.
 pub(super) async fn clients(
     client: &mut Client,
     with_port: bool,
@@ -160,7 +168,7 @@ pub(super) async fn clients(
     Ok(())
 }
 
-/// A line such as `id=11 addr=127.0.0.1:63508 name= age=6321 idle=6320 flags=N db=0 resp=2`.
+/// Parses a line such as `id=11 addr=127.0.0.1:63508 name= age=6321 idle=6320 flags=N db=0 resp=2`.
 fn one_client(line: &str, with_port: bool, now: u64, metrics: &mut Metrics) {
     let get = |name: &str| {
         let mut pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
@@ -184,7 +192,12 @@ fn one_client(line: &str, with_port: bool, now: u64, metrics: &mut Metrics) {
     }
     let newer = ["user", "resp"].map(|name| (name, text(name)));
     labels.extend(newer.into_iter().filter(|(_, value)| !value.is_empty()));
-    metrics.gauge("connected_client_info", "Who a client is.", &labels, 1.0);
+    metrics.gauge(
+        "connected_client_info",
+        "Attributes of a connected client.",
+        &labels,
+        1.0,
+    );
 
     let number = |name: &str| get(name)?.parse::<f64>().ok();
     let since = |name: &str| Some(now as f64 - number(name)?);
@@ -192,62 +205,62 @@ fn one_client(line: &str, with_port: bool, now: u64, metrics: &mut Metrics) {
     for (name, help, value) in [
         (
             "output_buffer_memory_usage_bytes",
-            "Bytes of memory that a client's answers take.",
+            "Memory used by the client's output buffer in bytes.",
             or_zero(number("omem")),
         ),
         (
             "total_memory_consumed_bytes",
-            "Bytes of memory that a client takes.",
+            "Total memory used by the client in bytes.",
             or_zero(number("tot-mem")),
         ),
         (
             "created_at_timestamp",
-            "When a client connected, in seconds since 1970.",
+            "Unix time at which the client connected.",
             or_zero(since("age")),
         ),
         (
             "idle_since_timestamp",
-            "When a client last asked something, in seconds since 1970.",
+            "Unix time of the client's last command.",
             or_zero(since("idle")),
         ),
         (
             "channel_subscriptions_count",
-            "Channels that a client listens to.",
+            "Number of channels the client is subscribed to.",
             or_zero(number("sub")),
         ),
         (
             "pattern_matching_subscriptions_count",
-            "Patterns for channels that a client listens to.",
+            "Number of channel patterns the client is subscribed to.",
             or_zero(number("psub")),
         ),
         (
             "query_buffer_length_bytes",
-            "Bytes of a client's commands that wait.",
+            "Length of the client's query buffer in bytes.",
             or_zero(number("qbuf")),
         ),
         (
             "query_buffer_free_space_bytes",
-            "Bytes that are free for a client's commands.",
+            "Free space in the client's query buffer in bytes.",
             or_zero(number("qbuf-free")),
         ),
         (
             "output_buffer_length_bytes",
-            "Bytes of a client's answers that wait.",
+            "Length of the client's output buffer in bytes.",
             or_zero(number("obl")),
         ),
         (
             "output_list_length",
-            "Answers to a client that wait.",
+            "Number of replies queued for the client.",
             or_zero(number("oll")),
         ),
         (
             "shard_channel_subscriptions_count",
-            "Channels of a shard that a client listens to.",
+            "Number of shard channels the client is subscribed to.",
             number("ssub"),
         ),
         (
             "shard_channel_watched_keys",
-            "Keys that a client watches.",
+            "Number of keys the client is watching.",
             number("watch"),
         ),
     ] {

@@ -1,4 +1,4 @@
-//! Streams, their groups, and who reads them.
+//! Collects metrics about Redis streams, their consumer groups and consumers.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{
     resp::{Error, Reply},
 };
 
-/// Looks at streams.
+/// Collects metrics for each `(database, key)` in `streams`.
 pub(super) async fn collect(
     client: &mut Client,
     streams: &BTreeSet<(i64, Vec<u8>)>,
@@ -25,42 +25,42 @@ pub(super) async fn collect(
         for (name, help, value) in [
             (
                 "stream_length",
-                "Entries of a stream.",
+                "Number of entries in the stream.",
                 number(&about, "length"),
             ),
             (
                 "stream_radix_tree_keys",
-                "Keys of the tree that a stream is.",
+                "Number of keys in the stream's radix tree.",
                 number(&about, "radix-tree-keys"),
             ),
             (
                 "stream_radix_tree_nodes",
-                "Nodes of the tree that a stream is.",
+                "Number of nodes in the stream's radix tree.",
                 number(&about, "radix-tree-nodes"),
             ),
             (
                 "stream_last_generated_id",
-                "When a stream last got an entry, in milliseconds since 1970.",
+                "Timestamp of the stream's last generated ID in Unix milliseconds.",
                 id(about.get("last-generated-id")),
             ),
             (
                 "stream_groups",
-                "Groups that read a stream.",
+                "Number of consumer groups of the stream.",
                 number(&about, "groups"),
             ),
             (
                 "stream_max_deleted_entry_id",
-                "When the youngest entry came that was deleted, in milliseconds since 1970.",
+                "Timestamp of the highest deleted entry ID in Unix milliseconds.",
                 id(about.get("max-deleted-entry-id")),
             ),
             (
                 "stream_first_entry_id",
-                "When a stream's first entry came, in milliseconds since 1970.",
+                "Timestamp of the stream's first entry in Unix milliseconds.",
                 entry("first-entry"),
             ),
             (
                 "stream_last_entry_id",
-                "When a stream's last entry came, in milliseconds since 1970.",
+                "Timestamp of the stream's last entry in Unix milliseconds.",
                 entry("last-entry"),
             ),
         ] {
@@ -86,27 +86,27 @@ async fn group(
     for (name, help, value) in [
         (
             "stream_group_consumers",
-            "Who reads for a group.",
+            "Number of consumers in the group.",
             number(about, "consumers"),
         ),
         (
             "stream_group_messages_pending",
-            "Entries that a group has got and not acknowledged.",
+            "Number of entries delivered to the group but not yet acknowledged.",
             number(about, "pending"),
         ),
         (
             "stream_group_last_delivered_id",
-            "When the entry came that a group got last, in milliseconds since 1970.",
+            "Timestamp of the last entry delivered to the group in Unix milliseconds.",
             id(about.get("last-delivered-id")),
         ),
         (
             "stream_group_entries_read",
-            "Entries that a group has got so far.",
+            "Number of entries the group has read.",
             number(about, "entries-read"),
         ),
         (
             "stream_group_lag",
-            "Entries that a group has still to get.",
+            "Number of entries not yet delivered to the group.",
             number(about, "lag"),
         ),
     ] {
@@ -123,13 +123,13 @@ async fn group(
         ];
         metrics.gauge(
             "stream_group_consumer_messages_pending",
-            "Entries that a consumer has got and not acknowledged.",
+            "Number of entries delivered to the consumer but not yet acknowledged.",
             &labels,
             number(about, "pending"),
         );
         metrics.gauge(
             "stream_group_consumer_idle_seconds",
-            "Seconds since a consumer last tried to read.",
+            "Time since the consumer last attempted a read, in seconds.",
             &labels,
             number(about, "idle") / 1e3,
         );
@@ -137,9 +137,9 @@ async fn group(
     Ok(())
 }
 
-/// What is known of a stream; nothing if there is none.
+/// Runs an `XINFO` subcommand. Returns `None` if the stream does not exist.
 async fn xinfo(client: &mut Client, words: &[&[u8]]) -> Result<Option<Reply>, Error> {
-    // The key stands behind the name of the part, where a cluster looks for it, too.
+    // The key follows the subcommand, which is where cluster routing expects it.
     let words = [b"XINFO" as &[u8]].into_iter().chain(words.iter().copied());
     let command = words.map(<[u8]>::to_vec).collect();
     let mut replies = client.ask_for_keys(&[command]).await?;
@@ -151,7 +151,7 @@ fn number(about: &Reply, name: &str) -> f64 {
     about.get(name).and_then(Reply::number).unwrap_or_default()
 }
 
-/// The time in an id such as `1638006862416-0`.
+/// Extracts the timestamp from an ID such as `1638006862416-0`.
 fn id(reply: Option<&Reply>) -> f64 {
     let text = reply.and_then(Reply::text).unwrap_or_default();
     let time = text.split('-').next().unwrap_or_default();

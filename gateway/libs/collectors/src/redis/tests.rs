@@ -1,4 +1,4 @@
-//! Looks at servers that answer from a script, with what Redis 7.0 says.
+//! Tests against a scripted server that replies like Redis 7.0.
 
 use std::sync::{
     Arc, Mutex,
@@ -44,7 +44,7 @@ cluster_enabled:0
 db0:keys=5,expires=1,avg_ttl=2000,subexpiry=3
 ";
 
-/// The answers of a server, and what it was asked.
+/// A mock server's replies and the commands it received.
 struct Script {
     answer: fn(&str) -> String,
     asked: Mutex<Vec<String>>,
@@ -173,7 +173,7 @@ impl Script {
     }
 }
 
-/// The next command, its words separated by spaces; none if there is none.
+/// Reads the next command as space-separated words, or `None` at the end of the stream.
 async fn read(stream: &mut BufReader<DuplexStream>) -> Option<String> {
     let mut line = String::new();
     stream.read_line(&mut line).await.ok()?;
@@ -204,7 +204,7 @@ fn assert_shows(text: &str, lines: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_server_is_shown_as_redis_exporter_shows_it() {
+async fn metrics_match_redis_exporter() {
     let script = Script::new(master);
     let redis = Redis::new(Options {
         check_keys: Key::parse("key*").unwrap(),
@@ -250,7 +250,7 @@ async fn a_server_is_shown_as_redis_exporter_shows_it() {
     let twice = text.matches("\nredis_memory_used_bytes ");
     assert_eq!(twice.count(), 1);
 
-    // The connection is kept, with the name and the rights that it has.
+    // The authenticated, named connection is reused.
     assert_shows(&shown(&redis).await, &["redis_exporter_scrapes_total 2"]);
     assert_eq!(script.connections.load(Ordering::Relaxed), 1);
     let asked = script.asked.lock().unwrap();
@@ -259,7 +259,7 @@ async fn a_server_is_shown_as_redis_exporter_shows_it() {
 }
 
 #[tokio::test]
-async fn what_a_server_refuses_is_missing_by_itself() {
+async fn denied_command_omits_only_its_metrics() {
     let script = Script::new(|command| match command {
         "INFO" => text("# Server\nuptime_in_seconds:1\n"),
         "AUTH me secret" => "+OK\r\n".to_owned(),
@@ -270,14 +270,14 @@ async fn what_a_server_refuses_is_missing_by_itself() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_and_a_lost_connection_are_told_apart() {
+async fn distinguishes_wrong_password_from_lost_connection() {
     let refuses = Script::new(|_| "-WRONGPASS invalid username-password pair\r\n".to_owned());
     let text = shown(&Redis::new(refuses.options())).await;
     let error = "err=\"WRONGPASS invalid username-password pair\"} 1";
     assert_shows(&text, &["redis_up 0"]);
     assert!(text.contains(error) && !text.contains("secret"), "{text}");
 
-    // Closed after each look, as a server with a timeout does: the next look is not disturbed.
+    // The server closes the connection during each scrape. The next scrape must still work.
     let closes = Script::new(|command| match command {
         "SLOWLOG LEN" => String::new(),
         command => master(command),
@@ -292,7 +292,7 @@ async fn a_wrong_password_and_a_lost_connection_are_told_apart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_hangs_is_down_before_the_scrape_is_over() {
+async fn hung_server_is_reported_down_within_scrape_timeout() {
     let redis = Redis::new(Options {
         dialer: Dialer::new(|_| {
             Box::pin(async {
@@ -312,8 +312,8 @@ async fn a_server_that_hangs_is_down_before_the_scrape_is_over() {
 }
 
 #[tokio::test]
-async fn keys_of_a_cluster_are_asked_for_where_they_are() {
-    // Each member knows its own key, and sends others on.
+async fn cluster_keys_are_read_from_their_node() {
+    // Each node serves its own key and redirects the others.
     let script = Script::new(|command| match command {
         "CLUSTER SLOTS" => {
             let range = |first, port| {

@@ -1,4 +1,4 @@
-//! How a device lets one in.
+//! SNMP credentials: community strings and SNMPv3 users.
 
 use std::sync::{LazyLock, OnceLock};
 
@@ -17,7 +17,7 @@ pub(super) struct Auth {
     user: String,
     security: Security,
     context: String,
-    /// Made of the passwords once, as that takes time on purpose.
+    /// Cached, because deriving keys from passwords is deliberately slow.
     keys: OnceLock<Result<MasterKeys, String>>,
 }
 
@@ -28,7 +28,7 @@ pub(super) enum Version {
     V3,
 }
 
-/// What protects messages of version 3.
+/// The SNMPv3 security level.
 #[derive(Clone, Debug)]
 enum Security {
     None,
@@ -42,7 +42,7 @@ struct Protection<P> {
     password: Secret,
 }
 
-/// RFC 3414 demands it, and so do devices.
+/// Required by RFC 3414 and enforced by devices.
 const PASSWORD_BYTES_MIN: usize = 8;
 
 const SIGNING: [(&str, AuthProtocol); 6] = [
@@ -90,9 +90,7 @@ impl Auth {
         let security = match version {
             Version::V1 | Version::V2 => Security::None,
             Version::V3 if user.is_empty() => {
-                return Err(fields
-                    .get("username")
-                    .wrong("is missing, which version 3 needs"));
+                return Err(fields.get("username").wrong("is required for version 3"));
             }
             Version::V3 => {
                 let signing = || {
@@ -135,7 +133,7 @@ impl Auth {
         })
     }
 
-    /// What the client needs, for a context in place of the usual one.
+    /// Builds the client's credentials. `context` overrides the configured context name.
     pub(super) fn client(&self, context: Option<&str>) -> Result<async_snmp::Auth, String> {
         let community = self.community.expose();
         match self.version {
@@ -153,7 +151,7 @@ impl Auth {
         user.map(Into::into).map_err(|error| error.to_string())
     }
 
-    /// What DES needs beside the key.
+    /// Returns the salt state if the privacy protocol is DES.
     pub(super) fn salts(&self) -> Option<DesSaltState> {
         match &self.security {
             Security::Encrypted(_, Protection { protocol, .. })
@@ -166,7 +164,7 @@ impl Auth {
     }
 }
 
-/// A salt must not come twice with one key: each start of the process has some of its own.
+/// A salt must never repeat for a key, so each process start uses its own range.
 static SALTS: LazyLock<Option<DesSaltState>> = LazyLock::new(|| {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seconds = now.unwrap_or_default().as_secs() & u64::from(u32::MAX >> 2);
@@ -177,7 +175,7 @@ static SALTS: LazyLock<Option<DesSaltState>> = LazyLock::new(|| {
 impl Security {
     fn keys(&self) -> Result<MasterKeys, String> {
         let (signing, encryption) = match self {
-            Self::None => return Err("there is no password".to_owned()),
+            Self::None => return Err("no password is configured".to_owned()),
             Self::Signed(signing) => (signing, None),
             Self::Encrypted(signing, encryption) => (signing, Some(encryption)),
         };
@@ -202,7 +200,7 @@ fn protection<P: Copy>(
     };
     let text = password.text()?;
     if text.len() < PASSWORD_BYTES_MIN {
-        let why = format!("must have {PASSWORD_BYTES_MIN} characters or more, as SNMPv3 demands");
+        let why = format!("must have at least {PASSWORD_BYTES_MIN} characters, as SNMPv3 requires");
         return Err(password.wrong(why));
     }
     Ok(Protection {

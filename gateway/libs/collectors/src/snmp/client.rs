@@ -1,4 +1,4 @@
-//! Asks a device, and counts what is sent for it.
+//! An SNMP client that counts the packets it sends.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -22,16 +22,17 @@ use super::{
     config::Requests,
 };
 
-/// The port of agents.
+/// The default SNMP agent port.
 const PORT: u16 = 161;
 
-/// Objects of one walk: far above any table, and a device that makes up new ones for ever ends there.
+/// Maximum number of objects per walk. Far above any real table; it stops a device that returns new
+/// OIDs forever.
 const OBJECTS_MAX: usize = 1_000_000;
 
-/// How long names may take to become addresses, and connections to open: less than a scrape.
+/// Timeout for DNS resolution and connecting. Shorter than the default scrape timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where a device is.
+/// The transport and address of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     is_tcp: bool,
@@ -40,7 +41,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Reads `host`, `host:port`, `[::1]:port`, and the same behind `udp://` or `tcp://`.
+    /// Parses `host`, `host:port` or `[::1]:port`, optionally prefixed with `udp://` or `tcp://`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (transport, place) = text.split_once("://").unwrap_or(("udp", text));
         let is_tcp = match transport {
@@ -48,20 +49,20 @@ impl Place {
             "tcp" | "tcp4" | "tcp6" => true,
             other => {
                 return Err(format!(
-                    "{other}:// is no way to a device: use udp:// or tcp://"
+                    "unsupported transport {other}://: use udp:// or tcp://"
                 ));
             }
         };
         let (host, port) = match place.rsplit_once(':') {
             Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-                let wrong = |_| format!("the port of {place:?} must be a number up to 65535");
+                let wrong = |_| format!("invalid port in {place:?}: expected a number up to 65535");
                 (host, port.parse().map_err(wrong)?)
             }
             _ => (place, PORT),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         match host.is_empty() {
-            true => Err(format!("{text:?} names no host")),
+            true => Err(format!("missing host in {text:?}")),
             false => Ok(Self {
                 is_tcp,
                 host: host.to_owned(),
@@ -73,7 +74,7 @@ impl Place {
     async fn connect(&self, takes_any_source: bool) -> Result<BuiltinTransport, String> {
         let addresses = tokio::net::lookup_host((&*self.host, self.port)).await;
         let mut addresses = addresses.map_err(|error| error.to_string())?;
-        let address = addresses.next().ok_or("it has no address")?;
+        let address = addresses.next().ok_or("host name resolves to no address")?;
         let transport = match self.is_tcp {
             true => TcpTransport::connect(address).await.map(Into::into),
             false => {
@@ -90,17 +91,17 @@ impl Place {
     }
 }
 
-/// How many messages were sent.
+/// Packet counters for one scrape.
 #[derive(Debug, Default)]
 pub(super) struct Sent {
     pub(super) all: AtomicU64,
-    /// Those that were sent again.
+    /// Retransmissions.
     pub(super) again: AtomicU64,
     pub(super) answers: AtomicU64,
     is_late: AtomicBool,
 }
 
-/// A way to a device.
+/// A connection to a device.
 pub(super) struct Device {
     client: Client<Counted>,
     version: Version,
@@ -116,8 +117,8 @@ impl Device {
         engines: Arc<EngineCache>,
     ) -> Result<Self, String> {
         let transport = timeout(CONNECT_TIMEOUT, place.connect(requests.takes_any_source)).await;
-        let transport = transport.unwrap_or_else(|_| Err("it takes too long".to_owned()));
-        let cannot = |why: String| format!("{} cannot be reached: {why}", place.host);
+        let transport = transport.unwrap_or_else(|_| Err("timed out".to_owned()));
+        let cannot = |why: String| format!("failed to connect to {}: {why}", place.host);
         let sent = Arc::new(Sent::default());
         let transport = Counted {
             inner: transport.map_err(cannot)?,
@@ -150,11 +151,11 @@ impl Device {
         })
     }
 
-    /// Objects by their identifiers. Those that a device has not are left out.
+    /// Gets the objects with these OIDs, omitting those that the device does not have.
     pub(super) async fn get(&self, oids: &[Oid]) -> Result<Vec<VarBind>, String> {
         let mut found = Vec::new();
         if self.version == Version::V1 {
-            // One that is not there makes the whole answer an error.
+            // In SNMPv1, one missing object fails the whole request.
             for oid in oids {
                 match self.client.get(oid).await {
                     Ok(response) => found.extend(response.varbinds),
@@ -170,7 +171,7 @@ impl Device {
         Ok(found)
     }
 
-    /// All objects below one, or this one if there are none below it.
+    /// Returns the subtree under `root`, or `root` itself if it is a leaf.
     pub(super) async fn walk(&self, root: &Oid) -> Result<Vec<VarBind>, String> {
         let walk = self.client.walk(root.clone());
         let walk = walk.map_err(|error| error.to_string())?;
@@ -193,7 +194,7 @@ fn is_absent(error: &Error) -> bool {
     )
 }
 
-/// Counts what goes through.
+/// A transport wrapper that counts packets.
 struct Counted {
     inner: BuiltinTransport,
     sent: Arc<Sent>,
@@ -259,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read_as_people_write_them() {
+    fn parses_device_addresses() {
         for (text, is_tcp, host, port) in [
             ("10.0.0.1", false, "10.0.0.1", 161),
             ("switch.example:1161", false, "switch.example", 1161),

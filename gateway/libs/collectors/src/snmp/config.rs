@@ -1,4 +1,4 @@
-//! The format of `snmp.yml`: how devices let one in, and what they are asked.
+//! Parses `snmp.yml`, which defines credentials (`auths`) and modules.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,14 +11,14 @@ use super::{auth::Auth, text::Type, yaml::Node};
 /// Compiles a pattern in Go's syntax.
 pub type Compile<'c> = &'c dyn Fn(&str) -> Result<Regex, String>;
 
-/// What stands in a `snmp.yml`.
+/// The contents of an `snmp.yml` file.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
     pub(super) auths: BTreeMap<String, Arc<Auth>>,
     pub(super) modules: BTreeMap<String, Arc<Module>>,
 }
 
-/// What a device is asked, and what becomes of the answers.
+/// Defines the OIDs to query and how to convert the results to metrics.
 #[derive(Clone, Debug)]
 pub(super) struct Module {
     pub(super) walk: Vec<Oid>,
@@ -28,15 +28,15 @@ pub(super) struct Module {
     pub(super) requests: Requests,
 }
 
-/// How a device is asked.
+/// Request settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Requests {
     pub(super) max_repetitions: u32,
     pub(super) retries: u32,
     pub(super) timeout: Duration,
-    /// Whether an answer may come from another address than the one that was asked.
+    /// Whether to accept responses from an address other than the target's.
     pub(super) takes_any_source: bool,
-    /// Whether a device may give its objects in any order.
+    /// Whether to accept non-increasing OIDs during a walk.
     pub(super) takes_any_order: bool,
 }
 
@@ -52,11 +52,11 @@ impl Default for Requests {
     }
 }
 
-/// Leaves out rows of tables, by what stands in one of their columns.
+/// Selects table rows by the value of one column.
 #[derive(Clone, Debug)]
 pub(super) struct Filter {
     pub(super) column: Oid,
-    /// The columns that are asked only for the rows that are left.
+    /// The columns that are fetched only for the selected rows.
     pub(super) targets: Vec<Oid>,
     pub(super) values: Vec<Regex>,
 }
@@ -69,47 +69,47 @@ pub(super) struct Metric {
     pub(super) kind: Kind,
     pub(super) indexes: Vec<Index>,
     pub(super) lookups: Vec<Lookup>,
-    /// By what is added to the metric's name. The first pattern that gives a number counts.
+    /// Regex extracts, keyed by metric name suffix. The first pattern that yields a number wins.
     pub(super) extracts: Vec<(String, Vec<Extract>)>,
     pub(super) names: BTreeMap<i64, String>,
     pub(super) offset: f64,
-    /// 0 is none.
+    /// 0 disables scaling.
     pub(super) scale: f64,
     pub(super) display_hint: String,
 }
 
-/// How an object becomes samples.
+/// How an object is converted to samples.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Kind {
     Counter,
     Gauge,
     DateAndTime,
-    /// By this pattern.
+    /// A date string with this `strptime` pattern.
     ParsedDate(String),
     NtpTimestamp,
     EnumAsInfo,
     EnumAsStateSet,
     Bits,
-    /// A text, which becomes a label.
+    /// A string, exposed as a label.
     Text(Type),
 }
 
-/// A part of the index of a table.
+/// One component of a table index.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
     pub(super) label: String,
     pub(super) kind: Type,
-    /// 0 if the length stands in the index.
+    /// 0 if the length is encoded in the index.
     pub(super) fixed_size: usize,
-    /// Whether it is all that is left of the index.
+    /// Whether this component consumes the rest of the index.
     pub(super) is_implied: bool,
     pub(super) names: BTreeMap<i64, String>,
 }
 
-/// A label that is looked up in another column of the row.
+/// A label whose value is looked up in another column.
 #[derive(Clone, Debug)]
 pub(super) struct Lookup {
-    /// Labels whose index leads there; none takes the label away.
+    /// The labels whose index components identify the row. If empty, the label is removed.
     pub(super) by: Vec<String>,
     pub(super) label: String,
     pub(super) oid: Oid,
@@ -118,7 +118,7 @@ pub(super) struct Lookup {
     pub(super) names: BTreeMap<i64, String>,
 }
 
-/// A number in a text.
+/// Extracts a number from a string.
 #[derive(Clone, Debug)]
 pub(super) struct Extract {
     pub(super) pattern: Regex,
@@ -126,10 +126,11 @@ pub(super) struct Extract {
 }
 
 impl Config {
-    /// Reads the text of a `snmp.yml`.
+    /// Parses the contents of an `snmp.yml` file.
     ///
     /// # Errors
-    /// What is wrong with it, and where. No value of it is in there, as it has passwords.
+    /// Describes the problem and its location. Never includes values, because the file contains
+    /// passwords.
     pub fn parse(text: &str, compile: Compile) -> Result<Self, String> {
         let value = parse_yaml_texts(text)?;
         let root = Node::new(&value);
@@ -150,7 +151,7 @@ impl Config {
         self.auths.is_empty() && self.modules.is_empty()
     }
 
-    /// Takes in another one, which counts where both have a name.
+    /// Merges in `other`, whose entries win on name conflicts.
     pub fn merge(&mut self, other: Self) {
         self.auths.extend(other.auths);
         self.modules.extend(other.modules);
@@ -334,7 +335,7 @@ impl Extract {
 
 fn text_type(node: &Node) -> Result<Type, String> {
     let name = node.text()?;
-    Type::of(&name).ok_or_else(|| node.wrong(format!("is the unknown type {name:?}")))
+    Type::of(&name).ok_or_else(|| node.wrong(format!("has the unknown type {name:?}")))
 }
 
 fn oids(node: &Node) -> Result<Vec<Oid>, String> {
@@ -344,5 +345,5 @@ fn oids(node: &Node) -> Result<Vec<Oid>, String> {
 fn oid(node: &Node) -> Result<Oid, String> {
     let text = node.text()?;
     let parsed = Oid::parse(text.trim_start_matches('.'));
-    parsed.map_err(|_| node.wrong("must be an object identifier, as 1.3.6.1.2.1.2"))
+    parsed.map_err(|_| node.wrong("must be an object identifier, such as 1.3.6.1.2.1.2"))
 }

@@ -1,4 +1,4 @@
-//! Devices that speak SNMP, as Prometheus's snmp_exporter shows them, by the same `snmp.yml`.
+//! Collects metrics from SNMP devices, compatible with `snmp_exporter` and its `snmp.yml`.
 
 mod auth;
 mod client;
@@ -25,58 +25,58 @@ use self::{
 };
 use crate::{files::count, page::Page};
 
-/// Where the modules are that are not built in.
+/// Where to get modules that are not built in.
 const MORE_MODULES: &str = "the snmp.yml of https://github.com/prometheus/snmp_exporter/releases";
 
-/// Asks devices.
+/// Scrapes SNMP devices.
 #[derive(Debug)]
 pub struct Snmp {
     config: Config,
     concurrency: usize,
-    /// What is known of devices that speak version 3, so that they are not asked for it each time.
+    /// Caches discovered SNMPv3 engines to avoid a discovery on every scrape.
     engines: Arc<EngineCache>,
 }
 
-/// What is asked of which device.
+/// The device to scrape and the modules to use.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
-    /// Where it is: `host`, `host:port`, `tcp://host:port`.
+    /// The address: `host`, `host:port` or `tcp://host:port`.
     pub device: String,
     /// Names of modules.
     pub modules: Vec<String>,
     /// The name of the credentials.
     pub auth: String,
-    /// A context in place of the one that the credentials have.
+    /// Overrides the context name of the credentials.
     pub context: Option<String>,
-    /// Settings in place of those that the modules have.
+    /// Overrides the request settings of the modules.
     pub settings: Settings,
 }
 
-/// Settings that are given for a device; each can be absent.
+/// Optional per-device request settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Objects that are asked for at once.
+    /// Number of objects per GETBULK request.
     pub max_repetitions: Option<u32>,
-    /// How often a question is asked again.
+    /// Number of retries per request.
     pub retries: Option<u32>,
-    /// How long an answer may take.
+    /// Timeout per request.
     pub timeout: Option<Duration>,
-    /// Whether an answer may come from another address than the one that was asked.
+    /// Whether to accept responses from an address other than the target's.
     pub takes_any_source: bool,
 }
 
 impl Config {
-    /// The modules that are there without a file, with credentials for the community `public`.
+    /// Returns the built-in modules, with credentials for the community `public`.
     ///
     /// # Errors
-    /// Never, as a test reads them.
+    /// If the embedded file is invalid, which a test rules out.
     pub fn built_in(compile: Compile) -> Result<Self, String> {
         Self::parse(include_str!("modules.yml"), compile)
     }
 }
 
 impl Snmp {
-    /// With these modules and credentials, asking up to `concurrency` modules of a device at once.
+    /// Creates the collector. Up to `concurrency` modules are scraped at once per device.
     pub fn new(config: Config, concurrency: usize) -> Self {
         Self {
             config,
@@ -85,11 +85,11 @@ impl Snmp {
         }
     }
 
-    /// Asks a device, and writes what it says.
+    /// Scrapes a device and writes its metrics.
     ///
     /// # Errors
-    /// If a name is unknown, or nothing at all could be found out. A module that fails beside others is
-    /// missing by itself, and `snmp_scrape_success` says so.
+    /// If a module or auth name is unknown, or every module fails. If only some modules fail, their
+    /// metrics are omitted and their `snmp_scrape_success` is 0.
     pub async fn collect(
         &self,
         request: &Request,
@@ -120,7 +120,7 @@ impl Snmp {
         let (mut faults, mut is_answered) = (Vec::new(), false);
         while let Some((name, module, begun, scraped)) = scrapes.next().await {
             let labels = [("module", name.as_str())];
-            let help = "Whether a device has answered all that a module asks.";
+            let help = "Whether the module was scraped successfully.";
             let success = f64::from(u8::from(scraped.is_ok()));
             page.gauge("snmp_scrape_success", help, &labels, success);
             match scraped {
@@ -137,7 +137,10 @@ impl Snmp {
             false => Err(why),
             true if why.is_empty() => Ok(()),
             true => {
-                tracing::warn!(device = request.device, "a part is missing: {why}");
+                tracing::warn!(
+                    device = request.device,
+                    "failed to scrape some modules: {why}"
+                );
                 Ok(())
             }
         }
@@ -148,7 +151,7 @@ impl Snmp {
         let found = self.config.auths.get(name);
         found
             .map(|auth| &**auth)
-            .ok_or_else(|| format!("there is no auth {name:?}; there are {}", known()))
+            .ok_or_else(|| format!("unknown auth {name:?}: expected one of {}", known()))
     }
 
     fn module(&self, name: &str) -> Result<&Module, String> {
@@ -156,17 +159,17 @@ impl Snmp {
         let found = self.config.modules.get(name);
         found.map(|module| &**module).ok_or_else(|| {
             format!(
-                "there is no module {name:?}; there are {}. More are in {MORE_MODULES}: name the file in \
-                 config_file",
+                "unknown module {name:?}: expected one of {}. For more modules, set \
+                 config_file to {MORE_MODULES}",
                 known()
             )
         })
     }
 
-    /// Whether all modules and credentials of a request are known.
+    /// Validates the address, modules and credentials of a request.
     ///
     /// # Errors
-    /// The first name that is not, with those that are.
+    /// Reports the first unknown name and lists the known ones.
     pub fn check(&self, request: &Request) -> Result<(), String> {
         Place::parse(&request.device)?;
         self.auth(&request.auth)?;
@@ -192,27 +195,27 @@ impl Scraped {
         for (name, help, value) in [
             (
                 "snmp_scrape_walk_duration_seconds",
-                "How long a device took to answer.",
+                "Time spent querying the device in seconds.",
                 self.duration.as_secs_f64(),
             ),
             (
                 "snmp_scrape_packets_sent",
-                "Messages that were sent, with those that were sent again.",
+                "Number of packets sent, including retries.",
                 count(self.sent),
             ),
             (
                 "snmp_scrape_packets_retried",
-                "Messages that were sent again.",
+                "Number of packets that were retries.",
                 count(self.sent_again),
             ),
             (
                 "snmp_scrape_pdus_returned",
-                "Objects that a device has given.",
+                "Number of objects returned by the device.",
                 count(self.given),
             ),
             (
                 "snmp_scrape_duration_seconds",
-                "How long it took to ask a device and to read its answers.",
+                "Time spent querying the device and processing its responses in seconds.",
                 begun.elapsed().as_secs_f64(),
             ),
         ] {

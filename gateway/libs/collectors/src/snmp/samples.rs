@@ -1,4 +1,4 @@
-//! Makes samples of what a device has answered.
+//! Converts SNMP objects to samples.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -12,18 +12,18 @@ use super::{
 };
 use crate::page::Page;
 
-/// Objects by their identifiers.
+/// Object values by OID.
 pub(super) type Objects = BTreeMap<Oid, Value>;
 
-/// Samples that were written, of which one can come only once.
+/// The series written so far, used to drop duplicates.
 #[derive(Default)]
 pub(super) struct Written(HashSet<String>);
 
-/// Seconds from the beginning of NTP's time, 1900, to 1970.
+/// Seconds between the NTP epoch (1900) and the Unix epoch.
 const NTP_EPOCH: f64 = 2_208_988_800.0;
 
 impl Module {
-    /// Writes the samples of all objects that a metric is for.
+    /// Writes samples for every object that matches a metric.
     pub(super) fn show(&self, objects: &Objects, written: &mut Written, page: &mut Page) {
         let metrics: HashMap<&[u32], &Metric> = self
             .metrics
@@ -50,11 +50,11 @@ impl Module {
     }
 }
 
-/// Labels in their order.
+/// An ordered list of labels.
 type Labels = Vec<(String, String)>;
 
 impl Metric {
-    /// The labels that the index of a row gives, and those that are looked up with it.
+    /// Returns the labels derived from a row's index and from lookups.
     fn labels(&self, mut index: &[u32], objects: &Objects) -> Labels {
         let mut labels = Labels::new();
         let mut parts: HashMap<&str, Vec<u32>> = HashMap::new();
@@ -88,7 +88,7 @@ impl Metric {
                 Some(value) => {
                     let text = lookup.text(value, |column| objects.get(&of_row(column)));
                     set(&mut labels, &lookup.label, text);
-                    // Others can be looked up by it.
+                    // Later lookups may use this value as their index.
                     parts.insert(&lookup.label, vec![number(value) as u32]);
                 }
                 None => set(&mut labels, &lookup.label, String::new()),
@@ -122,7 +122,7 @@ impl Lookup {
     }
 }
 
-/// The column before this one.
+/// Returns the OID of the preceding column.
 fn before(column: &[u32]) -> Vec<u32> {
     let mut column = column.to_vec();
     if let Some(last) = column.last_mut() {
@@ -131,7 +131,7 @@ fn before(column: &[u32]) -> Vec<u32> {
     column
 }
 
-/// Takes the samples of one object.
+/// Writes the samples of one object.
 struct Sink<'s, 'p> {
     metric: &'s Metric,
     labels: Labels,
@@ -153,7 +153,7 @@ impl Sink<'_, '_> {
                 (MetricKind::Gauge, parsed_date(pattern, &text))
             }
             Kind::EnumAsInfo => {
-                // It is a label already where it is an index of its own table.
+                // The label already exists if the object is an index of its own table.
                 if !self.has_own_label() {
                     self.label(self.name_of(as_number as i64));
                     self.sample("_info", MetricKind::Gauge, 1.0);
@@ -213,7 +213,7 @@ impl Sink<'_, '_> {
         }
     }
 
-    /// The first bit is the highest of the first byte.
+    /// Bit 0 is the most significant bit of the first byte.
     fn bits(mut self, bytes: &[u8]) {
         for (number, name) in &self.metric.names {
             let place = usize::try_from(*number).unwrap_or(usize::MAX);
@@ -224,7 +224,7 @@ impl Sink<'_, '_> {
         }
     }
 
-    /// Numbers in a text.
+    /// Writes the numbers that the regex extracts find in `text`.
     fn extracts(mut self, text: &str) {
         for (suffix, extracts) in &self.metric.extracts {
             let found = extracts.iter().find_map(|extract| {
@@ -267,7 +267,7 @@ fn octets(value: &Value) -> &[u8] {
     }
 }
 
-/// Seconds since 1970 of a `DateAndTime` (RFC 2579), which is in UTC if it does not say where.
+/// Converts a `DateAndTime` (RFC 2579) to Unix seconds. Assumes UTC if it has no offset.
 fn date(bytes: &[u8]) -> Option<f64> {
     let (&[high, low, month, day, hour, minute, second, _], zone) = bytes.split_first_chunk()?;
     let part = |byte: u8| i8::try_from(byte).ok();
@@ -280,7 +280,7 @@ fn date(bytes: &[u8]) -> Option<f64> {
         _ => return None,
     };
     let year = i16::from_be_bytes([high, low]);
-    // A second of 60 is there once in a while.
+    // Clamp leap seconds.
     let second = part(second)?.min(59);
     let time = civil::DateTime::new(
         year,
@@ -295,7 +295,7 @@ fn date(bytes: &[u8]) -> Option<f64> {
     Some((time.as_second() - i64::from(offset)) as f64)
 }
 
-/// Seconds since 1970 of a text, which is in UTC if it does not say where.
+/// Parses a date string to Unix seconds. Assumes UTC if it has no offset.
 fn parsed_date(pattern: &str, text: &str) -> Option<f64> {
     let time = BrokenDownTime::parse(pattern, text).ok()?;
     let time = time.to_timestamp().or_else(|_| {
@@ -305,7 +305,7 @@ fn parsed_date(pattern: &str, text: &str) -> Option<f64> {
     Some(time.ok()?.as_second() as f64)
 }
 
-/// Seconds since 1970 of a time of NTP.
+/// Converts an NTP timestamp to Unix seconds.
 fn ntp(bytes: &[u8]) -> Option<f64> {
     let (seconds, fraction) = bytes.split_first_chunk()?;
     (fraction.len() >= 4).then(|| f64::from(u32::from_be_bytes(*seconds)) - NTP_EPOCH)

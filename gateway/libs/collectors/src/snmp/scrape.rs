@@ -1,4 +1,4 @@
-//! Asks a device all that a module wants to know.
+//! Fetches all objects of a module from a device.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,14 +19,14 @@ use super::{
     text::{Type, value_text},
 };
 
-/// How long a device may be silent from the beginning. Prometheus gives up after 10 seconds, if nobody has told it
-/// otherwise, and then nobody would hear why.
+/// How long to wait for a device's first response. Just under the default scrape timeout of 10
+/// seconds, so that the scraper still receives the cause.
 const SILENCE_MAX: Duration = Duration::from_secs(9);
 
-/// What a device has said.
+/// The result of scraping one module.
 pub(super) struct Scraped {
     pub(super) objects: Objects,
-    /// How many objects it gave, some maybe twice.
+    /// Number of objects returned, including duplicates.
     pub(super) given: u64,
     pub(super) sent: u64,
     pub(super) sent_again: u64,
@@ -45,12 +45,13 @@ impl Module {
         let begun = Instant::now();
         let device = Device::connect(place, auth, context, requests, engines).await?;
         let silence_max = SILENCE_MAX.max(requests.timeout);
-        // The client logs each failure as an error of its own.
+        // Suppress the client's own error logs; failures are reported below.
         let answers = self.ask(&device).with_subscriber(NoSubscriber::new());
         let found = tokio::select! {
             found = answers => found?,
             () = silence(&device.sent, silence_max) => {
-                return Err(format!("no answer in {silence_max:?}: is the address right, and who may ask?"));
+                return Err(format!("no response within {silence_max:?}: check the address, the credentials \
+                     and the device's access list"));
             }
         };
         Ok(Scraped {
@@ -84,17 +85,17 @@ impl Module {
         Ok(found)
     }
 
-    /// For each column that is filtered, the rows that are left.
+    /// Returns the selected rows of each filtered column.
     async fn rows(&self, device: &Device) -> BTreeMap<&Oid, BTreeSet<Vec<u32>>> {
         let mut rows: BTreeMap<&Oid, BTreeSet<Vec<u32>>> = BTreeMap::new();
         for filter in &self.filters {
-            // Who cannot answer that is asked for everything.
+            // If the filter column cannot be read, its targets are walked in full.
             let Ok(column) = device.walk(&filter.column).await else {
                 continue;
             };
             let taken = filter.rows(&column);
             for target in &filter.targets {
-                // Several filters of one column must all take a row.
+                // A row must pass every filter on its column.
                 rows.entry(target)
                     .and_modify(|rows| rows.retain(|row| taken.contains(row)))
                     .or_insert_with(|| taken.clone());
@@ -119,7 +120,7 @@ fn join(column: &Oid, row: &[u32]) -> Oid {
     Oid::new(column.arcs().iter().chain(row).copied())
 }
 
-/// Ends if there was no answer at all until then.
+/// Completes if no response has arrived within `limit`.
 async fn silence(sent: &Sent, limit: Duration) {
     sleep(limit).await;
     if sent.answers.load(Ordering::Relaxed) > 0 {

@@ -108,7 +108,7 @@ const PROTOCOLS: [(&str, AuthProtocol, &str, PrivProtocol); 6] = [
     ),
 ];
 
-/// Answers the community `secret`, and a user for each protocol. Ends with the test.
+/// Starts an agent that accepts the community `secret` and one user per protocol.
 async fn serve(objects: Objects) -> SocketAddr {
     let engine =
         AuthoritativeEngine::install(generate_engine_id().unwrap(), |_| Ok::<_, Infallible>(()));
@@ -153,7 +153,7 @@ async fn ask(snmp: &Snmp, device: &str, modules: &[&str], auth: &str) -> Result<
     Ok(page.finish())
 }
 
-/// Scrapes go from one thread to another.
+/// Asserts that the future is `Send`.
 fn movable<F: Future + Send>(future: F) -> F {
     future
 }
@@ -161,7 +161,7 @@ fn movable<F: Future + Send>(future: F) -> F {
 const PORT_1: &str = r#"{ifIndex="1",ifAlias="",ifDescr="port 1",ifName="ge-0/1""#;
 
 #[tokio::test]
-async fn a_switch_is_asked_in_all_versions() {
+async fn scrapes_switch_with_every_snmp_version() {
     let device = serve(switch()).await.to_string();
     let mut config = communities();
     for (name, _, encryption, _) in PROTOCOLS {
@@ -188,27 +188,27 @@ async fn a_switch_is_asked_in_all_versions() {
                 "{auth}: {line} is not in {page}"
             );
         }
-        // Version 1 has no such counters.
+        // SNMPv1 has no 64-bit counters.
         let line = format!("ifHCInOctets{PORT_1}}} 1099511627776\n");
         assert_eq!(page.contains(&line), auth != "v1", "{auth}: {page}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_device_is_given_up_before_the_scrape_is() {
+async fn silent_device_fails_before_scrape_timeout() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let device = silent.local_addr().unwrap().to_string();
     let begun = Instant::now();
     let why = ask(&Snmp::new(communities(), 1), &device, &["if_mib"], "v2").await;
     assert!(
-        why.clone().unwrap_err().contains("no answer in 9s"),
+        why.clone().unwrap_err().contains("no response within 9s"),
         "{why:?}"
     );
     assert!(begun.elapsed() < Duration::from_secs(10));
 }
 
 #[tokio::test]
-async fn rows_are_filtered_and_what_fails_is_missing_by_itself() {
+async fn filters_rows_and_isolates_failing_module() {
     let device = serve(switch()).await.to_string();
     let mut config = communities();
     let port = "indexes: [{labelname: ifIndex, type: gauge}]";
@@ -243,7 +243,7 @@ async fn rows_are_filtered_and_what_fails_is_missing_by_itself() {
 }
 
 #[test]
-fn objects_become_samples_of_all_kinds() {
+fn converts_every_object_type() {
     let config = config(
         r#"
 modules:
@@ -315,7 +315,7 @@ modules:
 }
 
 #[test]
-fn what_is_wrong_is_said_without_values() {
+fn config_errors_omit_values() {
     let user = "version: 3, username: me, security_level: authPriv";
     for (text, expected) in [
         (
@@ -328,12 +328,12 @@ fn what_is_wrong_is_said_without_values() {
         ),
         (
             "auths: {a: {community: [hunter22]}}",
-            "auths.a.community must be a text",
+            "auths.a.community must be a string",
         ),
         ("auths: {a: hunter22}", "auths.a must be a map"),
         (
             &format!("auths: {{a: {{{user}, password: hunter}}}}"),
-            "auths.a.password must have 8 characters",
+            "auths.a.password must have at least 8 characters",
         ),
         (
             &format!("auths: {{a: {{{user}, auth_protocol: hunter22}}}}"),
@@ -345,7 +345,7 @@ fn what_is_wrong_is_said_without_values() {
         ),
         (
             "modules: {a: {metrics: [{oid: 1.3, type: Foo}]}}",
-            "modules.a.metrics[0].type is the unknown type",
+            "modules.a.metrics[0].type has the unknown type",
         ),
     ] {
         let why = Config::parse(text, &compile).unwrap_err();
@@ -357,7 +357,7 @@ fn what_is_wrong_is_said_without_values() {
 }
 
 #[tokio::test]
-async fn unknown_names_are_answered_with_the_known_ones() {
+async fn unknown_name_error_lists_known_names() {
     let snmp = Snmp::new(Config::built_in(&compile).unwrap(), 1);
     let why = ask(&snmp, "127.0.0.1", &["mikrotik"], "public_v2")
         .await

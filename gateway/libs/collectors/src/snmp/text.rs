@@ -1,37 +1,38 @@
-//! What stands in objects and in the indexes of tables, as texts.
+//! Formats object values and table indexes as strings.
 
 use std::{collections::BTreeMap, fmt::Write};
 
 use async_snmp::Value;
 
-/// Parts of an object identifier. No device gives more, so nothing in an index is longer.
+/// Maximum number of sub-identifiers in an OID, which also bounds any index component.
 const PARTS_MAX: usize = 128;
 
-/// How bytes are to be read.
+/// How to interpret the bytes of a value or index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
     Number,
     PhysicalAddress,
-    /// Any bytes, in hexadecimal.
+    /// Arbitrary bytes, formatted as hexadecimal.
     OctetString,
     DisplayString,
     Ipv4,
     Ipv6,
-    /// With the number of the zone in which the address counts.
+    /// An address followed by a zone index.
     ZonedIpv4,
     ZonedIpv6,
-    /// A number that has a name.
+    /// An integer with named values.
     Enum,
-    /// What it is stands before it: in an index its first part, otherwise the column before.
+    /// Preceded by its address type: the first sub-identifier in an index, otherwise the previous
+    /// column.
     InetAddress,
-    /// The same without its length.
+    /// Like `InetAddress`, without the length.
     InetAddressMissingSize,
-    /// A port's name in the link layer's discovery, before which stands what it is.
+    /// An LLDP port ID, preceded by its subtype.
     LldpPortId,
 }
 
 impl Type {
-    /// By its name in `snmp.yml`.
+    /// Looks up a type by its name in `snmp.yml`.
     pub(super) fn of(name: &str) -> Option<Self> {
         Some(match name {
             "Integer32" | "Integer" | "gauge" | "counter" => Self::Number,
@@ -50,7 +51,7 @@ impl Type {
         })
     }
 
-    /// Whether what it is stands before it.
+    /// Whether the value is preceded by a number that selects its actual type.
     pub(super) fn is_combined(self) -> bool {
         matches!(
             self,
@@ -58,7 +59,7 @@ impl Type {
         )
     }
 
-    /// What a combined type is, by the number before it.
+    /// Resolves a combined type from the number that precedes it.
     pub(super) fn by_number(self, number: i64) -> Option<Self> {
         match (self, number) {
             (Self::InetAddress | Self::InetAddressMissingSize, 1) => Some(Self::Ipv4),
@@ -72,17 +73,17 @@ impl Type {
     }
 }
 
-/// How a part of an index is written there.
+/// The encoding of an index component.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Form<'a> {
-    /// 0 if the length stands before it.
+    /// 0 if the component has a length prefix.
     pub(super) fixed_size: usize,
-    /// Whether it is all that is left.
+    /// Whether the component consumes the rest of the index.
     pub(super) is_implied: bool,
     pub(super) names: Option<&'a BTreeMap<i64, String>>,
 }
 
-/// Takes a part of an index: its text, and what of the index it was. `rest` is what is left then.
+/// Consumes one index component from `rest`. Returns its text and the consumed sub-identifiers.
 pub(super) fn take(rest: &mut &[u32], kind: Type, form: Form) -> (String, Vec<u32>) {
     match kind {
         Type::Number => {
@@ -147,7 +148,7 @@ pub(super) fn take(rest: &mut &[u32], kind: Type, form: Form) -> (String, Vec<u3
     }
 }
 
-/// The first parts, with zeros for those that are missing: some devices leave them out at the end.
+/// Consumes `count` sub-identifiers, padding with zeros because some devices omit trailing ones.
 fn split(rest: &mut &[u32], count: usize) -> Vec<u32> {
     let count = count.min(PARTS_MAX);
     let (first, left) = rest.split_at(count.min(rest.len()));
@@ -158,11 +159,11 @@ fn split(rest: &mut &[u32], count: usize) -> Vec<u32> {
 }
 
 fn octets(parts: &[u32]) -> Vec<u8> {
-    // As Go does it, the lowest eight bits.
+    // Truncate to the low byte, as `snmp_exporter` does.
     parts.iter().map(|part| part.to_le_bytes()[0]).collect()
 }
 
-/// Bytes of a type as a text.
+/// Formats `bytes` according to `kind`.
 fn bytes_text(kind: Type, bytes: &[u8]) -> String {
     let hexadecimal = |bytes: &[u8]| -> String {
         let digits = bytes.iter();
@@ -197,7 +198,7 @@ fn bytes_text(kind: Type, bytes: &[u8]) -> String {
     }
 }
 
-/// An object's value as a text.
+/// Formats an object's value.
 pub(super) fn value_text(value: &Value, kind: Type, display_hint: &str) -> String {
     let bytes = match value {
         Value::Integer(number) => return number.to_string(),
@@ -226,7 +227,7 @@ pub(super) fn value_text(value: &Value, kind: Type, display_hint: &str) -> Strin
     }
     match kind {
         Type::OctetString | Type::DisplayString => bytes_text(kind, bytes),
-        // The bytes are read as an index would be.
+        // Decode the bytes like an index.
         kind => {
             let parts: Vec<u32> = bytes.iter().map(|byte| u32::from(*byte)).collect();
             take(&mut &*parts, kind, Form::default()).0
@@ -234,7 +235,7 @@ pub(super) fn value_text(value: &Value, kind: Type, display_hint: &str) -> Strin
     }
 }
 
-/// An object's value as a number; 0 where it is none.
+/// Converts an object's value to a number, or 0 if it is not numeric.
 pub(super) fn number(value: &Value) -> f64 {
     match value {
         Value::Integer(number) => f64::from(*number),
@@ -251,7 +252,8 @@ pub(super) fn number(value: &Value) -> f64 {
     }
 }
 
-/// Bytes by a `DISPLAY-HINT` (RFC 2579, section 3.1); none if the hint is none.
+/// Formats bytes with a `DISPLAY-HINT` (RFC 2579, section 3.1). Returns `None` if the hint is empty
+/// or invalid.
 fn hinted(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
     if hint.is_empty() || bytes.is_empty() {
         return None;
@@ -260,7 +262,7 @@ fn hinted(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
     let mut rest = hint;
     let mut last = hint;
     while !bytes.is_empty() {
-        // The last part of the hint goes on for all that is left.
+        // The last specification repeats for the remaining bytes.
         if rest.is_empty() {
             rest = last;
         }
@@ -286,14 +288,14 @@ fn hinted(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
             text.extend(part.terminator);
         }
         if part.length == 0 && !part.is_repeated && rest.is_empty() {
-            // It would never end.
+            // Consuming no bytes would loop forever.
             return None;
         }
     }
     Some(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// A part of a hint.
+/// One format specification of a display hint.
 struct Part {
     is_repeated: bool,
     length: usize,
@@ -358,11 +360,11 @@ mod tests {
 
     use super::*;
 
-    /// A type, its form, an index, the text that it becomes, and what is left of the index.
+    /// Type, encoding, index, expected text, and expected remainder of the index.
     type Case<'a> = (&'a str, Form<'a>, &'a [u32], &'a str, &'a [u32]);
 
     #[test]
-    fn indexes_become_texts() {
+    fn formats_indexes() {
         let fixed = |fixed_size| Form {
             fixed_size,
             ..Form::default()
@@ -434,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn values_become_texts_and_numbers() {
+    fn converts_values_to_text_and_numbers() {
         let bytes = |text: &[u8]| Value::OctetString(text.to_vec().into());
         let opaque = Value::Opaque(vec![0x9f, 0x78, 4, 0x3f, 0x80, 0, 0].into());
         for (value, kind, hint, text, expected) in [
@@ -493,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_say_how_bytes_look() {
+    fn applies_display_hints() {
         let date = &[7, 0xe8, 5, 1, 13, 30, 15, 0, b'+', 2, 0][..];
         for (hint, bytes, expected) in [
             ("1d.1d.1d.1d", &[192, 168, 1, 1][..], Some("192.168.1.1")),
@@ -520,9 +522,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a device says is a text, and not a long one.
+        /// Arbitrary device data must yield a string of bounded length.
         #[test]
-        fn any_index_and_any_bytes_are_a_text(
+        fn formatted_length_is_bounded(
             parts in prop::collection::vec(prop_oneof![0..300u32, any::<u32>()], 0..40),
             bytes in prop::collection::vec(any::<u8>(), 0..40),
             hint in "[*0-9adxot:./]{0,9}",

@@ -1,11 +1,11 @@
-//! Takes values out of YAML, and says where one is not what it should be. The values themselves are never shown:
-//! a password that stands in the wrong place would be among them.
+//! Reads values from YAML and reports the path of invalid ones. Errors never include values,
+//! because a misplaced password would leak.
 
 use std::{collections::BTreeMap, str::FromStr, time::Duration};
 
 use syntax::{parse_duration, value::Value};
 
-/// A value with its place: `modules.if_mib.walk[0]`.
+/// A value and its path, such as `modules.if_mib.walk[0]`.
 pub(super) struct Node<'a> {
     value: &'a Value,
     place: String,
@@ -28,29 +28,29 @@ impl<'a> Node<'a> {
         Self { value, place }
     }
 
-    /// An error that says where it is.
+    /// Builds an error message prefixed with the path.
     pub(super) fn wrong(&self, why: impl AsRef<str>) -> String {
         format!("{} {}", self.place, why.as_ref())
     }
 
-    /// Whether there is nothing.
+    /// Whether the value is null or missing.
     pub(super) fn is_absent(&self) -> bool {
         matches!(self.value, Value::Null)
     }
 
-    /// The fields, of which only these may be there.
+    /// Returns the fields of a map, rejecting any that are not in `known`.
     pub(super) fn fields(&self, known: &[&str]) -> Result<Fields<'_, 'a>, String> {
         let all = self.entries()?;
         if let Some((name, _)) = all.iter().find(|(name, _)| !known.contains(&&**name)) {
             return Err(self.wrong(format!(
-                "has the unknown field {name:?}; there are {}",
+                "has the unknown field {name:?}: expected one of {}",
                 known.join(", ")
             )));
         }
         Ok(Fields { of: self })
     }
 
-    /// All entries of a map, whose names are free.
+    /// Returns the entries of a map with arbitrary keys.
     pub(super) fn entries(&self) -> Result<Vec<(String, Self)>, String> {
         match self.value {
             Value::Null => Ok(Vec::new()),
@@ -75,12 +75,12 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// A scalar as it is written; nothing is an empty text.
+    /// Returns a scalar as written, or an empty string for null.
     pub(super) fn text(&self) -> Result<String, String> {
         match self.value {
             Value::Null => Ok(String::new()),
             Value::String(text) => Ok(text.to_string()),
-            _ => Err(self.wrong("must be a text")),
+            _ => Err(self.wrong("must be a string")),
         }
     }
 
@@ -88,7 +88,7 @@ impl<'a> Node<'a> {
         self.list()?.iter().map(Self::text).collect()
     }
 
-    /// What is read of a text; the usual value if there is nothing.
+    /// Parses a scalar, or returns `usual` if it is absent.
     pub(super) fn parse<T: FromStr>(&self, what: &str, usual: T) -> Result<T, String> {
         if self.is_absent() {
             return Ok(usual);
@@ -102,10 +102,10 @@ impl<'a> Node<'a> {
             return Ok(usual);
         }
         let parsed = parse_duration(&self.text()?);
-        parsed.map_err(|_| self.wrong("must be a duration, as 5s"))
+        parsed.map_err(|_| self.wrong("must be a duration, such as 5s"))
     }
 
-    /// Names by number.
+    /// Parses a map from integers to names.
     pub(super) fn enumeration(&self) -> Result<BTreeMap<i64, String>, String> {
         let entries = self.entries()?.into_iter();
         let named = entries.map(|(number, name)| {

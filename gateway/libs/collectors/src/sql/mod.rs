@@ -1,4 +1,4 @@
-//! What databases answer, as metrics: a table says what is asked for, and what its columns become.
+//! Declarative SQL metrics: a [`Table`] defines a query and maps its columns to labels and metrics.
 
 mod pool;
 mod server;
@@ -18,7 +18,7 @@ pub(crate) type Version = [u32; 3];
 
 const NEWEST: Version = [u32::MAX; 3];
 
-/// The rows that a query gave, as text. Both protocols send plain queries' rows so.
+/// A result set in text form, as the MySQL and PostgreSQL simple query protocols return it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Rows {
     pub columns: Vec<String>,
@@ -26,7 +26,7 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
-    /// What a row has in the column of this name, whatever its capital letters.
+    /// Returns the value of column `name` in `row`, ignoring case.
     pub(crate) fn value<'a>(&self, row: &'a [Option<String>], name: &str) -> Option<&'a str> {
         let at = self
             .columns
@@ -36,25 +36,25 @@ impl Rows {
     }
 }
 
-/// A query and the metrics in its rows.
+/// A query and the metrics derived from its rows.
 #[derive(Debug)]
 pub(crate) struct Table {
-    /// The collector that it belongs to, by the name that users know.
+    /// The user-facing name of the collector that it belongs to.
     pub collector: &'static str,
-    /// What the names of its metrics begin with. Several for metrics that were renamed.
+    /// Metric name prefixes. Renamed metrics have several.
     pub prefixes: &'static [&'static str],
-    /// Labels and their SQL.
+    /// Label names and their SQL expressions.
     pub labels: &'static [(&'static str, &'static str)],
     pub metrics: &'static [Metric],
-    /// What stands behind `FROM`.
+    /// The `FROM` clause and everything after it.
     pub from: &'static str,
-    /// The first version that has it.
+    /// The first server version that supports the query.
     pub since: Version,
-    /// The first version that has it no longer.
+    /// The first server version that no longer supports it.
     pub until: Version,
 }
 
-/// A column that is a metric.
+/// A column exposed as a metric.
 #[derive(Debug)]
 pub(crate) struct Metric {
     name: &'static str,
@@ -68,14 +68,14 @@ pub(crate) struct Metric {
     until: Version,
 }
 
-/// What a value becomes that the database has not.
+/// How to expose SQL `NULL`.
 #[derive(Clone, Copy, Debug)]
 enum Null {
     Zero,
     Absent,
 }
 
-/// A table with all that most have in common.
+/// Default values for struct update syntax.
 pub(crate) const TABLE: Table = Table {
     collector: "",
     prefixes: &[],
@@ -100,22 +100,22 @@ const fn metric(name: &'static str, kind: MetricKind, help: &'static str) -> Met
     }
 }
 
-/// The column of this name, which goes up and down.
+/// Exposes the column `name` as a gauge.
 pub(crate) const fn gauge(name: &'static str, help: &'static str) -> Metric {
     metric(name, MetricKind::Gauge, help)
 }
 
-/// The column of this name, which only grows.
+/// Exposes the column `name` as a counter.
 pub(crate) const fn counter(name: &'static str, help: &'static str) -> Metric {
     metric(name, MetricKind::Counter, help)
 }
 
-/// The column of this name, of which the original does not say what it is.
+/// Exposes the column `name` without a type, where the upstream exporter has none.
 pub(crate) const fn untyped(name: &'static str, help: &'static str) -> Metric {
     metric(name, MetricKind::Unknown, help)
 }
 
-/// A part of a histogram: `_bucket` with the label `le`, `_sum` or `_count`.
+/// One series of a histogram: `_bucket` with the label `le`, `_sum` or `_count`.
 pub(crate) const fn histogram(
     name: &'static str,
     suffix: &'static str,
@@ -127,7 +127,7 @@ pub(crate) const fn histogram(
     }
 }
 
-/// A part of a summary: nothing with the label `quantile`, `_sum` or `_count`.
+/// One series of a summary: no suffix with the label `quantile`, `_sum` or `_count`.
 pub(crate) const fn summary(
     name: &'static str,
     suffix: &'static str,
@@ -140,12 +140,12 @@ pub(crate) const fn summary(
 }
 
 impl Metric {
-    /// The same, of this SQL.
+    /// Selects this SQL expression instead of the column of the same name.
     pub(crate) const fn of(self, sql: &'static str) -> Self {
         Self { sql, ..self }
     }
 
-    /// The same with a label of its own: several columns can be one metric.
+    /// Adds a constant label, so that several columns can form one metric.
     pub(crate) const fn with(self, name: &'static str, value: &'static str) -> Self {
         Self {
             label: Some((name, value)),
@@ -153,7 +153,7 @@ impl Metric {
         }
     }
 
-    /// The same, without a sample where the database has no value. Otherwise that is zero.
+    /// Omits the sample for `NULL` instead of exposing zero.
     pub(crate) const fn if_known(self) -> Self {
         Self {
             null: Null::Absent,
@@ -161,12 +161,12 @@ impl Metric {
         }
     }
 
-    /// The same, from this version on.
+    /// Restricts the metric to this server version and later.
     pub(crate) const fn since(self, since: Version) -> Self {
         Self { since, ..self }
     }
 
-    /// The same, before this version.
+    /// Restricts the metric to server versions before this one.
     pub(crate) const fn until(self, until: Version) -> Self {
         Self { until, ..self }
     }
@@ -177,7 +177,7 @@ impl Metric {
 }
 
 impl Table {
-    /// Whether a server of this version has it.
+    /// Whether a server of this version supports the query.
     pub(crate) fn is_in(&self, version: Version) -> bool {
         self.since <= version && version < self.until
     }
@@ -187,7 +187,7 @@ impl Table {
         metrics.filter(move |metric| metric.is_in(version))
     }
 
-    /// What is asked. `values` stand in place of their names in braces.
+    /// Builds the query, replacing each `{name}` placeholder from `values`.
     pub(crate) fn query(&self, version: Version, values: &[(&str, String)]) -> String {
         let labels = self.labels.iter().map(|(_, sql)| *sql);
         let metrics = self.metrics(version).map(|metric| metric.sql);
@@ -202,7 +202,7 @@ impl Table {
         query
     }
 
-    /// Writes the answer to [`query`](Self::query), with labels that all its samples have.
+    /// Writes the result of [`query`](Self::query), adding the `common` labels to every sample.
     pub(crate) fn write(
         &self,
         version: Version,
@@ -239,7 +239,7 @@ impl Table {
     }
 }
 
-/// A number as databases write it, or whether something is so.
+/// Parses a SQL number or boolean.
 pub(crate) fn number(text: &str) -> Option<f64> {
     match text {
         "t" | "true" => Some(1.0),
@@ -248,7 +248,7 @@ pub(crate) fn number(text: &str) -> Option<f64> {
     }
 }
 
-/// An upper bound as the label `le` has it: as Go's client writes numbers.
+/// Formats a bucket bound for the `le` label like Prometheus's Go client.
 pub(crate) fn bound(value: f64) -> String {
     let mut text = String::new();
     format_float(&mut text, value);
@@ -258,7 +258,7 @@ pub(crate) fn bound(value: f64) -> String {
     }
 }
 
-/// A text as SQL writes it.
+/// Quotes `text` as a SQL string literal.
 pub(crate) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
@@ -280,7 +280,7 @@ mod tests {
     };
 
     #[test]
-    fn a_version_has_its_own_columns() {
+    fn columns_depend_on_server_version() {
         let hidden = [("hidden", quoted("it's"))];
         assert_eq!(
             EXAMPLE.query([9, 6, 0], &hidden),

@@ -1,5 +1,4 @@
-//! A few connections to one server, for those who ask at times of their own: one that hangs keeps nobody else
-//! from asking.
+//! A small connection pool, so that one hung query does not block the other users of a server.
 
 use std::{
     fmt,
@@ -14,14 +13,14 @@ use tokio::{
 
 use super::{Connection, Fault, PING, Query, Rows};
 
-/// How long a server may take to let us in, and a kept connection to show that somebody is there.
+/// Timeouts for logging in and for checking an idle connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long an answer may take: those who ask here look at whole catalogues, and nobody waits for them.
+/// Query timeout. Generous, because these queries read whole catalogs in the background.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Connections to a server, of which those that are not used are kept.
+/// A pool of connections to one server.
 pub(crate) struct Pool<C: Connection> {
     source: C::Source,
     places: Semaphore,
@@ -29,7 +28,7 @@ pub(crate) struct Pool<C: Connection> {
 }
 
 impl<C: Connection> Pool<C> {
-    /// For so many connections at once. Connects when somebody asks.
+    /// Creates a pool of at most `connections` connections, which are opened on demand.
     pub(crate) fn new(source: C::Source, connections: usize) -> Self {
         Self {
             source,
@@ -42,10 +41,10 @@ impl<C: Connection> Pool<C> {
         &self.source
     }
 
-    /// A connection for a while.
+    /// Borrows a connection.
     ///
     /// # Errors
-    /// If nobody lets us in.
+    /// If connecting or logging in fails.
     pub(crate) async fn lease(&self) -> Result<Lease<'_, C>, String> {
         let place = self.place().await?;
         let kept = self.idle(Vec::pop);
@@ -63,19 +62,20 @@ impl<C: Connection> Pool<C> {
         self.open(&self.source, place, true).await
     }
 
-    /// A connection to another place of the same server, such as another database. It is not kept.
+    /// Opens a temporary connection with other settings, such as another database. It counts
+    /// towards the limit but is not reused.
     ///
     /// # Errors
-    /// If nobody lets us in.
+    /// If connecting or logging in fails.
     pub(crate) async fn visit(&self, source: &C::Source) -> Result<Lease<'_, C>, String> {
         let place = self.place().await?;
         self.open(source, place, false).await
     }
 
-    /// Asks on a connection that is free. `sql` knows who answers.
+    /// Runs a query on a free connection. `sql` builds it and can inspect the server's version.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// If connecting or the query fails.
     pub(crate) async fn ask(&self, sql: impl FnOnce(&C) -> String + Send) -> Result<Rows, String> {
         let mut lease = self.lease().await?;
         let sql = sql(lease.connection());
@@ -118,30 +118,30 @@ impl<C: Connection> fmt::Debug for Pool<C> {
     }
 }
 
-/// A connection that somebody uses.
+/// A connection borrowed from the pool.
 pub(crate) struct Lease<'p, C: Connection> {
     pool: &'p Pool<C>,
-    /// There until it is dropped.
+    /// `Some` until the lease is dropped.
     connection: Option<C>,
-    /// Whether nothing runs on it that nobody waits for any longer.
+    /// False if an abandoned query may still be running, which rules out reuse.
     is_whole: bool,
     is_kept: bool,
     _place: SemaphorePermit<'p>,
 }
 
 impl<C: Connection> Lease<'_, C> {
-    /// Who answers.
+    /// Returns the underlying connection.
     pub(crate) fn connection(&self) -> &C {
         match &self.connection {
             Some(connection) => connection,
-            None => unreachable!("it is there until this is dropped"),
+            None => unreachable!("the connection is only taken on drop"),
         }
     }
 
-    /// Asks.
+    /// Runs a query.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// If the query fails or times out.
     pub(crate) async fn ask(&mut self, sql: &str) -> Result<Rows, Fault> {
         self.ask_until(sql, Instant::now() + ANSWER_TIMEOUT).await
     }
@@ -152,7 +152,7 @@ impl<C: Connection> Lease<'_, C> {
             ..Query::default()
         };
         let Some(connection) = &mut self.connection else {
-            return Err(Fault::Broken("the connection is gone".to_owned()));
+            return Err(Fault::Broken("connection closed".to_owned()));
         };
         self.is_whole = false;
         let result = connection.query(&query, deadline).await;
@@ -175,8 +175,8 @@ impl<C: Connection> Drop for Lease<'_, C> {
 impl fmt::Display for Fault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Slow => formatter.write_str("it took too long"),
-            Self::Absent => formatter.write_str("this server has nothing of the kind"),
+            Self::Slow => formatter.write_str("query timed out"),
+            Self::Absent => formatter.write_str("not supported by this server"),
             Self::Broken(why) | Self::Refused(why) => formatter.write_str(why),
         }
     }
@@ -193,7 +193,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts who logs in, and hangs or breaks where it is asked to.
+    /// A mock connection that counts logins and hangs or breaks on request.
     struct Toy;
 
     #[derive(Debug, Default)]
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_who_waits_keeps_nobody_from_asking() {
+    async fn hung_query_does_not_block_other_queries() {
         let place = Arc::new(Place::default());
         let pool = Pool::<Toy>::new(place.clone(), 2);
         let ask = |sql: &'static str| pool.ask(move |_| sql.to_owned());
@@ -233,15 +233,15 @@ mod tests {
         });
         assert_eq!(
             (hung.unwrap_err().as_str(), answered),
-            ("it took too long", 2)
+            ("query timed out", 2)
         );
-        // The one that hung is gone, the other is used again.
+        // The hung connection is discarded and the other is reused.
         ask("a").await.unwrap();
         assert_eq!(opened(), 2);
         assert_eq!(ask("break").await.unwrap_err(), "gone");
         ask("a").await.unwrap();
         assert_eq!(opened(), 3);
-        // Who no longer waits leaves no connection on which something runs.
+        // A cancelled query's connection is not reused.
         let _ = timeout(Duration::from_secs(1), ask("hang")).await;
         ask("a").await.unwrap();
         assert_eq!(opened(), 4);

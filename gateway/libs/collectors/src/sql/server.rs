@@ -1,4 +1,4 @@
-//! One server: its connection, and what it is asked in one go.
+//! Runs the queries of a scrape on one database server over a reused connection.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -11,24 +11,24 @@ use tokio::time::Instant;
 
 use super::Rows;
 
-/// How long a kept connection may take to show that somebody is there.
+/// Timeout for checking an idle connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What it is asked for that.
+/// The query that checks an idle connection.
 pub(crate) const PING: &str = "SELECT 1";
 
-/// A connection. What runs on it when it is dropped is not to go on for long in the server.
+/// A database connection. Dropping it should soon stop any running query on the server.
 pub(crate) trait Connection: Sized + Send {
-    /// The server and how to log in there.
+    /// The server's address and credentials.
     type Source: fmt::Debug + Send + Sync;
 
-    /// Logs in.
+    /// Connects and logs in.
     fn open(
         source: &Self::Source,
         deadline: Instant,
     ) -> impl Future<Output = Result<Self, String>> + Send;
 
-    /// Asks, until `deadline` at the latest.
+    /// Runs a query, giving up at `deadline`.
     fn query(
         &mut self,
         query: &Query,
@@ -36,41 +36,41 @@ pub(crate) trait Connection: Sized + Send {
     ) -> impl Future<Output = Result<Rows, Fault>> + Send;
 }
 
-/// A question.
+/// A SQL query and its options.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query {
     pub sql: String,
-    /// Whether nobody knows what the columns are, so that the types have to be looked at.
+    /// Whether the query is user-defined, so that its column types must be inspected.
     pub is_foreign: bool,
-    /// For how long the answer is used again.
+    /// How long to cache the result.
     pub cache: Duration,
-    /// How long it may take, if there is as much time.
+    /// The query's own timeout. The scrape deadline still applies.
     pub timeout: Option<Duration>,
 }
 
-/// Why there is no answer.
+/// The reason a query failed.
 #[derive(Debug)]
 pub(crate) enum Fault {
-    /// It took too long.
+    /// The query timed out.
     Slow,
-    /// The connection is gone.
+    /// The connection was lost.
     Broken(String),
-    /// The server refuses the query.
+    /// The server rejected the query.
     Refused(String),
-    /// This server has nothing of the kind.
+    /// The server lacks the queried table or feature.
     Absent,
 }
 
-/// What is asked, and what becomes of the answer.
+/// A query to run during a scrape. `part` tells the caller how to handle the result.
 #[derive(Debug)]
 pub(crate) struct Ask<P> {
     pub part: P,
-    /// For people.
+    /// Identifies the query in logs.
     pub name: String,
     pub query: Query,
 }
 
-/// An answer.
+/// The result of one query.
 #[derive(Debug)]
 pub(crate) struct Answer<P> {
     pub part: P,
@@ -86,11 +86,11 @@ pub(crate) struct Server<C: Connection> {
 }
 
 struct State<C> {
-    /// Nobody uses it.
+    /// The idle connection.
     connection: Option<C>,
-    /// What took too long the last time.
+    /// The queries that timed out during the last scrape.
     slow: BTreeSet<String>,
-    /// Answers that are used again, until then.
+    /// Cached results and their expiry times.
     cached: HashMap<String, (Instant, Rows)>,
 }
 
@@ -111,11 +111,11 @@ impl<C: Connection> Server<C> {
         action(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Asks what `plan` has for the server that is there, one after the other. What took too long the last time
-    /// comes last. An answer that is not there at the deadline is an error.
+    /// Runs the queries that `plan` chooses for the connected server, in sequence. Queries that
+    /// timed out last time run last. A query that misses the deadline yields an error result.
     ///
     /// # Errors
-    /// If nobody lets us in.
+    /// If connecting or logging in fails.
     pub(crate) async fn look<P: Send, T: Send>(
         &self,
         plan: impl FnOnce(&C) -> (T, Vec<Ask<P>>) + Send,
@@ -141,7 +141,7 @@ impl<C: Connection> Server<C> {
                 Err(Fault::Absent) => Ok(Rows::default()),
                 Err(Fault::Slow) => {
                     self.state(|state| state.slow.insert(name.clone()));
-                    Err("it took too long".to_owned())
+                    Err("query timed out".to_owned())
                 }
                 Err(Fault::Broken(why) | Fault::Refused(why)) => Err(why),
             };
@@ -156,7 +156,7 @@ impl<C: Connection> Server<C> {
         Ok((about, answers))
     }
 
-    /// The kept connection if somebody is there, or a new one.
+    /// Returns the idle connection if it still works, otherwise a new one.
     async fn connect(&self, deadline: Instant) -> Result<C, String> {
         let kept = self.state(|state| state.connection.take());
         if let Some(mut kept) = kept {
@@ -194,7 +194,7 @@ impl<C: Connection> Server<C> {
     }
 }
 
-/// One that hangs leaves half of the time that there is to the others.
+/// Each step gets half of the remaining time, so that a hung query leaves time for the others.
 fn half(now: Instant, deadline: Instant) -> Instant {
     now + deadline.saturating_duration_since(now) / 2
 }
@@ -216,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that answers with the question, takes an hour for `hang`, and counts who logs in.
+    /// A mock connection that echoes queries, hangs on `hang`, and counts logins.
     struct Toy;
 
     #[derive(Debug, Default)]
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_query_that_hangs_keeps_nothing_from_the_others() {
+    async fn hung_query_does_not_starve_others() {
         let place = Arc::new(Place::default());
         let server = Server::<Toy>::new(place.clone());
         let look = async || {
@@ -281,7 +281,7 @@ mod tests {
             look().await,
             named([("a", true), ("refuse", false), ("b", true), ("hang", false)])
         );
-        // Each that hung costs a connection; the others are kept.
+        // Only a hung query costs a new connection.
         assert_eq!(place.0.load(Ordering::Relaxed), 3);
     }
 }

@@ -1,11 +1,11 @@
-//! For tests: rows out of text, and what of an original is missing.
+//! Test helpers that build result sets and compare tables with an upstream exporter.
 
 use std::collections::HashSet;
 
 use super::{Rows, Table, Version};
 
 impl Rows {
-    /// Rows in which `-` stands for no value.
+    /// Builds rows in which `-` stands for `NULL`.
     pub(crate) fn of(columns: &[&str], rows: &[&[&str]]) -> Self {
         let value = |text: &&str| (*text != "-").then(|| (*text).to_owned());
         let row = |row: &&[&str]| row.iter().map(value).collect();
@@ -16,7 +16,7 @@ impl Rows {
     }
 }
 
-/// Lines of `original`, each a metric and its type, that none of the tables has at this version.
+/// Returns the `name type` lines of `original` that no table provides at this version.
 pub(crate) fn missing<'a>(
     original: &'a str,
     tables: &[&[Table]],

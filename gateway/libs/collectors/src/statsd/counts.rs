@@ -1,24 +1,24 @@
-//! What became of all that came.
+//! The StatsD collector's own metrics.
 
 use std::collections::BTreeMap;
 
 use crate::page::Page;
 
-/// Counts by a word: a kind of event, or a reason.
+/// Counts by label value, such as an event type or an error reason.
 type By = BTreeMap<&'static str, f64>;
 
-/// Counts since the start.
+/// Counters since startup.
 #[derive(Clone, Debug, Default)]
 pub struct Counts {
-    /// Datagrams that came by UDP.
+    /// UDP datagrams received.
     pub udp_packets: f64,
-    /// Datagrams that came to a Unix socket.
+    /// Unix socket datagrams received.
     pub unixgram_packets: f64,
-    /// Connections by TCP.
+    /// TCP connections accepted.
     pub tcp_connections: f64,
-    /// Connections that broke.
+    /// TCP connections that failed.
     pub tcp_errors: f64,
-    /// Lines by TCP that were too long.
+    /// Lines received over TCP that exceeded the length limit.
     pub tcp_long_lines: f64,
     pub(super) lines: f64,
     pub(super) samples: f64,
@@ -26,16 +26,16 @@ pub struct Counts {
     pub(super) tag_errors: f64,
     pub(super) unmapped: f64,
     pub(super) flushes: f64,
-    /// Names that were looked up, and those of which it was remembered what is done with them.
+    /// Mapping cache lookups and hits.
     pub(super) lookups: f64,
     pub(super) remembered: f64,
-    /// Samples that make no event.
+    /// Invalid samples by reason.
     pub(super) wrong: By,
     pub(super) events: By,
     pub(super) actions: By,
     pub(super) conflicts: By,
     pub(super) errors: By,
-    /// Metrics by what they are.
+    /// Metrics by type.
     pub(super) metrics: By,
 }
 
@@ -48,45 +48,45 @@ impl Counts {
         for (name, help, value) in [
             (
                 "event_queue_flushed_total",
-                "Times that events were taken over.",
+                "Number of event batches processed.",
                 self.flushes,
             ),
             (
                 "events_unmapped_total",
-                "Events that no mapping is for.",
+                "Number of events that matched no mapping.",
                 self.unmapped,
             ),
             (
                 "udp_packets_total",
-                "Datagrams that came by UDP.",
+                "Number of UDP datagrams received.",
                 self.udp_packets,
             ),
             (
                 "unixgram_packets_total",
-                "Datagrams that came to the socket.",
+                "Number of Unix socket datagrams received.",
                 self.unixgram_packets,
             ),
             (
                 "tcp_connections_total",
-                "Connections so far.",
+                "Number of TCP connections accepted.",
                 self.tcp_connections,
             ),
             (
                 "tcp_connection_errors_total",
-                "Connections that broke.",
+                "Number of TCP connections that failed.",
                 self.tcp_errors,
             ),
             (
                 "tcp_too_long_lines_total",
-                "Lines that were too long.",
+                "Number of lines that exceeded the length limit.",
                 self.tcp_long_lines,
             ),
-            ("lines_total", "Lines that came.", self.lines),
-            ("samples_total", "Samples that came.", self.samples),
-            ("tags_total", "Samples with tags.", self.tags),
+            ("lines_total", "Number of lines received.", self.lines),
+            ("samples_total", "Number of samples received.", self.samples),
+            ("tags_total", "Number of samples with tags.", self.tags),
             (
                 "tag_errors_total",
-                "Tags that could not be read.",
+                "Number of tags that failed to parse.",
                 self.tag_errors,
             ),
         ] {
@@ -96,31 +96,31 @@ impl Counts {
             (
                 "events_total",
                 "type",
-                "Events that were counted.",
+                "Number of events processed, by type.",
                 &self.events,
             ),
             (
                 "events_actions_total",
                 "action",
-                "Events by what their mapping does.",
+                "Number of events by mapping action.",
                 &self.actions,
             ),
             (
                 "events_conflict_total",
                 "type",
-                "Events whose metric is of another type.",
+                "Number of events that conflict with an existing metric.",
                 &self.conflicts,
             ),
             (
                 "events_error_total",
                 "reason",
-                "Events that were dropped.",
+                "Number of events dropped because of an error.",
                 &self.errors,
             ),
             (
                 "sample_errors_total",
                 "reason",
-                "Samples that could not be read.",
+                "Number of samples that failed to parse.",
                 &self.wrong,
             ),
         ] {
@@ -134,7 +134,7 @@ impl Counts {
             }
         }
         for (kind, count) in &self.metrics {
-            let help = "Metrics so far, by what they are.";
+            let help = "Number of metrics created, by type.";
             page.gauge(
                 "statsd_exporter_metrics_total",
                 help,
@@ -143,13 +143,13 @@ impl Counts {
             );
         }
         for (name, help, value) in [
-            ("gets", "Names that were looked up.", self.lookups),
-            ("hits", "Names that were remembered.", self.remembered),
+            ("gets", "Number of mapping cache lookups.", self.lookups),
+            ("hits", "Number of mapping cache hits.", self.remembered),
         ] {
             let name = format!("statsd_metric_mapper_cache_{name}_total");
             page.counter(&name, help, &[], value);
         }
-        let help = "Mappings that are known.";
+        let help = "Number of loaded mappings.";
         page.gauge(
             "statsd_exporter_loaded_mappings",
             help,

@@ -1,5 +1,6 @@
-//! What a mapping file of statsd_exporter can say. Passed by is what changes nothing: `buf_cap`, of how many values
-//! are sorted at once, and what is said of native histograms, which cannot be written as text.
+//! The schema of a `statsd_exporter` mapping file. Settings without effect here are ignored:
+//! `buf_cap`, a sort buffer size, and the native histogram options, which the text format cannot
+//! express.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -104,7 +105,7 @@ pub(super) struct Objective {
     pub(super) error: f64,
 }
 
-/// A duration as Go writes it, or nanoseconds.
+/// Deserializes a Go duration string or a number of nanoseconds.
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]

@@ -1,13 +1,13 @@
-//! One line: `name:value|type|@rate|#tags`, and the ways in which people have put tags into it.
+//! Parses StatsD lines (`name:value|type|@rate|#tags`) and their tag extensions.
 
 use std::collections::BTreeMap;
 
 use super::counts::Counts;
 
-/// Events that one sample may stand for: one in a million is sampled at least.
+/// Maximum number of events per sample, which corresponds to a sample rate of one in a million.
 const TIMES_MAX: f64 = 1e6;
 
-/// Which tags are read.
+/// The enabled tag formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tags {
     /// `name:1|c|#tag:value,other:value`.
@@ -20,29 +20,29 @@ pub struct Tags {
     pub signalfx: bool,
 }
 
-/// What an event does to its metric.
+/// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Kind {
     Counter,
     Gauge,
-    /// A gauge that changes by the value.
+    /// A relative gauge update.
     Change,
-    /// Something that is measured each time it happens.
+    /// A timer, histogram or distribution observation.
     Observer,
 }
 
-/// A sample.
+/// A parsed sample.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Event {
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) value: f64,
-    /// How often it happened.
+    /// The number of occurrences, derived from the sample rate.
     pub(super) times: u64,
     pub(super) labels: BTreeMap<String, String>,
 }
 
-/// Reads a line. What is wrong with it is counted.
+/// Parses a line, counting errors in `counts`.
 pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
     if line.is_empty() {
         return Vec::new();
@@ -67,8 +67,8 @@ pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
         return Vec::new();
     };
     let kind = suffix.split('|').next().unwrap_or_default();
-    // DogStatsD's clients put several values into one line: `name:1:2:3|ms`. Others repeat all but the name:
-    // `name:1|c:2|c`.
+    // DogStatsD clients pack several values into one line (`name:1:2:3|ms`). Others repeat
+    // everything but the name (`name:1|c:2|c`).
     let samples: Vec<(&str, &str)> = if values.contains(':') {
         if !matches!(kind, "ms" | "h" | "d") {
             counts.wrong("invalid_extended_aggregate_type");
@@ -144,12 +144,12 @@ impl Tags {
             "c" => (Kind::Counter, value),
             "g" if is_change => (Kind::Change, value),
             "g" => (Kind::Gauge, value),
-            // Prometheus has seconds.
+            // Convert to seconds, the Prometheus base unit.
             "ms" => (Kind::Observer, value / 1e3),
             "h" | "d" => (Kind::Observer, value),
             _ => return Err("illegal_event"),
         };
-        // A sum would never be a number again.
+        // A NaN or infinity would corrupt the sum permanently.
         if kind != Kind::Gauge && !value.is_finite() {
             return Err("malformed_value");
         }
@@ -162,7 +162,7 @@ impl Tags {
         }))
     }
 
-    /// The name without the tags in it.
+    /// Moves the tags embedded in `name` to `labels` and returns the remaining name.
     fn of_name(
         self,
         name: &str,
@@ -206,12 +206,12 @@ fn add<'a>(
 ) {
     let mut tags = tags.peekable();
     while let Some(tag) = tags.next() {
-        // A comma may stand behind the last one.
+        // A trailing comma is allowed.
         if tag.is_empty() && tags.peek().is_none() {
             return;
         }
         match tag.split_once(separator) {
-            // Names that begin so are Prometheus's own.
+            // The `__` prefix is reserved by Prometheus.
             Some((name, value))
                 if !name.is_empty() && !value.is_empty() && !legal(name).starts_with("__") =>
             {
@@ -222,7 +222,7 @@ fn add<'a>(
     }
 }
 
-/// A name with underscores for what cannot be in it; several dashes become one.
+/// Replaces invalid characters with underscores, collapsing consecutive dashes.
 pub(super) fn legal(name: &str) -> String {
     let mut legal = String::with_capacity(name.len() + 1);
     if name.starts_with(|first: char| first.is_ascii_digit()) {
@@ -251,7 +251,7 @@ mod tests {
         signalfx: true,
     };
 
-    /// Events as `name{labels} kind value` and, if there are several, `* times`.
+    /// Formats events as `name{labels} kind value`, followed by `* times` if repeated.
     fn shown(line: &str, tags: Tags) -> (Vec<String>, Counts) {
         let mut counts = Counts::default();
         let events = read(line.as_bytes(), tags, &mut counts)
@@ -274,9 +274,9 @@ mod tests {
         (events.collect(), counts)
     }
 
-    /// What statsd_exporter 0.28 makes of these lines.
+    /// The expected values come from `statsd_exporter` 0.28.
     #[test]
-    fn lines_are_read_as_the_original_reads_them() {
+    fn parses_lines_like_statsd_exporter() {
         for (line, events) in [
             ("a.b:2|c", vec!["a.b{} Counter 2"]),
             ("a:2|c|@0.2", vec!["a{} Counter 10"]),
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_counted() {
+    fn counts_invalid_samples() {
         for (line, reason) in [
             ("a", "malformed_line"),
             (":1|c", "malformed_line"),
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn names_become_legal() {
+    fn sanitizes_names() {
         for (name, expected) in [
             ("a.b-c", "a_b_c"),
             ("a--b", "a_b"),

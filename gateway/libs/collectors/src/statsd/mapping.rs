@@ -1,4 +1,4 @@
-//! The mapping file: which names become which metrics.
+//! Maps StatsD names to metrics according to a mapping file.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use super::{
     quantiles::Target,
 };
 
-/// Bytes of a pattern's compiled form. One with nested repetitions can ask for any amount.
+/// Size limit for a compiled pattern. Nested repetitions could otherwise use unbounded memory.
 const COMPILED_BYTES: usize = 16 << 20;
 
-/// Bounds of histograms where none are given.
+/// Default histogram buckets.
 const BUCKETS: [f64; 11] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 ];
 
-/// Quantiles of summaries where none are given.
+/// Default summary quantiles and their allowed errors.
 const QUANTILES: [Target; 3] = [(0.5, 0.05), (0.9, 0.01), (0.99, 0.001)];
 
-/// For how long a summary remembers where nothing is said of it.
+/// Default `max_age` of a summary.
 const AGE: Duration = Duration::from_secs(600);
 
-/// In how many steps it forgets.
+/// Default `age_buckets` of a summary.
 const AGE_STEPS: usize = 5;
 
-/// How something that is measured is shown.
+/// How observations are aggregated.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Shape {
     Histogram(Vec<f64>),
@@ -39,12 +39,12 @@ pub(super) enum Shape {
     },
 }
 
-/// What is done with an event.
+/// The metric that an event maps to.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Mapped {
     pub(super) name: String,
     pub(super) labels: Vec<(String, String)>,
-    /// Whether the labels that came with the event go before these.
+    /// Whether the event's own labels take precedence over these.
     pub(super) honors_labels: bool,
     pub(super) help: String,
     pub(super) ttl: Duration,
@@ -52,7 +52,7 @@ pub(super) struct Mapped {
     pub(super) shape: Shape,
 }
 
-/// What the mappings say of a name.
+/// The result of looking up a name in the mappings.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Outcome {
     Mapped(Mapped),
@@ -65,11 +65,11 @@ struct Rule {
     pattern: Regex,
     kind: Option<MetricType>,
     is_dropped: bool,
-    /// With references to what the pattern catches in the name and in the labels' values.
+    /// The name and label values may refer to the pattern's capture groups.
     template: Mapped,
 }
 
-/// All mappings, in the order in which they are tried.
+/// All mappings, in matching order.
 #[derive(Debug)]
 pub struct Mappings {
     rules: Vec<Rule>,
@@ -88,10 +88,10 @@ impl Default for Mappings {
 }
 
 impl Mappings {
-    /// Reads a mapping file of statsd_exporter.
+    /// Parses a `statsd_exporter` mapping file.
     ///
     /// # Errors
-    /// A sentence that says what is wrong with it.
+    /// If the YAML or a mapping is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.trim().is_empty() {
             return Ok(Self::default());
@@ -103,8 +103,8 @@ impl Mappings {
             let rule = entry.rule(&file.defaults);
             let rule = rule.map_err(|why| format!("the mapping for {:?} {why}", entry.r#match))?;
             let is_regex = entry.is_regex(&file.defaults);
-            // Regular expressions are for what no glob matches. Without an order among globs, the one counts
-            // that says more of the first parts of a name.
+            // Globs are tried before regular expressions. With glob ordering disabled, the glob
+            // whose leading segments are more specific wins.
             let vague: Vec<bool> = match file.defaults.glob_disable_ordering && !is_regex {
                 true => entry.r#match.split('.').map(|part| part == "*").collect(),
                 false => Vec::new(),
@@ -123,7 +123,7 @@ impl Mappings {
         self.rules.len()
     }
 
-    /// What is done with events of this name and kind.
+    /// Finds the first mapping for events of this name and kind.
     pub(super) fn find(&self, name: &str, kind: Kind) -> Outcome {
         let kind = match kind {
             Kind::Counter => MetricType::Counter,
@@ -140,7 +140,7 @@ impl Mappings {
         }
     }
 
-    /// What is done with events that no mapping is for.
+    /// Returns the default metric for an event that matches no mapping.
     pub(super) fn unmapped(&self, name: &str) -> Mapped {
         Mapped {
             name: name.to_owned(),
@@ -184,7 +184,7 @@ impl Defaults {
         }
     }
 
-    /// How something that is measured is shown, by what a mapping says and otherwise by what holds for all.
+    /// Resolves the aggregation from a mapping's options, falling back to the defaults.
     fn shape(
         &self,
         observer: Option<Observer>,
@@ -237,16 +237,13 @@ impl Entry {
     fn rule(&self, defaults: &Defaults) -> Result<Rule, String> {
         let is_dropped = self.action == Action::Drop;
         if self.name.is_empty() && !is_dropped {
-            return Err("has no name for the metric".to_owned());
+            return Err("has no metric name".to_owned());
         }
         if !is_name(&self.name, true) && !is_dropped {
-            return Err(format!(
-                "has the name {:?}, which no metric can have",
-                self.name
-            ));
+            return Err(format!("has the invalid metric name {:?}", self.name));
         }
         if let Some(label) = self.labels.keys().find(|label| !is_name(label, false)) {
-            return Err(format!("has the label {label:?}, which no metric can have"));
+            return Err(format!("has the invalid label name {label:?}"));
         }
         let observer = self
             .observer_type
@@ -255,16 +252,16 @@ impl Entry {
         let (histogram, summary) = (&self.histogram_options, &self.summary_options);
         match observer {
             Some(Observer::Histogram) if summary.is_some() => {
-                return Err("has summary_options, and makes a histogram".to_owned());
+                return Err("is a histogram but has summary_options".to_owned());
             }
             Some(Observer::Summary) if histogram.is_some() => {
-                return Err("has histogram_options, and makes a summary".to_owned());
+                return Err("is a summary but has histogram_options".to_owned());
             }
             _ => {}
         }
         let buckets = match histogram {
             Some(options) if !options.buckets.is_empty() && !self.buckets.is_empty() => {
-                return Err("has buckets twice: keep those in histogram_options".to_owned());
+                return Err("sets buckets twice: keep only those in histogram_options".to_owned());
             }
             Some(options) if !options.buckets.is_empty() => &options.buckets,
             _ => &self.buckets,
@@ -272,7 +269,7 @@ impl Entry {
         let mut summary = summary.clone().unwrap_or_default();
         match (summary.quantiles.is_empty(), self.quantiles.is_empty()) {
             (false, false) => {
-                return Err("has quantiles twice: keep those in summary_options".to_owned());
+                return Err("sets quantiles twice: keep only those in summary_options".to_owned());
             }
             (true, _) => summary.quantiles.clone_from(&self.quantiles),
             _ => {}
@@ -301,8 +298,8 @@ impl Entry {
     }
 }
 
-/// Whether a text can be the name of a metric or a label, where a metric's may refer to what the pattern
-/// catches.
+/// Whether `text` is a valid metric or label name. `with_references` allows capture group
+/// references.
 fn is_name(text: &str, with_references: bool) -> bool {
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let is_reference = |letter: char| with_references && ['$', '{', '}'].contains(&letter);
@@ -310,7 +307,7 @@ fn is_name(text: &str, with_references: bool) -> bool {
     !text.is_empty() && starts_well && text.chars().all(|c| is_letter(c) || is_reference(c))
 }
 
-/// Parts between dots, of which each can be a star.
+/// Compiles a glob of dot-separated segments, each of which may be `*`.
 fn glob(source: &str) -> Result<Regex, String> {
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || ['_', '-'].contains(&letter);
     let parts = source.split('.').map(|part| match part {
@@ -319,15 +316,16 @@ fn glob(source: &str) -> Result<Regex, String> {
     });
     let parts: Option<Vec<&str>> = parts.collect();
     let parts = parts.ok_or(
-        "is no pattern: stars stand alone between dots, and other signs need match_type: regex",
+        "is not a valid glob: * must be a whole segment, and other special characters need \
+         match_type: regex",
     )?;
     compile(&format!("^{}$", parts.join(r"\.")))
 }
 
-/// A regular expression of Go's.
+/// Compiles a regular expression in Go's syntax.
 fn regex(source: &str) -> Result<Regex, String> {
     let translated = translate(source);
-    compile(&translated.map_err(|error| format!("is no regular expression: {error}"))?)
+    compile(&translated.map_err(|error| format!("is not a regular expression: {error}"))?)
 }
 
 fn compile(source: &str) -> Result<Regex, String> {
@@ -335,7 +333,7 @@ fn compile(source: &str) -> Result<Regex, String> {
     compiled.map_err(|error| {
         let error = error.to_string();
         let last = error.lines().last().unwrap_or_default();
-        format!("is no regular expression: {last}")
+        format!("is not a regular expression: {last}")
     })
 }
 
@@ -388,7 +386,7 @@ mappings:
     }
 
     #[test]
-    fn names_become_metrics_as_the_file_says() {
+    fn maps_names_to_metrics() {
         let mappings = Mappings::parse(FILE).unwrap();
         assert_eq!(mappings.len(), 6);
         let first = mapped(
@@ -436,7 +434,7 @@ mappings:
     }
 
     #[test]
-    fn without_an_order_the_one_that_says_more_counts() {
+    fn most_specific_glob_wins_without_ordering() {
         let file = "defaults: {glob_disable_ordering: true}\nmappings:\n\
                     - {match: 'a.*.*', name: vague}\n- {match: 'a.*.c', name: late}\n\
                     - {match: 'a.b.*', name: early}";
@@ -447,21 +445,24 @@ mappings:
     }
 
     #[test]
-    fn wrong_files_are_refused_with_a_reason() {
+    fn rejects_invalid_mappings() {
         for (mapping, why) in [
-            ("{match: 'a.*'}", "\"a.*\" has no name"),
-            ("{match: 'a.*', name: 'a-b'}", "\"a-b\", which no metric"),
-            ("{match: 'a*', name: a}", "stars stand alone"),
+            ("{match: 'a.*'}", "\"a.*\" has no metric name"),
+            ("{match: 'a.*', name: 'a-b'}", "invalid metric name \"a-b\""),
+            ("{match: 'a*', name: a}", "must be a whole segment"),
             (
                 "{match: 'a(', match_type: regex, name: a}",
-                "no regular expression",
+                "not a regular expression",
             ),
-            ("{match: a, name: a, labels: {a-b: c}}", "the label \"a-b\""),
+            (
+                "{match: a, name: a, labels: {a-b: c}}",
+                "invalid label name \"a-b\"",
+            ),
             ("{match: a, name: a, observer_type: sum}", "unknown variant"),
             ("{match: a, name: a, ttl: soon}", "soon"),
             (
                 "{match: a, name: a, observer_type: histogram, summary_options: {max_age: 1m}}",
-                "makes a histogram",
+                "is a histogram but",
             ),
         ] {
             let error = Mappings::parse(&format!("mappings:\n- {mapping}")).unwrap_err();

@@ -1,4 +1,5 @@
-//! Metrics that others send by StatsD, as `statsd_exporter` shows them. Who uses this listens, and gives what comes.
+//! Aggregates StatsD events into metrics like `statsd_exporter`. The caller owns the sockets and
+//! passes in the received lines.
 
 mod counts;
 mod file;
@@ -26,11 +27,11 @@ use line::{Event, Kind};
 use mapping::Outcome;
 use store::{Refusal, Store};
 
-/// What has come so far.
+/// The aggregated state of all events received so far.
 #[derive(Debug)]
 pub struct Statsd {
     tags: Tags,
-    /// Names of which it is remembered what the mappings say of them.
+    /// Maximum number of entries in the mapping cache.
     remembered_max: usize,
     state: Mutex<State>,
 }
@@ -44,7 +45,7 @@ struct State {
 }
 
 impl Statsd {
-    /// Takes these tags, and maps names so. What the mappings say is remembered for as many names.
+    /// Creates the collector with the given tag formats, mappings and mapping cache size.
     pub fn new(tags: Tags, mappings: Mappings, remembered_max: usize) -> Self {
         Self {
             tags,
@@ -56,7 +57,7 @@ impl Statsd {
         }
     }
 
-    /// Maps names so from now on. What was counted so far stays, as far as it is still of the same kind.
+    /// Replaces the mappings. Existing series are kept unless their type changes.
     pub fn map(&self, mappings: Mappings) {
         let mut state = self.state();
         state.mappings = mappings;
@@ -64,7 +65,7 @@ impl Statsd {
         state.store.begin_anew();
     }
 
-    /// Takes lines, of which the last may have no end.
+    /// Processes newline-separated lines. The final newline is optional.
     pub fn take(&self, lines: &[u8]) {
         let now = Instant::now();
         let mut state = self.state();
@@ -78,18 +79,18 @@ impl Statsd {
         }
     }
 
-    /// Counts what is not seen in the lines: datagrams and connections.
+    /// Updates the transport counters, such as datagrams and connections.
     pub fn note(&self, change: impl FnOnce(&mut Counts)) {
         change(&mut self.state().counts);
     }
 
-    /// Writes all that is there now.
+    /// Writes the current metrics.
     pub fn collect(&self, exposition: &mut Exposition) {
         let mut page = Page::new(exposition);
         let mut state = self.state();
         state.store.write(Instant::now(), &mut page);
         state.counts.write(state.mappings.len(), &mut page);
-        let help = "Names of which it is remembered what is done with them.";
+        let help = "Number of entries in the mapping cache.";
         let remembered = state.remembered.len() as f64;
         page.gauge("statsd_metric_mapper_cache_length", help, &[], remembered);
     }
@@ -108,7 +109,7 @@ impl Statsd {
             Outcome::Mapped(mapped) => (mapped, true),
             Outcome::Unmapped => (state.mappings.unmapped(&event.name), false),
         };
-        // Of a line such as `#tag=value:1|c` there is nothing left, too.
+        // A line such as `#tag=value:1|c` also leaves an empty name.
         if mapped.name.is_empty() {
             *state.counts.errors.entry("empty_metric_name").or_default() += times;
             return;
@@ -197,7 +198,7 @@ mod tests {
         }
     }
 
-    /// What statsd_exporter 0.28 shows after the same lines.
+    /// The expected values come from `statsd_exporter` 0.28.
     #[test]
     fn events_become_metrics() {
         let statsd = statsd(
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_silent_for_too_long_is_forgotten() {
+    async fn series_expire_after_ttl() {
         let statsd =
             statsd("defaults: {ttl: 1m}\nmappings:\n- {match: 'kept', name: kept, ttl: 1h}");
         statsd.take(b"kept:1|c\ngone:1|c\nback:1|c");
@@ -245,13 +246,13 @@ mod tests {
         let text = shown(&statsd);
         assert_shows(&text, &["kept 1", "back 1"]);
         assert!(!text.contains("gone"), "{text}");
-        // The name is free for something else.
+        // The expired name can be reused with another type.
         statsd.take(b"gone:7|g");
         assert_shows(&shown(&statsd), &["# TYPE gone gauge", "gone 7"]);
     }
 
     #[test]
-    fn a_changed_file_counts_for_what_comes_then() {
+    fn new_mappings_apply_to_later_events() {
         let one = "mappings: [{match: 'a.*', name: a, observer_type: histogram, buckets: [1]}]";
         let statsd = statsd(one);
         statsd.take(b"a.b:1|h\nkept:1|c");
@@ -259,14 +260,14 @@ mod tests {
         statsd.take(b"a.b:1|h\nkept:1|c");
         let text = shown(&statsd);
         assert_shows(&text, &["a_bucket{le=\"2\"} 1", "a_count 1", "kept 2"]);
-        // Without a mapping it is a summary, and has the name that it came with.
+        // Without an observer type, the metric becomes a summary.
         statsd.map(Mappings::parse("mappings: [{match: 'a.*', name: a}]").unwrap());
         statsd.take(b"a.b:1|h\na.b:3|c");
         assert_shows(&shown(&statsd), &["# TYPE a summary", "a_count 1"]);
     }
 
     #[test]
-    fn what_has_no_name_is_an_error() {
+    fn empty_metric_name_is_an_error() {
         let statsd = statsd("mappings: [{match: 'a.*', name: '${2}'}]");
         statsd.take(b"#x=y:1|c\n,x=y:1|c\na.b:1|c");
         let text = shown(&statsd);
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_would_be_there_twice_are_conflicts() {
+    fn colliding_series_names_are_conflicts() {
         let statsd = statsd("");
         statsd.take(b"a:1|ms\na_sum:1|c\nb_count:1|c\nb:1|ms\nc:1|ms|#quantile:x");
         assert_shows(

@@ -1,31 +1,34 @@
-//! Quantiles of what was observed in the last minutes, in little memory.
+//! Estimates quantiles over a sliding window in bounded memory.
 //!
-//! The sketch is that of Cormode, Korn, Muthukrishnan and Srivastava, "Effective Computation of Biased Quantiles
-//! over Data Streams": each quantile that is asked for has an error of its own, and only where these lie are values
-//! kept close to each other. Prometheus's clients have the same, so the values are those that people know.
+//! Uses the sketch from Cormode, Korn, Muthukrishnan and Srivastava, "Effective Computation of
+//! Biased Quantiles over Data Streams". Each target quantile has its own error bound, and samples
+//! are kept densely only near the targets. Prometheus client libraries use the same algorithm, so
+//! results are comparable.
 
 use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-/// Values that are gathered before they go into the sketch. As long as there are no more, quantiles are exact.
+/// Number of values buffered before merging into the sketch. Up to this many values, quantiles are
+/// exact.
 const BUFFER: usize = 500;
 
-/// A quantile, and how far off it may be.
+/// A quantile and its allowed error.
 pub(super) type Target = (f64, f64);
 
-/// Quantiles over a time that moves on in steps.
+/// Quantiles over a window that slides in steps.
 #[derive(Clone, Debug)]
 pub(super) struct Quantiles {
-    /// One sketch for each step, the oldest first: all get what is observed, and the oldest is asked.
+    /// One sketch per step, oldest first. Observations go to all of them, and queries use the
+    /// oldest.
     sketches: VecDeque<Sketch>,
     step: Duration,
-    /// When the oldest is to go.
+    /// When the oldest sketch expires.
     until: Instant,
 }
 
 impl Quantiles {
-    /// For what is observed within `age`.
+    /// Creates an estimator over a window of length `age`.
     pub(super) fn new(age: Duration, steps: usize, now: Instant) -> Self {
         let step = age / u32::try_from(steps).unwrap_or(u32::MAX).max(1);
         Self {
@@ -42,7 +45,7 @@ impl Quantiles {
         }
     }
 
-    /// The value of a quantile; not a number if nothing was observed.
+    /// Returns the estimate for `quantile`, or NaN if the window is empty.
     pub(super) fn get(&mut self, quantile: f64, targets: &[Target], now: Instant) -> f64 {
         self.move_on(now);
         match self.sketches.front_mut() {
@@ -60,20 +63,20 @@ impl Quantiles {
             self.sketches.push_back(Sketch::default());
             self.until += self.step;
         }
-        // All are new.
+        // Every sketch has expired, so restart the window.
         if now >= self.until {
             self.until = now + self.step;
         }
     }
 }
 
-/// A value that stands for others near it.
+/// A value that represents nearby observations.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     value: f64,
-    /// How many it stands for.
+    /// The number of observations represented.
     width: f64,
-    /// How far its rank may be off.
+    /// The uncertainty of its rank.
     slack: f64,
 }
 
@@ -125,7 +128,7 @@ impl Sketch {
             .map_or(f64::NAN, |sample| sample.value)
     }
 
-    /// Takes what was gathered into the sketch, and leaves out what is closer to others than it must be.
+    /// Merges the buffer into the sketch and compresses it.
     fn merge(&mut self, targets: &[Target]) {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.sort_by(|a, b| a.value.total_cmp(&b.value));
@@ -148,7 +151,7 @@ impl Sketch {
             merged.push(sample);
         }
 
-        // From the largest on, each takes in its neighbour if both together are exact enough.
+        // Going from the largest value down, combine neighbours while the error bound holds.
         let mut kept: Vec<Sample> = Vec::with_capacity(merged.len());
         let mut before = self.count - 1.0;
         for sample in merged.into_iter().rev() {
@@ -168,7 +171,7 @@ impl Sketch {
     }
 }
 
-/// How far a rank may be off, so that each quantile that is asked for is as exact as it is to be.
+/// Returns the largest rank error at `rank` that satisfies every target.
 fn allowed(targets: &[Target], rank: f64, count: f64) -> f64 {
     let bounds = targets.iter().map(|(quantile, error)| {
         if quantile * count <= rank {
@@ -187,11 +190,11 @@ mod tests {
     const TARGETS: [Target; 3] = [(0.5, 0.05), (0.9, 0.01), (0.99, 0.001)];
 
     #[tokio::test(start_paused = true)]
-    async fn quantiles_are_as_exact_as_asked_for_in_little_memory() {
+    async fn quantiles_meet_error_bounds_in_bounded_memory() {
         let now = Instant::now();
         let mut quantiles = Quantiles::new(Duration::from_secs(600), 5, now);
         assert!(quantiles.get(0.5, &TARGETS, now).is_nan());
-        // All numbers below a prime, in a mixed order.
+        // Every number below a prime, in shuffled order.
         let count = 100_003u64;
         for index in 0..count {
             let value = index * 7919 % count;
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn few_values_are_exact_and_old_ones_go() {
+    async fn small_samples_are_exact_and_expire() {
         let now = Instant::now();
         let mut quantiles = Quantiles::new(Duration::from_secs(100), 5, now);
         for value in [3.0, 1.0, 2.0, 4.0] {

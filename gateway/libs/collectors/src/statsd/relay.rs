@@ -1,6 +1,6 @@
-//! Lines for another server of StatsD, several in a datagram.
+//! Packs lines into datagrams for relaying to another StatsD server.
 
-/// What waits to be sent on.
+/// The buffer of lines waiting to be relayed.
 #[derive(Debug)]
 pub struct Relay {
     waiting: Vec<u8>,
@@ -8,13 +8,14 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// For datagrams of at most `max` bytes.
+    /// Creates a buffer for datagrams of at most `max` bytes.
     pub fn new(max: usize) -> Self {
         let waiting = Vec::new();
         Self { waiting, max }
     }
 
-    /// Adds lines. The datagrams that are full then; a line that fits into none is left out.
+    /// Adds lines and returns the datagrams that filled up. Lines too long for a datagram are
+    /// dropped.
     pub fn add(&mut self, lines: &[u8]) -> Vec<Vec<u8>> {
         let mut full = Vec::new();
         let max = self.max;
@@ -29,7 +30,7 @@ impl Relay {
         full
     }
 
-    /// What is left, which is to be sent after a while.
+    /// Takes the partly filled datagram, for periodic flushing.
     pub fn rest(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.waiting)
     }

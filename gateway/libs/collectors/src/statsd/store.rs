@@ -1,4 +1,4 @@
-//! The metrics that events make, and when they are forgotten.
+//! Stores the series created by events and expires them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -15,13 +15,12 @@ use super::{
 };
 use crate::page::{Page, number_label};
 
-/// Series that are kept: somebody who sends an id as a tag is not to use up the memory of all.
+/// Maximum number of series, so that a client that sends IDs as tags cannot exhaust memory.
 const SERIES_MAX: usize = 500_000;
 
-/// Names of series that a family with buckets or quantiles takes beside its own.
+/// The suffixes that histograms and summaries reserve in addition to their own name.
 const SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
 
-/// Names and values.
 type Labels = BTreeMap<String, String>;
 
 /// All metrics, by name.
@@ -29,17 +28,17 @@ type Labels = BTreeMap<String, String>;
 pub(super) struct Store {
     families: HashMap<String, Family>,
     series: usize,
-    /// How often it was said anew which names become which metrics.
+    /// Incremented whenever the mappings are replaced.
     generation: u64,
 }
 
 #[derive(Debug)]
 struct Family {
-    /// The last one in which it got an event.
+    /// The generation of the family's last event.
     generation: u64,
     kind: MetricKind,
     help: String,
-    /// Sets of names that the labels have had.
+    /// The distinct sets of label names seen so far.
     forms: BTreeSet<Vec<String>>,
     series: HashMap<Labels, Series>,
 }
@@ -47,7 +46,7 @@ struct Family {
 #[derive(Debug)]
 struct Series {
     value: Value,
-    /// When it is forgotten; never, if nothing is said of it.
+    /// When the series expires, or `None` without a TTL.
     until: Option<Instant>,
 }
 
@@ -56,7 +55,7 @@ enum Value {
     Number(f64),
     Histogram {
         bounds: Vec<f64>,
-        /// One more than bounds, not added up.
+        /// Non-cumulative counts, with an extra one for `+Inf`.
         counts: Vec<u64>,
         sum: f64,
     },
@@ -68,22 +67,22 @@ enum Value {
     },
 }
 
-/// Why an event does not count.
+/// The reason an event was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// There is a metric of that name which is something else.
+    /// The name collides with a metric of another type.
     Conflict,
-    /// There are too many series.
+    /// The series limit was reached.
     Full,
 }
 
 impl Store {
-    /// From now on metrics may be something else than they were.
+    /// Allows existing metrics to change their type after the mappings were replaced.
     pub(super) fn begin_anew(&mut self) {
         self.generation += 1;
     }
 
-    /// Counts an event. Whether its metric has got new labels, and so counts as a new one.
+    /// Applies an event. Returns whether its set of label names is new for the metric.
     pub(super) fn add(
         &mut self,
         event: Event,
@@ -122,7 +121,7 @@ impl Store {
             generation: self.generation,
             kind,
             help: match &*mapped.help {
-                "" => "Came by StatsD.".to_owned(),
+                "" => "Metric received over StatsD.".to_owned(),
                 help => help.to_owned(),
             },
             forms: BTreeSet::new(),
@@ -146,7 +145,7 @@ impl Store {
         Ok(is_new)
     }
 
-    /// Whether others have the names that a series would have.
+    /// Whether the series would collide with the names of another family.
     fn is_taken(&self, name: &str, kind: MetricKind, labels: &Labels) -> bool {
         let is_plain = |kind| matches!(kind, MetricKind::Counter | MetricKind::Gauge);
         if let Some(family) = self.families.get(name) {
@@ -165,7 +164,7 @@ impl Store {
             || labels.contains_key("quantile")
     }
 
-    /// Forgets what is older than it is to be.
+    /// Removes expired series.
     fn forget(&mut self, now: Instant) {
         self.families.retain(|_, family| {
             let before = family.series.len();
@@ -223,7 +222,7 @@ impl Value {
         }
     }
 
-    /// Whether it has the buckets or quantiles that it is to have.
+    /// Whether the buckets or quantiles match `shape`.
     fn fits(&self, shape: &Shape) -> bool {
         match (self, shape) {
             (Self::Histogram { bounds, .. }, Shape::Histogram(wanted)) => bounds == wanted,

@@ -1,4 +1,4 @@
-//! bcache: disks with a faster one in front of them.
+//! Collects statistics of bcache, the block layer cache.
 
 use super::{Fault, Unix};
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     page::Page,
 };
 
-/// Files of a cache set, their names, whether they only grow, and the number by which they are divided.
+/// Per cache set: the file, the metric name, whether it is a counter, and a divisor.
 const SET: [(&str, &str, bool, f64); 10] = [
     ("average_key_size", "average_key_size_sectors", false, 1.0),
     ("btree_cache_size", "btree_cache_size_bytes", false, 1.0),
@@ -40,7 +40,7 @@ const SET: [(&str, &str, bool, f64); 10] = [
     ),
 ];
 
-/// Files of a disk behind the cache.
+/// The statistics files of a backing device and their metric names.
 const TOTALS: [(&str, &str); 6] = [
     ("bypassed", "bypassed_bytes_total"),
     ("cache_hits", "cache_hits_total"),
@@ -59,10 +59,11 @@ const WRITEBACK: [(&str, &str); 5] = [
     ("change", "writeback_change"),
 ];
 
-const HELP: &str = "A value of bcache.";
+const HELP: &str = "A bcache statistic from sysfs.";
 
 pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    // No caches are no failure, as in the node exporter: some have an alert on collectors that fail.
+    // As in `node_exporter`, having no caches is not a failure, which could trigger alerts on
+    // failing collectors.
     for set in unix.options.paths.sys("fs/bcache").unwrap_or_default() {
         let of = ("uuid", &*set.name);
         for (file, name, is_counter, unit) in SET {
@@ -158,7 +159,7 @@ fn cache(unix: &Unix, page: &mut Page, of: (&str, &str), folder: &Folder) {
     }
 }
 
-/// A number as bcache writes it for people: `1.5k` has 1536.
+/// Parses bcache's human-readable numbers: `1.5k` is 1536.
 pub(super) fn size(text: &str) -> Option<f64> {
     let power = "kMGTPEZY".chars().position(|unit| text.ends_with(unit));
     let Some(power) = power else {
@@ -173,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_they_are_written_for_people() {
+    fn parses_human_readable_sizes() {
         for (text, expected) in [
             ("542", 542.0),
             ("1.5k", 1536.0),

@@ -1,4 +1,4 @@
-//! File systems of bcachefs, and their devices.
+//! Collects statistics of bcachefs filesystems and their devices.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use crate::{files::Folder, page::Page};
 
 pub(super) fn bcachefs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let mut systems = unix.options.paths.sys("fs/bcachefs")?;
-    // A link would be a file system once more.
+    // A symlink would duplicate a filesystem.
     systems.retain(|system| !system.path.is_symlink());
     if systems.is_empty() {
         return Err(Fault::Absent);
@@ -27,35 +27,44 @@ pub(super) fn bcachefs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 fn show_system(page: &mut Page, system: &Folder) {
     let uuid = ("uuid", &*system.name);
     let get = |file| system.text(file).unwrap_or_default();
-    page.info("node_bcachefs_info", "A file system of bcachefs.", &[uuid]);
+    page.info(
+        "node_bcachefs_info",
+        "Identifies a bcachefs filesystem.",
+        &[uuid],
+    );
     let bytes = size(&get("btree_cache_size")).unwrap_or_default();
-    let help = "Bytes of the B-tree's cache.";
+    let help = "Size of the B-tree cache in bytes.";
     page.gauge("node_bcachefs_btree_cache_size_bytes", help, &[uuid], bytes);
     for (algorithm, compressed, uncompressed) in rows(&get("compression_stats")) {
         for (form, bytes) in [("compressed", compressed), ("uncompressed", uncompressed)] {
             let name = format!("node_bcachefs_compression_{form}_bytes");
-            let help = "Bytes of the data that an algorithm compresses.";
+            let help = "Size of the data handled by a compression algorithm in bytes.";
             page.gauge(&name, help, &[uuid, ("algorithm", algorithm)], bytes);
         }
     }
     for (kind, writes, bytes) in rows(&get("btree_write_stats")) {
         let labels = [uuid, ("type", kind)];
-        let help = "Writes of the B-tree.";
+        let help = "Number of B-tree writes.";
         page.counter("node_bcachefs_btree_writes_total", help, &labels, writes);
         let name = "node_bcachefs_btree_write_average_size_bytes";
-        page.gauge(name, "Mean bytes of a write of the B-tree.", &labels, bytes);
+        page.gauge(
+            name,
+            "Average size of a B-tree write in bytes.",
+            &labels,
+            bytes,
+        );
     }
     for line in get("errors").lines() {
         let mut fields = line.split_ascii_whitespace();
         if let (Some(kind), Some(errors)) = (fields.next(), fields.next().and_then(size)) {
             let labels = [uuid, ("error_type", kind)];
-            let help = "Errors of a file system.";
+            let help = "Number of filesystem errors.";
             page.counter("node_bcachefs_errors_total", help, &labels, errors);
         }
     }
 }
 
-/// The name and the first two numbers of each row of a table, whose head has no numbers.
+/// Returns the name and first two numbers of each table row, skipping the header.
 fn rows(table: &str) -> impl Iterator<Item = (&str, f64, f64)> {
     table.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
@@ -64,7 +73,7 @@ fn rows(table: &str) -> impl Iterator<Item = (&str, f64, f64)> {
     })
 }
 
-/// The key and the number of a line with a colon.
+/// Parses a `key: number` line.
 fn pair(line: &str) -> Option<(&str, f64)> {
     let (key, value) = line.split_once(':')?;
     Some((key.trim(), size(value.trim())?))
@@ -78,7 +87,7 @@ fn show_counters(page: &mut Page, system: &Folder) {
         let mut values = text.lines().filter_map(pair);
         if let Some((_, value)) = values.find(|(key, _)| *key == "since filesystem creation") {
             let name = format!("node_bcachefs_{counter}_total");
-            let help = "A count since the file system was made.";
+            let help = "A bcachefs counter since the filesystem was created.";
             page.counter(&name, help, &[("uuid", &system.name)], value);
         }
     }
@@ -91,16 +100,16 @@ fn show_device(page: &mut Page, labels: [(&str, &str); 2], device: &Folder) {
     let info = [uuid, index, ("label", &label), ("state", &state)];
     page.info(
         "node_bcachefs_device_info",
-        "A device of a file system.",
+        "Label and state of a member device.",
         &info,
     );
     for (file, part, help) in [
-        ("bucket_size", "bucket_size_bytes", "Bytes of a bucket."),
-        ("nbuckets", "buckets", "Buckets of a device."),
+        ("bucket_size", "bucket_size_bytes", "Bucket size in bytes."),
+        ("nbuckets", "buckets", "Number of buckets on the device."),
         (
             "durability",
             "durability",
-            "Replicas that a device counts as.",
+            "Number of replicas that data on the device counts as.",
         ),
     ] {
         let value = size(&get(file)).unwrap_or_default();
@@ -119,16 +128,17 @@ fn show_device(page: &mut Page, labels: [(&str, &str); 2], device: &Folder) {
         } else if let (Some(operation), Some((kind, bytes))) = (operation, pair(line)) {
             let labels = [uuid, index, ("operation", operation), ("data_type", kind)];
             let name = "node_bcachefs_device_io_done_bytes_total";
-            page.counter(name, "Bytes that were read or written.", &labels, bytes);
+            page.counter(name, "Number of bytes read or written.", &labels, bytes);
         }
     }
-    // The counts since the file system was made come first, then those since somebody reset them.
+    // Use the first section, which counts since filesystem creation. The second counts since the
+    // last reset.
     let errors = get("io_errors");
     for (kind, errors) in errors.lines().skip(1).map_while(pair) {
         let name = "node_bcachefs_device_io_errors_total";
         page.counter(
             name,
-            "Errors of a device.",
+            "Number of I/O errors on the device.",
             &[uuid, index, ("type", kind)],
             errors,
         );
@@ -141,7 +151,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, shown};
 
     #[test]
-    fn a_file_system_is_shown_with_its_devices() {
+    fn exposes_filesystem_and_devices() {
         let text = shown(
             bcachefs,
             &[

@@ -1,4 +1,4 @@
-//! What the processors do, how fast, and what is known of them.
+//! Collects CPU times, frequencies and hardware information.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,11 +8,11 @@ use crate::{
     page::Page,
 };
 
-/// Ticks of `/proc/stat` in a second: `USER_HZ`, which is the same on all of Linux's architectures.
+/// Ticks per second in `/proc/stat` (`USER_HZ`).
 const TICKS: f64 = 100.0;
 
-/// A processor whose idle time has gone back by more seconds was taken out and put in again, and counts
-/// anew. Less than that is the kernel's inexactness, by which a counter must not go back.
+/// If a CPU's idle time goes back by more than this many seconds, it was hotplugged and its
+/// counters restart. Smaller jumps are kernel inaccuracies and must not make a counter decrease.
 const JUMP_BACK: f64 = 3.0;
 
 const MODES: [&str; 8] = [
@@ -22,7 +22,7 @@ const IDLE: usize = 3;
 
 const GUESTS: [&str; 2] = ["user", "nice"];
 
-/// The seconds of each mode, by processor, as they were shown last.
+/// The last exposed seconds per mode, by CPU.
 pub(super) type Seen = BTreeMap<u32, Vec<f64>>;
 
 pub(super) fn cpu(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
@@ -69,13 +69,14 @@ fn times(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let cpu = cpu.to_string();
         for (mode, seconds) in MODES.iter().zip(seconds) {
             let labels = [("cpu", &*cpu), ("mode", mode)];
-            let help = "Seconds that a processor spent in each mode.";
+            let help = "Time the CPU spent in each mode in seconds.";
             page.counter("node_cpu_seconds_total", help, &labels, *seconds);
         }
         if unix.options.cpu_guest {
             for (mode, seconds) in GUESTS.iter().zip(seconds.iter().skip(MODES.len())) {
                 let labels = [("cpu", &*cpu), ("mode", mode)];
-                let help = "Seconds that a processor ran virtual machines; they are in the other modes, too.";
+                let help = "Time the CPU spent running guests in seconds. Also included in \
+                     node_cpu_seconds_total.";
                 page.counter("node_cpu_guest_seconds_total", help, &labels, *seconds);
             }
         }
@@ -114,9 +115,13 @@ fn info(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ("stepping", get("stepping")),
             ("cachesize", get("cache size")),
         ];
-        page.info("node_cpu_info", "What a processor is.", &labels);
+        page.info(
+            "node_cpu_info",
+            "CPU model information from /proc/cpuinfo.",
+            &labels,
+        );
         if let Some(megahertz) = number(get("cpu MHz")) {
-            let help = "The frequency of a processor, by /proc/cpuinfo.";
+            let help = "CPU frequency from /proc/cpuinfo in hertz.";
             page.gauge("node_cpu_frequency_hertz", help, &place, megahertz * 1e6);
         }
     }
@@ -126,20 +131,20 @@ fn info(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let words = |key: &str| first.get(key).copied().unwrap_or_default().split(' ');
     if let Some(wanted) = &unix.options.cpu_flags {
         for flag in words("flags").filter(|flag| wanted.is_match(flag)) {
-            let help = "A flag of the first processor.";
+            let help = "A feature flag of the first CPU.";
             page.info("node_cpu_flag_info", help, &[("flag", flag)]);
         }
     }
     if let Some(wanted) = &unix.options.cpu_bugs {
         for bug in words("bugs").filter(|bug| wanted.is_match(bug)) {
-            let help = "A known fault of the first processor.";
+            let help = "A known hardware bug of the first CPU.";
             page.info("node_cpu_bug_info", help, &[("bug", bug)]);
         }
     }
     Ok(())
 }
 
-/// The processors, by number.
+/// Returns the CPUs' sysfs directories, sorted by number.
 fn processors(unix: &Unix) -> Vec<(u32, Folder)> {
     let folders = unix
         .options
@@ -157,12 +162,12 @@ fn processors(unix: &Unix) -> Vec<(u32, Folder)> {
 fn isolated(unix: &Unix, page: &mut Page) {
     let folder = Folder::new(unix.options.paths.sys.join("devices/system/cpu"));
     for cpu in range(&folder.text("isolated").unwrap_or_default()) {
-        let help = "Processors that the scheduler leaves alone.";
+        let help = "Marks a CPU that is isolated from the scheduler.";
         page.info("node_cpu_isolated", help, &[("cpu", &cpu.to_string())]);
     }
 }
 
-/// The numbers in a list such as `1,3-5`.
+/// Expands a list such as `1,3-5`.
 fn range(list: &str) -> Vec<u32> {
     let parts = list.split(',').filter_map(|part| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -180,7 +185,7 @@ fn throttles(unix: &Unix, page: &mut Page) {
         let Some(core) = cpu.text("topology/core_id") else {
             continue;
         };
-        // Threads of a core, and cores of a package, have one counter.
+        // The threads of a core, and the cores of a package, share one counter.
         if let Some(count) = cpu.number("thermal_throttle/core_throttle_count") {
             cores.entry((package.clone(), core)).or_insert(count);
         }
@@ -189,12 +194,12 @@ fn throttles(unix: &Unix, page: &mut Page) {
         }
     }
     for (package, count) in packages {
-        let help = "How often a package was slowed down because it was hot.";
+        let help = "Number of times the CPU package was thermally throttled.";
         let labels = [("package", &*package)];
         page.counter("node_cpu_package_throttles_total", help, &labels, count);
     }
     for ((package, core), count) in cores {
-        let help = "How often a core was slowed down because it was hot.";
+        let help = "Number of times the CPU core was thermally throttled.";
         let labels = [("package", &*package), ("core", &*core)];
         page.counter("node_cpu_core_throttles_total", help, &labels, count);
     }
@@ -202,7 +207,7 @@ fn throttles(unix: &Unix, page: &mut Page) {
 
 fn online(unix: &Unix, page: &mut Page) {
     let processors = processors(unix);
-    // The first one of many machines cannot be taken out, and has no such file.
+    // On many machines the first CPU cannot go offline and has no such file.
     if processors
         .first()
         .is_none_or(|(_, cpu)| cpu.text("online").is_none())
@@ -211,7 +216,7 @@ fn online(unix: &Unix, page: &mut Page) {
     }
     for (number, cpu) in processors {
         let is_online = cpu.text("online").is_some_and(|text| text == "1");
-        let help = "Whether a processor is in use.";
+        let help = "Whether the CPU is online.";
         let labels = [("cpu", &*number.to_string())];
         page.gauge(
             "node_cpu_online",
@@ -222,48 +227,48 @@ fn online(unix: &Unix, page: &mut Page) {
     }
 }
 
-/// Files of `cpufreq`, in kilohertz, and what they are called.
+/// The `cpufreq` files, in kilohertz, and their metrics.
 const FREQUENCIES: [(&str, &str, &str); 7] = [
     (
         "cpuinfo_cur_freq",
         "node_cpu_frequency_hertz",
-        "The frequency of a processor.",
+        "Current CPU frequency in hertz.",
     ),
     (
         "cpuinfo_avg_freq",
         "node_cpu_frequency_average_hertz",
-        "The average frequency of a processor.",
+        "Average CPU frequency in hertz.",
     ),
     (
         "cpuinfo_min_freq",
         "node_cpu_frequency_min_hertz",
-        "The lowest frequency of a processor.",
+        "Minimum CPU frequency in hertz.",
     ),
     (
         "cpuinfo_max_freq",
         "node_cpu_frequency_max_hertz",
-        "The highest frequency of a processor.",
+        "Maximum CPU frequency in hertz.",
     ),
     (
         "scaling_cur_freq",
         "node_cpu_scaling_frequency_hertz",
-        "The frequency that the governor has set.",
+        "Frequency set by the scaling governor in hertz.",
     ),
     (
         "scaling_min_freq",
         "node_cpu_scaling_frequency_min_hertz",
-        "The lowest frequency that the governor may set.",
+        "Lowest frequency the scaling governor may set in hertz.",
     ),
     (
         "scaling_max_freq",
         "node_cpu_scaling_frequency_max_hertz",
-        "The highest frequency that the governor may set.",
+        "Highest frequency the scaling governor may set in hertz.",
     ),
 ];
 
 pub(super) fn frequencies(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     for (number, cpu) in processors(unix) {
-        // Virtual machines have none, which is no failure.
+        // Virtual machines have no `cpufreq`, which is not a failure.
         let cpufreq = Folder::new(cpu.path.join("cpufreq"));
         if !cpufreq.path.is_dir() {
             continue;
@@ -284,7 +289,7 @@ pub(super) fn frequencies(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for name in available.split_ascii_whitespace() {
             let labels = [("cpu", &*number), ("governor", name)];
             let is_current = f64::from(u8::from(name == governor));
-            let help = "Which governor sets the frequency.";
+            let help = "Whether this scaling governor is active.";
             page.gauge("node_cpu_scaling_governor", help, &labels, is_current);
         }
     }
@@ -314,7 +319,7 @@ pub(super) fn vulnerabilities(unix: &Unix, page: &mut Page) -> Result<(), Fault>
             ("state", state),
             ("mitigation", mitigation),
         ];
-        let help = "What the processors' known faults mean for this machine.";
+        let help = "State and mitigation of a known CPU vulnerability.";
         page.info("node_cpu_vulnerabilities_info", help, &labels);
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Disks: what they read and write, and what they are.
+//! Collects disk I/O statistics and device information.
 
 use std::collections::HashMap;
 
@@ -10,124 +10,124 @@ use crate::{
     page::Page,
 };
 
-/// Bytes of a sector, whatever the disk's own are.
+/// The kernel counts in 512-byte sectors regardless of the disk's sector size.
 const SECTOR: f64 = 512.0;
 
 /// A millisecond in seconds.
 const TICK: f64 = 1e-3;
 
-/// The fields of `/proc/diskstats` behind a device's name, in their order. Older kernels have fewer.
+/// The fields of `/proc/diskstats` after the device name, in order. Older kernels have fewer.
 const FIELDS: [(&str, MetricKind, f64, &str); 17] = [
     (
         "reads_completed_total",
         Counter,
         1.0,
-        "Reads that were completed.",
+        "Number of completed reads.",
     ),
     (
         "reads_merged_total",
         Counter,
         1.0,
-        "Reads that were made part of others.",
+        "Number of reads merged into adjacent reads.",
     ),
-    ("read_bytes_total", Counter, SECTOR, "Bytes that were read."),
+    ("read_bytes_total", Counter, SECTOR, "Number of bytes read."),
     (
         "read_time_seconds_total",
         Counter,
         TICK,
-        "Seconds that all reads took together.",
+        "Total time spent on reads in seconds.",
     ),
     (
         "writes_completed_total",
         Counter,
         1.0,
-        "Writes that were completed.",
+        "Number of completed writes.",
     ),
     (
         "writes_merged_total",
         Counter,
         1.0,
-        "Writes that were made part of others.",
+        "Number of writes merged into adjacent writes.",
     ),
     (
         "written_bytes_total",
         Counter,
         SECTOR,
-        "Bytes that were written.",
+        "Number of bytes written.",
     ),
     (
         "write_time_seconds_total",
         Counter,
         TICK,
-        "Seconds that all writes took together.",
+        "Total time spent on writes in seconds.",
     ),
-    ("io_now", Gauge, 1.0, "Requests that are under way."),
+    ("io_now", Gauge, 1.0, "Number of I/O requests in flight."),
     (
         "io_time_seconds_total",
         Counter,
         TICK,
-        "Seconds in which requests were under way.",
+        "Time during which I/O was in flight, in seconds.",
     ),
     (
         "io_time_weighted_seconds_total",
         Counter,
         TICK,
-        "Seconds that all requests took together.",
+        "Time spent on I/O, weighted by the number of requests in flight, in seconds.",
     ),
     (
         "discards_completed_total",
         Counter,
         1.0,
-        "Discards that were completed.",
+        "Number of completed discards.",
     ),
     (
         "discards_merged_total",
         Counter,
         1.0,
-        "Discards that were made part of others.",
+        "Number of discards merged into adjacent discards.",
     ),
     (
         "discarded_sectors_total",
         Counter,
         1.0,
-        "Sectors that were discarded.",
+        "Number of sectors discarded.",
     ),
     (
         "discard_time_seconds_total",
         Counter,
         TICK,
-        "Seconds that all discards took together.",
+        "Total time spent on discards in seconds.",
     ),
     (
         "flush_requests_total",
         Counter,
         1.0,
-        "Flushes that were completed.",
+        "Number of completed flush requests.",
     ),
     (
         "flush_requests_time_seconds_total",
         Counter,
         TICK,
-        "Seconds that all flushes took together.",
+        "Total time spent on flush requests in seconds.",
     ),
 ];
 
-/// What udev knows of disks that speak ATA.
+/// The udev properties of ATA disks and their metrics.
 const ATA: [(&str, &str, &str); 3] = [
     (
         "ID_ATA_WRITE_CACHE",
         "node_disk_ata_write_cache",
-        "Whether a disk has a write cache.",
+        "Whether the disk has a write cache.",
     ),
     (
         "ID_ATA_WRITE_CACHE_ENABLED",
         "node_disk_ata_write_cache_enabled",
-        "Whether a disk uses its write cache.",
+        "Whether the disk's write cache is enabled.",
     ),
     (
         "ID_ATA_ROTATION_RATE_RPM",
         "node_disk_ata_rotation_rate_rpm",
-        "Turns of a disk in a minute; none of an SSD.",
+        "Rotation rate of the disk in RPM, or 0 for an SSD.",
     ),
 ];
 
@@ -170,7 +170,7 @@ fn info(
     known: &HashMap<&str, &str>,
 ) {
     let get = |name: &str| known.get(name).copied().unwrap_or_default();
-    // The number on the disk's label, where there is one.
+    // Prefer the serial number that is printed on the disk.
     let serials = ["SCSI_IDENT_SERIAL", "ID_SERIAL_SHORT", "ID_SERIAL"].map(get);
     let serial = serials.into_iter().find(|serial| !serial.is_empty());
     let block = Folder::new(unix.options.paths.sys.join("block").join(device));
@@ -188,7 +188,11 @@ fn info(
         ("revision", get("ID_REVISION")),
         ("rotational", if rotates { "1" } else { "0" }),
     ];
-    page.info("node_disk_info", "What a disk is.", &labels);
+    page.info(
+        "node_disk_info",
+        "Identifying information about the block device.",
+        &labels,
+    );
     if !get("ID_FS_TYPE").is_empty() {
         let labels = [
             ("device", device),
@@ -199,7 +203,7 @@ fn info(
         ];
         page.info(
             "node_disk_filesystem_info",
-            "The file system on a disk.",
+            "Information about the filesystem on the block device.",
             &labels,
         );
     }
@@ -214,13 +218,13 @@ fn info(
         ];
         page.info(
             "node_disk_device_mapper_info",
-            "What the device mapper calls a disk.",
+            "Device mapper names of the block device.",
             &labels,
         );
     }
 }
 
-/// The properties in a file of udev's: lines such as `E:ID_MODEL=SAMSUNG`.
+/// Parses the properties in a udev database file, such as `E:ID_MODEL=SAMSUNG`.
 fn properties(text: &str) -> HashMap<&str, &str> {
     let lines = text.lines().filter_map(|line| line.strip_prefix("E:"));
     lines.filter_map(|line| line.split_once('=')).collect()

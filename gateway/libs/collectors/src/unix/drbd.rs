@@ -1,12 +1,12 @@
-//! Block devices that DRBD replicates, as its versions up to 8.4 show them.
+//! Collects statistics of DRBD devices, in the format of DRBD 8.4 and earlier.
 
 use super::{Fault, Unix};
 use crate::{files::number, page::Page};
 
-/// Keys of `/proc/drbd`, their metrics, and the factors to these.
+/// The keys of `/proc/drbd`, their metrics, and their scale factors.
 const NUMBERS: [(&str, &str, f64); 12] = [
     ("ns", "network_sent_bytes_total", 1024.0),
-    // These are KiB too, but the node exporter shows them as they are, and dashboards reckon with that.
+    // This is also in KiB, but `node_exporter` does not scale it and dashboards rely on that.
     ("nr", "network_received_bytes_total", 1.0),
     ("dw", "disk_written_bytes_total", 1024.0),
     ("dr", "disk_read_bytes_total", 1024.0),
@@ -20,7 +20,7 @@ const NUMBERS: [(&str, &str, f64); 12] = [
     ("oos", "out_of_sync_bytes", 1024.0),
 ];
 
-/// Keys with a state for each of the two nodes, their metrics, and the state that is 1.
+/// The keys that hold a state per node, their metrics, and the state exposed as 1.
 const STATES: [(&str, &str, &str); 2] = [
     ("ro", "node_drbd_node_role_is_primary", "Primary"),
     ("ds", "node_drbd_disk_state_is_up_to_date", "UpToDate"),
@@ -44,7 +44,7 @@ pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 
 fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
     if key == "cs" {
-        let help = "Whether a device is connected to its peer.";
+        let help = "Whether the device is connected to its peer.";
         page.gauge(
             "node_drbd_connected",
             help,
@@ -53,7 +53,7 @@ fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
         );
     } else if let Some((_, name, wanted)) = STATES.iter().find(|known| known.0 == key) {
         for (node, state) in ["local", "remote"].into_iter().zip(value.split('/')) {
-            let help = "Whether a node is in this state.";
+            let help = "Whether the node is in this state.";
             page.gauge(
                 name,
                 help,
@@ -67,7 +67,7 @@ fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
         let name = format!("node_drbd_{part}");
         page.by_name(
             &name,
-            "A count of a replicated device.",
+            "A DRBD device statistic from /proc/drbd.",
             &[device],
             value * factor,
         );
@@ -80,7 +80,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, shown};
 
     #[test]
-    fn each_device_has_its_states_and_counts() {
+    fn exposes_states_and_counters_per_device() {
         let file = "version: 8.4.11 (api:1/proto:86-101)\n \
                     0: cs:Connected ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----\n    \
                     ns:2 nr:3 dw:4 dr:5 al:6 bm:7 lo:0 pe:1 ua:0 ap:0 ep:1 wo:f oos:8\n \

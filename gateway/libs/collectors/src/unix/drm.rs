@@ -1,9 +1,9 @@
-//! Graphics cards. Only AMD's driver tells in files how they are used.
+//! Collects GPU statistics. Only the `amdgpu` driver exposes them in sysfs.
 
 use super::{Fault, Unix};
 use crate::{files::Folder, page::Page};
 
-/// Files of a card, and what they are called.
+/// A card's files and their metric names.
 const NUMBERS: [(&str, &str); 7] = [
     ("gpu_busy_percent", "gpu_busy_percent"),
     ("mem_info_gtt_total", "memory_gtt_size_bytes"),
@@ -15,9 +15,9 @@ const NUMBERS: [(&str, &str); 7] = [
 ];
 
 pub(super) fn drm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    // A machine without cards is no failure for the node exporter.
+    // As in `node_exporter`, having no cards is not a failure.
     for card in unix.options.paths.sys("class/drm").unwrap_or_default() {
-        // Connectors are here too: `card0-DP-1`.
+        // Skip connectors such as `card0-DP-1`.
         let is_card = card
             .behind("card")
             .is_some_and(|index| index.parse::<u32>().is_ok());
@@ -37,12 +37,16 @@ pub(super) fn drm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ("unique_id", &get("unique_id")),
             ("vendor", "amd"),
         ];
-        page.info("node_drm_card_info", "What a graphics card is.", &info);
+        page.info(
+            "node_drm_card_info",
+            "Identifying information about the GPU.",
+            &info,
+        );
         for (file, part) in NUMBERS {
             let value = device.number(file).unwrap_or_default();
             page.gauge(
                 &format!("node_drm_{part}"),
-                "How a graphics card is used.",
+                "A GPU usage statistic from sysfs.",
                 &[name],
                 value,
             );
@@ -57,7 +61,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, shown};
 
     #[test]
-    fn cards_of_amd_are_shown_and_no_others() {
+    fn exposes_only_amdgpu_cards() {
         let text = shown(
             drm,
             &[

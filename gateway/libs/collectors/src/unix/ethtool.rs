@@ -1,7 +1,7 @@
-//! Network cards: their link modes, drivers and statistics.
+//! Collects link modes, driver information and statistics of network devices.
 //!
-//! Link modes come over netlink. The kernel tells the rest only through an `ioctl`, for which there is no safe call,
-//! so the program `ethtool` is asked.
+//! Link modes are read over netlink. The rest is only available through an `ioctl` that has no safe
+//! wrapper, so this runs the `ethtool` program.
 
 use std::{collections::BTreeMap, io, sync::LazyLock};
 
@@ -28,7 +28,7 @@ const BITSET_BIT_VALUE: u16 = 3;
 
 const PORTS: [&str; 6] = ["TP", "AUI", "MII", "FIBRE", "BNC", "Backplane"];
 
-/// Link modes that are abilities, and what they are called.
+/// The link modes that denote capabilities, and their metric names.
 const ABILITIES: [(&str, &str); 3] = [
     ("Autoneg", "autonegotiate"),
     ("Pause", "pause"),
@@ -44,7 +44,7 @@ const DRIVER: [(&str, &str); 5] = [
     ("version", "version"),
 ];
 
-/// Statistics whose metrics end in `_total`.
+/// Statistics whose metric names get the suffix `_total`.
 const TOTALS: [&str; 7] = [
     "rx_bytes",
     "rx_dropped",
@@ -55,9 +55,9 @@ const TOTALS: [&str; 7] = [
     "tx_packets",
 ];
 
-/// What becomes one underscore in a name.
+/// Matches the characters that are collapsed to one underscore in a name.
 static ILLEGAL: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new("_*[^0-9A-Za-z_]+_*").expect("it is a pattern"));
+    LazyLock::new(|| Regex::new("_*[^0-9A-Za-z_]+_*").expect("the pattern is valid"));
 
 pub(super) fn ethtool(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let options = &unix.options;
@@ -66,7 +66,7 @@ pub(super) fn ethtool(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         .sys("class/net")
         .map_err(|error| Fault::at("class/net", &error))?;
     devices.retain(|device| options.ethtool_devices.takes(&device.name));
-    // Kernels before 5.6 have no such family.
+    // Kernels before 5.6 lack this netlink family.
     let family = Family::open("ethtool");
     for device in &devices {
         // Many devices have no link modes.
@@ -97,7 +97,7 @@ fn link_modes(family: &Family, device: &str) -> io::Result<Vec<u8>> {
     )
 }
 
-/// What the program prints; nothing if the device's driver does not tell.
+/// Runs `ethtool` and returns its output, or `None` if the driver does not support the option.
 fn ask(option: &str, device: &str) -> Result<Option<String>, Fault> {
     let output = wait_for(output("ethtool", &[option, device]))?;
     Ok(output
@@ -108,7 +108,7 @@ fn ask(option: &str, device: &str) -> Result<Option<String>, Fault> {
 
 fn show_modes(page: &mut Page, device: &str, message: &[u8]) {
     let device = ("device", device);
-    // The kernel lists the modes that are supported, and marks those that are advertised.
+    // The kernel lists the supported modes and flags the advertised ones.
     let bits = attribute(message, LINKMODES_OURS).and_then(|ours| attribute(ours, BITSET_BITS));
     let (mut supported, mut advertised) = (Vec::new(), Vec::new());
     for bit in records(bits.unwrap_or_default()).map(value) {
@@ -122,7 +122,7 @@ fn show_modes(page: &mut Page, device: &str, message: &[u8]) {
         .iter()
         .filter(|mode| PORTS.contains(&mode.as_str()))
     {
-        let help = "A kind of port that a device has.";
+        let help = "A port type that the device supports.";
         page.info(
             "node_network_supported_port_info",
             help,
@@ -134,13 +134,13 @@ fn show_modes(page: &mut Page, device: &str, message: &[u8]) {
             let has_it = f64::from(modes.iter().any(|own| own == mode));
             page.gauge(
                 &format!("node_network_{part}_{how}"),
-                "An ability of a device.",
+                "Whether the device supports or advertises this capability.",
                 &[device],
                 has_it,
             );
         }
         for mode in &modes {
-            // `1000baseT/Full`; only `10000baseR_FEC` does not tell its duplex.
+            // Modes look like `1000baseT/Full`. Only `10000baseR_FEC` omits the duplex.
             let (mode, duplex) = mode.split_once('/').unwrap_or((mode, "Full"));
             if let Some(megabits) = mode.split_once("base").and_then(|(speed, _)| number(speed)) {
                 let labels = [
@@ -151,7 +151,7 @@ fn show_modes(page: &mut Page, device: &str, message: &[u8]) {
                 let name = format!("node_network_{how}_speed_bytes");
                 page.gauge(
                     &name,
-                    "Bytes a second of a link mode.",
+                    "Speed of the link mode in bytes per second.",
                     &labels,
                     megabits * 1e6 / 8.0,
                 );
@@ -161,7 +161,7 @@ fn show_modes(page: &mut Page, device: &str, message: &[u8]) {
     let is_on = count(unsigned(message, LINKMODES_AUTONEG).unwrap_or_default());
     page.gauge(
         "node_network_autonegotiate",
-        "Whether a device negotiates its link mode.",
+        "Whether autonegotiation is enabled.",
         &[device],
         is_on,
     );
@@ -174,11 +174,15 @@ fn show_driver(page: &mut Page, device: &str, text: &str) {
         .collect();
     let mut labels = vec![("device", device)];
     labels.extend(DRIVER.map(|(key, label)| (label, fields.get(key).copied().unwrap_or_default())));
-    page.info("node_ethtool_info", "The driver of a device.", &labels);
+    page.info(
+        "node_ethtool_info",
+        "Driver and firmware information of the device.",
+        &labels,
+    );
 }
 
 fn show_statistics(page: &mut Page, device: &str, text: &str, filter: &Filter) {
-    // Names may have colons, and blanks of their own behind the program's five.
+    // Names may contain colons, and leading spaces beyond `ethtool`'s indent of five.
     let lines = text
         .lines()
         .filter_map(|line| line.strip_prefix("     ")?.rsplit_once(": "));
@@ -186,7 +190,7 @@ fn show_statistics(page: &mut Page, device: &str, text: &str, filter: &Filter) {
     for (statistic, value) in lines {
         let statistic = ILLEGAL.replace_all(statistic, "_");
         if filter.takes(&statistic) {
-            // Of two that get the same name, nobody could tell which is shown.
+            // Drop statistics whose names collide, since the value would be ambiguous.
             metrics
                 .entry(metric(&statistic))
                 .and_modify(|value| *value = None)
@@ -197,7 +201,7 @@ fn show_statistics(page: &mut Page, device: &str, text: &str, filter: &Filter) {
         if let Some(value) = value {
             page.untyped(
                 &name,
-                "A statistic of a device's driver.",
+                "A statistic reported by the device's driver.",
                 &[("device", device)],
                 value,
             );
@@ -231,7 +235,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, written};
 
     #[test]
-    fn modes_are_supported_and_some_of_them_advertised() {
+    fn exposes_supported_and_advertised_modes() {
         let bit = |name: &str, is_advertised: bool| {
             let mut bit = encode(2, format!("{name}\0").as_bytes());
             if is_advertised {
@@ -262,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn statistics_get_legal_names_and_namesakes_are_left_out() {
+    fn sanitizes_statistic_names_and_drops_collisions() {
         let printed = "NIC statistics:\n     rx_bytes: 5\n     [0]: tx_ucast: 6\n       LRO pkts rx: 7\n     \
                        a.b: 1\n     a-b: 2\n     secret: 3\n     twice tx: 100\n     twice tx: 7\n";
         let filter = Filter {

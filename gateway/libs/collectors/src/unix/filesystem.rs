@@ -1,4 +1,4 @@
-//! File systems: how large, how full, and which do not answer.
+//! Collects the size and usage of mounted filesystems.
 
 use std::collections::HashSet;
 
@@ -42,14 +42,14 @@ fn show(page: &mut Page, mount: &Mount, answer: Result<&StatVfs, &str>) {
     let failed = f64::from(u8::from(answer.is_err()));
     gauge(
         "node_filesystem_device_error",
-        "Whether a file system could not be asked.",
+        "Whether reading the filesystem's statistics failed.",
         &labels,
         failed,
     );
     let read_only = f64::from(u8::from(mount.is_read_only));
     gauge(
         "node_filesystem_readonly",
-        "Whether a file system is mounted for reading alone.",
+        "Whether the filesystem is mounted read-only.",
         &labels,
         read_only,
     );
@@ -60,27 +60,27 @@ fn show(page: &mut Page, mount: &Mount, answer: Result<&StatVfs, &str>) {
     for (name, help, value) in [
         (
             "node_filesystem_size_bytes",
-            "Bytes that a file system has.",
+            "Total size of the filesystem in bytes.",
             bytes(answer.f_blocks),
         ),
         (
             "node_filesystem_free_bytes",
-            "Bytes that are free.",
+            "Free space in bytes, including space reserved for root.",
             bytes(answer.f_bfree),
         ),
         (
             "node_filesystem_avail_bytes",
-            "Bytes that are free for users.",
+            "Space available to unprivileged users in bytes.",
             bytes(answer.f_bavail),
         ),
         (
             "node_filesystem_files",
-            "Files that a file system may have.",
+            "Total number of inodes.",
             count(answer.f_files),
         ),
         (
             "node_filesystem_files_free",
-            "Files that may still be made.",
+            "Number of free inodes.",
             count(answer.f_ffree),
         ),
     ] {
@@ -94,7 +94,7 @@ fn show(page: &mut Page, mount: &Mount, answer: Result<&StatVfs, &str>) {
     ];
     gauge(
         "node_filesystem_mount_info",
-        "Where a file system is mounted.",
+        "Device numbers of the mounted filesystem.",
         &labels,
         1.0,
     );

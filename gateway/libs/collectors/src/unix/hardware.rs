@@ -1,4 +1,4 @@
-//! What the machine is made of: its maker, its memory's faults, its heat and its power.
+//! Collects hardware data: DMI, memory errors, thermal zones, power and watchdogs.
 
 use std::collections::HashMap;
 
@@ -34,7 +34,7 @@ const DMI: [(&str, &str); 20] = [
 
 pub(super) fn dmi(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let folder = Folder::new(unix.options.paths.sys.join("class/dmi/id"));
-    // Serial numbers can be read by root alone.
+    // Only root can read the serial numbers.
     let found = DMI
         .iter()
         .filter_map(|(file, label)| Some((*label, folder.text(file)?)));
@@ -48,7 +48,7 @@ pub(super) fn dmi(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         .collect();
     page.info(
         "node_dmi_info",
-        "What the machine's firmware says of it.",
+        "Hardware and firmware information from DMI.",
         &labels,
     );
     Ok(())
@@ -66,7 +66,7 @@ pub(super) fn edac(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         };
         let of_controller = ("controller", number_of);
         for (short, kind) in [("ce", "correctable"), ("ue", "uncorrectable")] {
-            let help = "Faults of the memory.";
+            let help = "Number of memory errors.";
             if let Some(faults) = controller.number(&format!("{short}_count")) {
                 let name = format!("node_edac_{kind}_errors_total");
                 page.counter(&name, help, &[of_controller], faults);
@@ -113,7 +113,7 @@ pub(super) fn thermal_zones(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         if let Some(zone) = device.behind("thermal_zone") {
             if let Some(temperature) = device.number("temp") {
                 let labels = [("zone", zone), ("type", &*kind)];
-                let help = "The temperature of a zone.";
+                let help = "Temperature of the thermal zone in degrees Celsius.";
                 page.gauge(
                     "node_thermal_zone_temp",
                     help,
@@ -127,12 +127,12 @@ pub(super) fn thermal_zones(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 (
                     "cur_state",
                     "node_cooling_device_cur_state",
-                    "How much a device cools.",
+                    "Current throttle state of the cooling device.",
                 ),
                 (
                     "max_state",
                     "node_cooling_device_max_state",
-                    "How much a device can cool.",
+                    "Maximum throttle state of the cooling device.",
                 ),
             ] {
                 if let Some(state) = device.number(file) {
@@ -153,13 +153,13 @@ pub(super) fn rapl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let numbered = name
             .split_once('-')
             .and_then(|(name, index)| Some((name, index.parse().ok()?)));
-        // Where a name has no number, it is which of that name it is.
+        // A name without a number is indexed by its occurrence.
         let (name, index) = match numbered {
             Some((name, index)) => (name.to_owned(), index),
             None => (name.clone(), used.get(&name).copied().unwrap_or_default()),
         };
         used.insert(name.clone(), index + 1);
-        // Of root alone since it was found to tell secrets.
+        // Readable only by root, because it is a side channel.
         let Some(energy) = zone.number("energy_uj") else {
             return Err(Fault::Absent);
         };
@@ -171,7 +171,7 @@ pub(super) fn rapl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let labels = [("index", &*index), ("path", &*path)];
         page.counter(
             &metric,
-            "Energy that a part has used.",
+            "Energy consumed by the RAPL zone in joules.",
             &labels,
             energy / 1e6,
         );
@@ -179,7 +179,7 @@ pub(super) fn rapl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Files of a power supply, their names, and the number by which they are divided.
+/// A power supply's files, their metric names, and their divisors.
 const SUPPLY: [(&str, &str, f64); 49] = [
     ("authentic", "authentic", 1.0),
     ("calibrate", "calibrate", 1.0),
@@ -265,7 +265,7 @@ pub(super) fn power_supplies(unix: &Unix, page: &mut Page) -> Result<(), Fault> 
                 let name = format!("node_power_supply_{name}");
                 page.gauge(
                     &name,
-                    "What a power supply says.",
+                    "A power supply attribute from sysfs.",
                     &[of_supply],
                     value / unit,
                 );
@@ -276,7 +276,11 @@ pub(super) fn power_supplies(unix: &Unix, page: &mut Page) -> Result<(), Fault> 
         let labels: Vec<_> = std::iter::once(of_supply)
             .chain(said.map(|(name, text)| (*name, &**text)))
             .collect();
-        page.info("node_power_supply_info", "What a power supply is.", &labels);
+        page.info(
+            "node_power_supply_info",
+            "Identifying information about the power supply.",
+            &labels,
+        );
     }
     Ok(())
 }
@@ -297,7 +301,12 @@ pub(super) fn watchdogs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for (file, name) in WATCHDOG {
             if let Some(value) = watchdog.text(file).as_deref().and_then(number) {
                 let name = format!("node_watchdog_{name}");
-                page.gauge(&name, "What a watchdog says.", &[of_watchdog], value);
+                page.gauge(
+                    &name,
+                    "A watchdog attribute from sysfs.",
+                    &[of_watchdog],
+                    value,
+                );
             }
         }
         let files = [
@@ -311,7 +320,11 @@ pub(super) fn watchdogs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let labels: Vec<_> = std::iter::once(of_watchdog)
             .chain(texts.iter().map(|(name, text)| (*name, &**text)))
             .collect();
-        page.info("node_watchdog_info", "What a watchdog is.", &labels);
+        page.info(
+            "node_watchdog_info",
+            "Identity and state of the watchdog.",
+            &labels,
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Sensors: temperatures, voltages, fans. Their files say by name what they are: `temp1_input`.
+//! Collects hardware sensor readings such as temperatures, voltages and fan speeds. File names like
+//! `temp1_input` encode the sensor type, number and property.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -12,7 +13,7 @@ use crate::{
     page::Page,
 };
 
-/// What a file of a chip can begin with. Whatever else is there, is no sensor.
+/// The sensor types that a file name can start with. Other files are ignored.
 const KINDS: [&str; 14] = [
     "vrm",
     "beep_enable",
@@ -48,7 +49,7 @@ pub(super) fn hwmon(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     }
     for (place, name, folder) in chips {
         let mut chip = place.clone();
-        // Several chips of one device are told apart by what they are called.
+        // Several chips on one device are distinguished by name.
         if places[&place] > 1 {
             let called = clean(&name);
             let suffix = match called.is_empty() || names[&(place, name)] > 1 {
@@ -64,7 +65,7 @@ pub(super) fn hwmon(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The name of a chip: the device that it is on, or what it calls itself.
+/// Identifies a chip by its device path, falling back to its own name.
 fn place(chip: &Folder) -> Option<String> {
     if let Ok(device) = fs::canonicalize(chip.path.join("device")) {
         let part = |path: Option<&Path>| {
@@ -83,7 +84,7 @@ fn place(chip: &Folder) -> Option<String> {
     names.find(|name| !name.is_empty())
 }
 
-/// A name as a part of a metric's.
+/// Sanitizes `name` for use in a metric name.
 fn clean(name: &str) -> String {
     let letters = name
         .chars()
@@ -103,7 +104,7 @@ fn show_chip(page: &mut Page, chip: &str, folder: &Folder) {
         let labels = [("chip", chip), ("chip_name", &*name)];
         page.info(
             "node_hwmon_chip_names",
-            "What a chip calls itself.",
+            "The name that the chip reports.",
             &labels,
         );
     }
@@ -128,14 +129,14 @@ fn read(folder: &Path, sensors: &mut BTreeMap<(&'static str, u32), Sensor>) {
     }
 }
 
-/// `temp1_input` in its parts. A sensor without a number has 0.
+/// Splits `temp1_input` into type, number and property. The number defaults to 0.
 fn parts(file: &str) -> Option<(&'static str, u32, &str)> {
     let end = file
         .find(|letter: char| letter.is_ascii_digit())
         .unwrap_or(file.len());
     let (kind, rest) = file.split_at(end);
     let (kind, property) = match rest {
-        // "intrusion" stands alone, "power_average" has no number.
+        // "intrusion" has no property, and "power_average" has no number.
         "" => match KINDS.contains(&kind) {
             true => (kind, ""),
             false => kind.split_once('_')?,
@@ -164,7 +165,7 @@ fn show_sensor(page: &mut Page, chip: &str, kind: &str, id: &str, sensor: &Senso
         let labels = [labels[0], labels[1], ("label", &**label)];
         page.info(
             "node_hwmon_sensor_label",
-            "What a sensor is called.",
+            "The label of the sensor.",
             &labels,
         );
     }
@@ -182,7 +183,7 @@ fn show_sensor(page: &mut Page, chip: &str, kind: &str, id: &str, sensor: &Senso
                 name.push_str(&clean(property));
             }
         }
-        let help = "What a sensor says.";
+        let help = "A hardware sensor reading.";
         let (suffix, unit) = match (kind, &**property) {
             ("beep_enable", _) => ("beep_enabled", 1.0),
             ("vrm", _) => ("voltage_regulator_version", 1.0),
@@ -208,7 +209,7 @@ fn show_sensor(page: &mut Page, chip: &str, kind: &str, id: &str, sensor: &Senso
                 page.gauge(&format!("node_hwmon_{suffix}"), help, &labels, value);
             }
             ("energy", _) => page.counter(&(name + suffix), help, &labels, value),
-            // A graphics card's clocks go by their names.
+            // GPU clocks are identified by their labels.
             ("freq", "input") => {
                 if let Some(label) = label {
                     let labels = [labels[0], ("sensor", &*clean(label))];
@@ -225,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_says_what_it_is() {
+    fn parses_sensor_file_names() {
         for (file, expected) in [
             ("temp1_input", Some(("temp", 1, "input"))),
             ("in0_min", Some(("in", 0, "min"))),

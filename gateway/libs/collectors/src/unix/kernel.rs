@@ -1,4 +1,4 @@
-//! The kernel and the system on it: load, processes, interrupts, limits, time, names.
+//! Collects kernel and OS metrics: load, processes, interrupts, limits, time and versions.
 
 use std::{
     collections::HashMap,
@@ -17,7 +17,7 @@ pub(super) fn loadavg(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         .iter()
         .zip(text.split_ascii_whitespace())
     {
-        let help = "Processes that run or wait, on an average over minutes.";
+        let help = "Load average over the number of minutes in the metric name.";
         page.gauge(name, help, &[], number(load).unwrap_or_default());
     }
     Ok(())
@@ -31,34 +31,34 @@ pub(super) fn stat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             continue;
         };
         match name {
-            "intr" => page.counter("node_intr_total", "Interrupts.", &[], value),
+            "intr" => page.counter("node_intr_total", "Number of interrupts serviced.", &[], value),
             "ctxt" => page.counter(
                 "node_context_switches_total",
-                "Changes from one process to another.",
+                "Number of context switches.",
                 &[],
                 value,
             ),
             "processes" => page.counter(
                 "node_forks_total",
-                "Processes and threads that were made.",
+                "Number of processes and threads created.",
                 &[],
                 value,
             ),
             "btime" => page.gauge(
                 "node_boot_time_seconds",
-                "When the machine was started, in seconds since 1970.",
+                "Unix time at which the host booted.",
                 &[],
                 value,
             ),
             "procs_running" => page.gauge(
                 "node_procs_running",
-                "Processes that run or could.",
+                "Number of runnable processes.",
                 &[],
                 value,
             ),
             "procs_blocked" => page.gauge(
                 "node_procs_blocked",
-                "Processes that wait for a disk.",
+                "Number of processes blocked on I/O.",
                 &[],
                 value,
             ),
@@ -73,12 +73,12 @@ pub(super) fn entropy(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         (
             "entropy_avail",
             "node_entropy_available_bits",
-            "Bits of entropy that there are.",
+            "Available entropy in bits.",
         ),
         (
             "poolsize",
             "node_entropy_pool_size_bits",
-            "Bits of entropy that there may be.",
+            "Size of the entropy pool in bits.",
         ),
     ] {
         let text = unix
@@ -97,13 +97,18 @@ pub(super) fn filefd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let fields: Vec<f64> = text.split_ascii_whitespace().filter_map(number).collect();
     let &[allocated, _, maximum] = fields.as_slice() else {
         return Err(Fault::Failed(format!(
-            "sys/fs/file-nr has not three numbers: {text:?}"
+            "invalid sys/fs/file-nr: expected three numbers, got {text:?}"
         )));
     };
-    page.gauge("node_filefd_allocated", "Open files.", &[], allocated);
+    page.gauge(
+        "node_filefd_allocated",
+        "Number of allocated file handles.",
+        &[],
+        allocated,
+    );
     page.gauge(
         "node_filefd_maximum",
-        "Files that may be open.",
+        "Maximum number of file handles.",
         &[],
         maximum,
     );
@@ -116,7 +121,7 @@ pub(super) fn hung_tasks(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         .paths
         .proc("sys/kernel/hung_task_detect_count")?;
     if let Some(value) = number(text.trim()) {
-        let help = "Tasks that the kernel has found to hang.";
+        let help = "Number of hung tasks detected by the kernel.";
         page.counter("node_kernel_hung_tasks_total", help, &[], value);
     }
     Ok(())
@@ -129,24 +134,24 @@ pub(super) fn schedstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             continue;
         };
         let labels = [("cpu", cpu)];
-        // The last three of nine.
+        // The last three of nine fields.
         let values: Vec<f64> = fields.skip(6).filter_map(number).collect();
         if let &[running, waiting, slices] = values.as_slice() {
-            let help = "Seconds that a processor ran processes.";
+            let help = "Time the CPU spent running tasks in seconds.";
             page.counter(
                 "node_schedstat_running_seconds_total",
                 help,
                 &labels,
                 running / 1e9,
             );
-            let help = "Seconds that processes waited for a processor.";
+            let help = "Time tasks spent waiting for the CPU in seconds.";
             page.counter(
                 "node_schedstat_waiting_seconds_total",
                 help,
                 &labels,
                 waiting / 1e9,
             );
-            let help = "Times that a processor was given to a process.";
+            let help = "Number of timeslices run on the CPU.";
             page.counter("node_schedstat_timeslices_total", help, &labels, slices);
         }
     }
@@ -159,7 +164,7 @@ pub(super) fn selinux(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let enabled = f64::from(u8::from(enforces.is_some()));
     page.gauge(
         "node_selinux_enabled",
-        "Whether SELinux is there.",
+        "Whether SELinux is enabled.",
         &[],
         enabled,
     );
@@ -168,7 +173,7 @@ pub(super) fn selinux(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     };
     page.gauge(
         "node_selinux_current_mode",
-        "Whether SELinux enforces its rules now.",
+        "Current SELinux mode: 1 enforcing, 0 permissive.",
         &[],
         enforces,
     );
@@ -184,7 +189,7 @@ pub(super) fn selinux(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     };
     page.gauge(
         "node_selinux_config_mode",
-        "Whether SELinux enforces its rules after a start.",
+        "Configured SELinux mode: 1 enforcing, 0 permissive, -1 disabled.",
         &[],
         mode,
     );
@@ -197,7 +202,7 @@ pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         .unwrap_or_default();
     page.gauge(
         "node_time_seconds",
-        "The machine's time, in seconds since 1970.",
+        "Current system time in Unix seconds.",
         &[],
         now.as_secs_f64(),
     );
@@ -206,7 +211,7 @@ pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         local.strftime("%Z").to_string(),
         f64::from(local.offset().seconds()),
     );
-    let help = "The machine's time zone, in seconds from UTC.";
+    let help = "Offset of the system time zone from UTC in seconds.";
     page.gauge(
         "node_time_zone_offset_seconds",
         help,
@@ -230,7 +235,7 @@ pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let labels = [("device", device), ("clocksource", name)];
             page.info(
                 "node_time_clocksource_available_info",
-                "Clocks that the kernel could use.",
+                "A clock source available to the kernel.",
                 &labels,
             );
         }
@@ -238,7 +243,7 @@ pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let labels = [("device", device), ("clocksource", &*name)];
             page.info(
                 "node_time_clocksource_current_info",
-                "The clock that the kernel uses.",
+                "The clock source in use.",
                 &labels,
             );
         }
@@ -260,13 +265,13 @@ pub(super) fn uname(_: &Unix, page: &mut Page) -> Result<(), Fault> {
     let labels = parts.each_ref().map(|(name, value)| (*name, &**value));
     page.info(
         "node_uname_info",
-        "The kernel and the machine's name.",
+        "Kernel version and host name from uname.",
         &labels,
     );
     Ok(())
 }
 
-/// Labels of the system's release, and the keys of the file that describes it.
+/// The labels of `node_os_info` and their keys in `os-release`.
 const RELEASE: [(&str, &str); 12] = [
     ("build_id", "BUILD_ID"),
     ("id", "ID"),
@@ -293,9 +298,13 @@ pub(super) fn os(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         .collect();
     let get = |key: &str| fields.get(key).copied().unwrap_or_default();
     let labels = RELEASE.map(|(name, key)| (name, get(key)));
-    page.info("node_os_info", "The operating system's release.", &labels);
+    page.info(
+        "node_os_info",
+        "Operating system identification from os-release.",
+        &labels,
+    );
     let id = get("VERSION_ID");
-    // Its major and minor number.
+    // Keep the major and minor version.
     let end = id.match_indices('.').nth(1).map_or(id.len(), |(at, _)| at);
     if let Some(version) = number(&id[..end]) {
         let labels = [
@@ -305,7 +314,7 @@ pub(super) fn os(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         ];
         page.gauge(
             "node_os_version",
-            "The operating system's version, as a number.",
+            "Major and minor version of the operating system.",
             &labels,
             version,
         );
@@ -315,7 +324,7 @@ pub(super) fn os(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         .ok()
         .and_then(|day| day.to_zoned(jiff::tz::TimeZone::UTC).ok())
     {
-        let help = "When the operating system is no longer looked after, in seconds since 1970.";
+        let help = "Unix time at which support for the operating system ends.";
         let seconds = end.timestamp().as_second() as f64;
         page.gauge("node_os_support_end_timestamp_seconds", help, &[], seconds);
     }
@@ -327,11 +336,12 @@ pub(super) fn interrupts(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         unix,
         "interrupts",
         |page, cpu, kind, value, rest| {
-            // Sums of all processors, such as "ERR", stand in the first one's column with nothing behind.
+            // Skip system-wide totals such as "ERR", which have one column and no description.
             if rest.is_empty() {
                 return;
             }
-            // "IO-APIC 2-edge timer": the chip, and what it has there; the kernel's own have a sentence.
+            // Numbered interrupts read "IO-APIC 2-edge timer": the controller, then the devices.
+            // Named ones have only a description.
             let words: Vec<&str> = rest.split_ascii_whitespace().collect();
             let info = match kind.parse::<u32>() {
                 Ok(_) => 1,
@@ -347,7 +357,7 @@ pub(super) fn interrupts(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ];
             page.counter(
                 "node_interrupts_total",
-                "Interrupts of each kind.",
+                "Number of interrupts by CPU and type.",
                 &labels,
                 value,
             );
@@ -364,7 +374,7 @@ pub(super) fn softirqs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let labels = [("cpu", cpu), ("type", kind)];
             page.counter(
                 "node_softirqs_functions_total",
-                "Deferred interrupts of each kind.",
+                "Number of softirqs by CPU and type.",
                 &labels,
                 value,
             );
@@ -373,7 +383,7 @@ pub(super) fn softirqs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     )
 }
 
-/// Shows each number of a table with a column for each processor.
+/// Calls `show` for each cell of a table that has one column per CPU.
 fn table(
     unix: &Unix,
     file: &str,
@@ -415,13 +425,13 @@ pub(super) fn cgroups(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let labels = [("subsys_name", name)];
             page.gauge(
                 "node_cgroups_cgroups",
-                "Control groups of a subsystem.",
+                "Number of cgroups in the subsystem.",
                 &labels,
                 groups,
             );
             page.gauge(
                 "node_cgroups_enabled",
-                "Whether a subsystem is in use.",
+                "Whether the cgroup subsystem is enabled.",
                 &labels,
                 enabled,
             );
@@ -431,7 +441,7 @@ pub(super) fn cgroups(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 }
 
 pub(super) fn sysctl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    // "kernel.threads-max", or "fs.file-nr:total,current,max" with names for several numbers.
+    // Either "kernel.threads-max", or "fs.file-nr:total,current,max" to name multiple values.
     let read = |name: &str| {
         unix.options
             .paths
@@ -442,12 +452,12 @@ pub(super) fn sysctl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let text = read(name)?;
         let values: Vec<&str> = text.split_ascii_whitespace().collect();
         let metric = format!("node_sysctl_{}", name.replace(['.', '-'], "_"));
-        let help = "A setting of the kernel.";
+        let help = "Value of a numeric sysctl.";
         let keys: Vec<&str> = keys.split(',').filter(|key| !key.is_empty()).collect();
         for (index, value) in values.iter().enumerate() {
             let Some(value) = number(value) else {
                 return Err(Fault::Failed(format!(
-                    "{name} is no number: list it in include_info"
+                    "sysctl {name} is not numeric: list it in include_info instead"
                 )));
             };
             match keys.get(index) {
@@ -461,11 +471,7 @@ pub(super) fn sysctl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for (index, value) in read(name)?.split_ascii_whitespace().enumerate() {
             let index = count(index as u64).to_string();
             let labels = [("name", &**name), ("index", &*index), ("value", value)];
-            page.info(
-                "node_sysctl_info",
-                "A setting of the kernel that is a text.",
-                &labels,
-            );
+            page.info("node_sysctl_info", "Value of a string sysctl.", &labels);
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Caches of the network stack: neighbours, routes, tracked connections.
+//! Collects network cache statistics: neighbour tables, routes and conntrack.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::{
 };
 
 pub(super) fn lnstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    // Only the machine's own network has all of these files, so to find none is no failure.
+    // Only the root network namespace has all of these files, so finding none is not a failure.
     let files = fs::read_dir(unix.options.paths.proc.join("net/stat"));
     for file in files.into_iter().flatten().flatten() {
         let subsystem = file.file_name().to_string_lossy().into_owned();
@@ -23,7 +23,12 @@ pub(super) fn lnstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let labels = [("subsystem", &*subsystem), ("cpu", &cpu.to_string())];
             for (name, value) in names.iter().zip(line.split_ascii_whitespace()) {
                 if let Ok(value) = u64::from_str_radix(value, 16) {
-                    page.counter(name, "A count of a network cache.", &labels, count(value));
+                    page.counter(
+                        name,
+                        "A network cache statistic from /proc/net/stat.",
+                        &labels,
+                        count(value),
+                    );
                 }
             }
         }
@@ -37,7 +42,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, shown};
 
     #[test]
-    fn each_line_is_a_processor_and_counts_are_hexadecimal() {
+    fn parses_hexadecimal_counters_per_cpu() {
         let table = "entries  hits\n00000010 000000ff\n00000010 0000001a\n";
         assert_lines(
             &shown(lnstat, &[("proc/net/stat/arp_cache", table)]),

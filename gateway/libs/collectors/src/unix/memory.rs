@@ -1,4 +1,4 @@
-//! Memory: how much there is, for what it is used, and who waits for it.
+//! Collects memory usage and pressure metrics.
 
 use super::{Fault, Unix};
 use crate::{
@@ -16,7 +16,7 @@ pub(super) fn meminfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The name and the value of a line such as `Active(anon):  20 kB`.
+/// Parses a line such as `Active(anon):  20 kB` into a name and a value.
 fn field(line: &str) -> Option<(String, f64)> {
     let (name, value) = line.split_once(':')?;
     let mut name = name.trim().replace('(', "_").replace(')', "");
@@ -42,9 +42,9 @@ pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             // "Node 0 MemTotal:  100 kB"
             let line = line.splitn(3, ' ').nth(2).unwrap_or_default();
             if let Some((name, value)) = field(line) {
-                // Without the unit, as it was when there was this collector alone.
+                // `node_exporter` omits the unit suffix for these metrics.
                 let name = format!("node_memory_numa_{}", name.trim_end_matches("_bytes"));
-                page.gauge(&name, "A field of a node's meminfo.", &labels, value);
+                page.gauge(&name, "A field of the NUMA node's meminfo.", &labels, value);
             }
         }
         for line in node.text("numastat").unwrap_or_default().lines() {
@@ -52,7 +52,12 @@ pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 && let Some(value) = number(value)
             {
                 let name = format!("node_memory_numa_{name}_total");
-                page.counter(&name, "A field of a node's numastat.", &labels, value);
+                page.counter(
+                    &name,
+                    "A field of the NUMA node's numastat.",
+                    &labels,
+                    value,
+                );
             }
         }
     }
@@ -72,50 +77,50 @@ pub(super) fn vmstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Files under `/proc/pressure`, their lines, and what these are called.
+/// The file under `/proc/pressure`, the line, the metric name and the help text.
 const PRESSURES: [(&str, &str, &str, &str); 6] = [
     (
         "cpu",
         "some",
         "node_pressure_cpu_waiting_seconds_total",
-        "Seconds in which processes waited for a processor.",
+        "Time during which some tasks waited for a CPU, in seconds.",
     ),
     (
         "io",
         "some",
         "node_pressure_io_waiting_seconds_total",
-        "Seconds in which processes waited for disks.",
+        "Time during which some tasks waited for I/O, in seconds.",
     ),
     (
         "io",
         "full",
         "node_pressure_io_stalled_seconds_total",
-        "Seconds in which all processes waited for disks.",
+        "Time during which all non-idle tasks waited for I/O, in seconds.",
     ),
     (
         "memory",
         "some",
         "node_pressure_memory_waiting_seconds_total",
-        "Seconds in which processes waited for memory.",
+        "Time during which some tasks waited for memory, in seconds.",
     ),
     (
         "memory",
         "full",
         "node_pressure_memory_stalled_seconds_total",
-        "Seconds in which all processes waited for memory.",
+        "Time during which all non-idle tasks waited for memory, in seconds.",
     ),
     (
         "irq",
         "full",
         "node_pressure_irq_stalled_seconds_total",
-        "Seconds in which interrupts held up all processes.",
+        "Time during which interrupts stalled all non-idle tasks, in seconds.",
     ),
 ];
 
 pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let mut found = false;
     for (file, kind, name, help) in PRESSURES {
-        // Unreadable where the kernel was started without it.
+        // Unreadable if the kernel was booted without PSI.
         let Ok(text) = unix.options.paths.proc(&format!("pressure/{file}")) else {
             continue;
         };
@@ -145,7 +150,7 @@ pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for (size, blocks) in fields.enumerate() {
             let size = size.to_string();
             let labels = [("node", node), ("zone", zone), ("size", &*size)];
-            let help = "Free blocks of each size, as a power of two pages.";
+            let help = "Number of free blocks of 2^size pages.";
             page.gauge(
                 "node_buddyinfo_blocks",
                 help,
@@ -157,7 +162,7 @@ pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Files of the kernel's samepage merging, and what they are called.
+/// The files of kernel samepage merging, their metrics, and whether they are counters.
 const KSM: [(&str, &str, bool); 10] = [
     ("full_scans", "node_ksmd_full_scans_total", true),
     ("general_profit", "node_ksmd_general_profit_bytes", false),

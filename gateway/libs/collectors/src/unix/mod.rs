@@ -1,7 +1,7 @@
-//! The machine: what the kernel shows under `/proc` and `/sys`, with the names of the node exporter.
+//! Collects host metrics from `/proc` and `/sys`, named as in `node_exporter`.
 //!
-//! A collector is a function in the table below. It writes what it finds; one that fails says so in
-//! `node_scrape_collector_success`, and the others go on.
+//! Each collector is a function in the `COLLECTORS` table. A failing collector sets its
+//! `node_scrape_collector_success` to 0 and does not affect the others.
 
 mod bcache;
 mod bcachefs;
@@ -69,87 +69,87 @@ pub use self::{ntp::NtpOptions, perf::PerfOptions, supervisord::Supervisor};
 pub use crate::files::Paths;
 use crate::{dial::LIMIT, mounts::Mounts, page::Page};
 
-/// What can be set. An absent pattern leaves nothing out, and takes everything.
+/// Options of the host collectors. A filter without patterns matches everything.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Where the machine's file systems are seen from here.
+    /// Where the host's filesystems are mounted.
     pub paths: Paths,
-    /// The collectors that run.
+    /// The enabled collectors.
     pub collectors: BTreeSet<&'static str>,
-    /// Devices of `arp`.
+    /// Selects the devices of `arp`.
     pub arp: Filter,
-    /// Whether `bcache` reads what is expensive.
+    /// Whether `bcache` reads the expensive priority statistics.
     pub bcache_priority_stats: bool,
-    /// Whether `cpu` shows the time of guests.
+    /// Whether `cpu` exposes guest time.
     pub cpu_guest: bool,
-    /// Whether `cpu` shows models, caches and frequencies.
+    /// Whether `cpu` exposes models, cache sizes and frequencies.
     pub cpu_info: bool,
-    /// Flags that `cpu` shows.
+    /// Selects the flags that `cpu` exposes.
     pub cpu_flags: Option<Regex>,
-    /// Bugs that `cpu` shows.
+    /// Selects the bugs that `cpu` exposes.
     pub cpu_bugs: Option<Regex>,
-    /// Devices of `diskstats`.
+    /// Selects the devices of `diskstats`.
     pub disks: Filter,
-    /// Devices of `ethtool`.
+    /// Selects the devices of `ethtool`.
     pub ethtool_devices: Filter,
-    /// Statistics of `ethtool`.
+    /// Selects the statistics of `ethtool`.
     pub ethtool_metrics: Filter,
-    /// Types of file systems that are left out.
+    /// Selects the filesystem types of `filesystem`.
     pub filesystem_types: Filter,
-    /// Mount points that are left out.
+    /// Selects the mount points of `filesystem`.
     pub mount_points: Filter,
-    /// How long a mount may take to answer, before it is left alone.
+    /// How long a mount may take to respond before it is marked as stuck.
     pub mount_timeout: Duration,
-    /// Chips of `hwmon`.
+    /// Selects the chips of `hwmon`.
     pub chips: Filter,
-    /// Labels of `ipvs`.
+    /// The backend labels of `ipvs`.
     pub ipvs_labels: Vec<String>,
-    /// Devices of `netclass`.
+    /// Selects the devices of `netclass`.
     pub netclass: Filter,
-    /// Whether a speed below zero is left out.
+    /// Whether `netclass` omits negative speeds.
     pub netclass_ignore_invalid_speed: bool,
-    /// Devices of `netdev`.
+    /// Selects the devices of `netdev`.
     pub netdev: Filter,
     /// Whether `netdev` exposes IP addresses.
     pub netdev_address_info: bool,
-    /// Fields of `netstat`.
+    /// Selects the fields of `netstat`.
     pub netstat_fields: Filter,
     /// The server and the limits of `ntp`.
     pub ntp: NtpOptions,
-    /// What `perf` counts.
+    /// The events that `perf` counts.
     pub perf: PerfOptions,
-    /// Supplies of `powersupplyclass`.
+    /// Selects the power supplies of `powersupplyclass`.
     pub power_supplies: Filter,
-    /// The folder with the services of `runit`.
+    /// The service directory of `runit`.
     pub runit_directory: PathBuf,
-    /// Who `supervisord` asks.
+    /// The server that `supervisord` queries.
     pub supervisor: Option<Supervisor>,
-    /// Names of `sysctl`: numbers.
+    /// The numeric parameters of `sysctl`.
     pub sysctl: Vec<String>,
-    /// Names of `sysctl`: texts.
+    /// The string parameters of `sysctl`.
     pub sysctl_info: Vec<String>,
-    /// Units of `systemd`.
+    /// Selects the units of `systemd`.
     pub units: Filter,
-    /// Whether `systemd` shows how often services were restarted.
+    /// Whether `systemd` exposes service restart counts.
     pub unit_restarts: bool,
-    /// Whether `systemd` shows when units became active.
+    /// Whether `systemd` exposes unit start times.
     pub unit_start_times: bool,
-    /// Whether `systemd` shows how many tasks units have.
+    /// Whether `systemd` exposes task counts.
     pub unit_tasks: bool,
-    /// Devices of `tapestats`.
+    /// Selects the devices of `tapestats`.
     pub tapes: Filter,
-    /// The folders of `textfile`, as patterns.
+    /// The directories of `textfile`, as glob patterns.
     pub textfile_directories: Vec<String>,
-    /// Fields of `vmstat`.
+    /// Selects the fields of `vmstat`.
     pub vmstat_fields: Filter,
 }
 
-/// Which names are shown.
+/// Selects names by regular expression.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
-    /// Names that are not.
+    /// Names that match are rejected.
     pub exclude: Option<Regex>,
-    /// The only ones that are.
+    /// If set, only names that match are accepted.
     pub include: Option<Regex>,
 }
 
@@ -160,22 +160,23 @@ impl Filter {
     }
 }
 
-/// Why a collector has nothing to show.
+/// The reason a collector produced no metrics.
 #[derive(Debug)]
 enum Fault {
-    /// This machine has none of it: no module, no such hardware. Nobody needs to hear of that.
+    /// The host lacks the kernel module or hardware. This is not logged.
     Absent,
-    /// Something is not as it should be.
+    /// An unexpected failure.
     Failed(String),
 }
 
 impl Fault {
-    /// Who has asked for a collector needs to hear also that its file is not there.
+    /// Reports any error as a failure, including a missing file. For collectors that were enabled
+    /// explicitly.
     fn failed(why: impl Display) -> Self {
         Self::Failed(why.to_string())
     }
 
-    /// The same for an error that does not say where it is.
+    /// Like [`Self::failed`], with the location added to the message.
     fn at(place: impl Display, why: &impl Display) -> Self {
         Self::Failed(format!("{place}: {why}"))
     }
@@ -190,28 +191,28 @@ impl From<io::Error> for Fault {
     }
 }
 
-/// Blocks until a server has answered, or has had its time.
+/// Blocks until `answer` completes or times out.
 fn wait_for<T>(answer: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
     Handle::try_current()
         .map_err(Fault::failed)?
         .block_on(in_time(answer))
 }
 
-/// What a program says. It is ended if nobody waits for that any more.
+/// Runs a program and captures its output. The program is killed if the future is dropped.
 async fn output(program: &str, arguments: &[&str]) -> Result<Output, Fault> {
     let mut command = Command::new(program);
     let output = command.args(arguments).kill_on_drop(true).output().await;
-    output.map_err(|error| Fault::at(format_args!("the program {program}"), &error))
+    output.map_err(|error| Fault::at(format_args!("failed to run {program}"), &error))
 }
 
 async fn in_time<T>(answer: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-    let late = |_| Fault::Failed(format!("no answer within {LIMIT:?}"));
+    let late = |_| Fault::Failed(format!("timed out after {LIMIT:?}"));
     timeout(LIMIT, answer).await.map_err(late)?
 }
 
 type Collect = fn(&Unix, &mut Page) -> Result<(), Fault>;
 
-/// A collector.
+/// An entry of the collector table.
 struct Collector {
     name: &'static str,
     is_default: bool,
@@ -316,35 +317,35 @@ const COLLECTORS: &[Collector] = &[
     off("zoneinfo", zoneinfo::zoneinfo),
 ];
 
-/// The names of all collectors that there are.
+/// Returns the names of all collectors.
 pub fn collectors() -> impl Iterator<Item = &'static str> {
     COLLECTORS.iter().map(|collector| collector.name)
 }
 
-/// The names of those that run where nobody has chosen.
+/// Returns the names of the collectors that are enabled by default.
 pub fn default_collectors() -> impl Iterator<Item = &'static str> {
     let chosen = COLLECTORS.iter().filter(|collector| collector.is_default);
     chosen.map(|collector| collector.name)
 }
 
-/// Looks at the machine.
+/// Collects host metrics.
 #[derive(Debug, Default)]
 pub struct Unix {
     options: Options,
-    /// What the last look has found of counters that the kernel lets go back.
+    /// The last CPU times, which keep counters monotonic when the kernel's go backwards.
     cpu: Mutex<cpu::Seen>,
-    /// How often the kernel has told of its clock what cannot be.
+    /// How often the kernel has reported an impossible clock offset.
     clock_overflows: AtomicU64,
-    /// The end of the day for which `ntp` has last heard of a leap second, in seconds since 1970.
+    /// The end of the day of the last leap second announced to `ntp`, in Unix seconds.
     leap_midnight: Mutex<f64>,
     mounts: Mounts,
     perf: Mutex<perf::Counters>,
-    /// What is said of each collector that fails: once, and again when it changes.
+    /// The last logged error of each collector, so that repeats are not logged.
     said: Mutex<BTreeMap<&'static str, String>>,
 }
 
 impl Unix {
-    /// For these settings.
+    /// Creates the collector.
     pub fn new(options: Options) -> Self {
         Self {
             options,
@@ -352,8 +353,8 @@ impl Unix {
         }
     }
 
-    /// Writes what is to be seen now. Blocks while the kernel and servers answer, so it is for a blocking thread of
-    /// the runtime.
+    /// Writes the current metrics. Blocks on the kernel and on servers, so call it from one of the
+    /// runtime's blocking threads.
     pub fn collect(&self, exposition: &mut Exposition) {
         let mut page = Page::new(exposition);
         let chosen = &self.options.collectors;
@@ -366,13 +367,13 @@ impl Unix {
             let labels = [("collector", collector.name)];
             page.gauge(
                 "node_scrape_collector_duration_seconds",
-                "How long a collector took.",
+                "Time the collector took in seconds.",
                 &labels,
                 begun.elapsed().as_secs_f64(),
             );
             page.gauge(
                 "node_scrape_collector_success",
-                "Whether a collector has found what it looks for.",
+                "Whether the collector succeeded.",
                 &labels,
                 f64::from(u8::from(result.is_ok())),
             );
@@ -387,10 +388,7 @@ impl Unix {
             Some(Fault::Absent) => {}
             Some(Fault::Failed(why)) => {
                 if said.get(collector) != Some(&why) {
-                    tracing::warn!(
-                        collector,
-                        "a part of the machine's metrics is missing: {why}"
-                    );
+                    tracing::warn!(collector, "collector failed: {why}");
                     said.insert(collector, why);
                 }
             }
@@ -403,13 +401,13 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_program_that_hangs_has_its_time() {
+    async fn hung_program_times_out() {
         let fault = in_time(output("sleep", &["3600"])).await.unwrap_err();
-        assert!(matches!(fault, Fault::Failed(why) if why == "no answer within 4s"));
+        assert!(matches!(fault, Fault::Failed(why) if why == "timed out after 4s"));
     }
 
     #[test]
-    fn the_table_is_sorted_and_this_machine_is_seen() {
+    fn table_is_sorted_and_defaults_collect_this_host() {
         let names: Vec<&str> = collectors().collect();
         assert!(names.is_sorted(), "{names:?}");
         let unix = Unix::new(Options {

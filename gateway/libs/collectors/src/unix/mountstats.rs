@@ -1,4 +1,4 @@
-//! Mounts of NFS: their bytes, events, transports and operations.
+//! Collects per-mount NFS statistics: bytes, events, transports and operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ const BYTES: [&str; 8] = [
     "write_pages",
 ];
 
-/// The fields of the line `events:`. The node exporter leaves out the waits for congestion.
+/// The fields of the line `events:`. `node_exporter` omits the congestion waits.
 const EVENTS: [&str; 27] = [
     "inode_revalidate",
     "dnode_revalidate",
@@ -51,7 +51,7 @@ const EVENTS: [&str; 27] = [
     "pnfs_write",
 ];
 
-/// The fields of an operation's line, and how many of their units make one of the metric.
+/// The fields of an operation's line and their divisors.
 const OPERATIONS: [(&str, f64); 8] = [
     ("requests", 1.0),
     ("transmissions", 1.0),
@@ -63,10 +63,10 @@ const OPERATIONS: [(&str, f64); 8] = [
     ("request_time_seconds", 1000.0),
 ];
 
-/// Makes one value of those of two connections.
+/// Combines the values of two connections.
 type Merge = fn(u64, u64) -> u64;
 
-/// Metrics of a transport, and their places in the line of one over TCP.
+/// Transport metrics and their positions in the line of a TCP transport.
 const TRANSPORT: [(&str, usize, Merge); 10] = [
     ("bind_total", 1, u64::wrapping_add),
     ("connect_total", 2, u64::wrapping_add),
@@ -80,7 +80,7 @@ const TRANSPORT: [(&str, usize, Merge); 10] = [
     ("pending_queue_total", 12, u64::wrapping_add),
 ];
 
-/// Counts begin again here, so that a sample's value still shows each step.
+/// Counters wrap here, so that an `f64` still represents every increment.
 const EXACT: u64 = 1 << 53;
 
 pub(super) fn mountstats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
@@ -106,7 +106,7 @@ pub(super) fn mountstats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         };
         let address = addresses.get(&(export, point)).copied().unwrap_or_default();
         let transports: Vec<_> = body.lines().filter_map(transport).collect();
-        // An export that is mounted in several places has the same counts in each.
+        // An export that is mounted several times has the same counters at each mount point.
         if let Some(&(protocol, _)) = transports.first()
             && seen.insert((export, protocol, address))
         {
@@ -122,7 +122,7 @@ pub(super) fn mountstats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The export and the mount point in a line of `mountinfo`, and the address of their server.
+/// Parses the export, mount point and server address from a `mountinfo` line.
 fn server_address(line: &str) -> Option<((&str, &str), &str)> {
     let (mount, system) = line.split_once(" - ")?;
     let mut fields = system.split(' ').skip(1);
@@ -138,21 +138,21 @@ fn numbers(text: &str) -> impl Iterator<Item = u64> {
         .map_while(|field| field.parse().ok())
 }
 
-/// The protocol in a line `xprt:`, and its numbers in the places that they have with TCP.
+/// Parses an `xprt:` line into its protocol and its values, aligned to the TCP layout.
 fn transport(line: &str) -> Option<(&str, Vec<u64>)> {
     let (protocol, values) = line.trim().strip_prefix("xprt:")?.trim().split_once(' ')?;
     let mut values: Vec<u64> = numbers(values).collect();
     match protocol {
-        // It has no connections, and so none of the three fields about them.
+        // UDP is connectionless and lacks the three connection fields.
         "udp" if values.len() >= 2 => drop(values.splice(2..2, [0; 3])),
-        // It goes on with fields of its own.
+        // The remaining fields are specific to RDMA.
         "rdma" => values.truncate(10),
         _ => {}
     }
     Some((protocol, values))
 }
 
-/// With `nconnect` a mount has several, which are shown as one.
+/// With `nconnect` a mount has several transports, which are combined.
 fn show_transports(page: &mut Page, labels: Labels, transports: &[(&str, Vec<u64>)]) {
     for (part, place, merge) in TRANSPORT {
         let values = transports
@@ -162,7 +162,7 @@ fn show_transports(page: &mut Page, labels: Labels, transports: &[(&str, Vec<u64
         let name = format!("node_mountstats_nfs_transport_{part}");
         page.by_name(
             &name,
-            "A count of the transport of an NFS mount.",
+            "A transport statistic of the NFS mount.",
             labels,
             value,
         );
@@ -184,7 +184,7 @@ fn show_mount(page: &mut Page, labels: Labels, body: &str) {
         for (part, value) in parts.iter().zip(numbers(values)) {
             if !part.is_empty() {
                 let name = format!("node_mountstats_nfs_{prefix}{part}_total");
-                page.counter(&name, "A count of an NFS mount.", labels, count(value));
+                page.counter(&name, "A statistic of the NFS mount.", labels, count(value));
             }
         }
     }
@@ -195,7 +195,7 @@ fn show_mount(page: &mut Page, labels: Labels, body: &str) {
         let labels = [labels, &[("operation", operation)]].concat();
         for ((part, units), value) in OPERATIONS.into_iter().zip(numbers(values)) {
             let name = format!("node_mountstats_nfs_operations_{part}_total");
-            let help = "A count of an operation on an NFS mount.";
+            let help = "A per-operation statistic of the NFS mount.";
             page.counter(&name, help, &labels, count(value % EXACT) / units);
         }
     }
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_is_shown_once_with_all_its_connections() {
+    fn merges_mounts_and_connections_of_an_export() {
         let two = "\txprt:\ttcp 700 1 2 0 9 100 99 0 5 6 4 7 8\n\txprt:\ttcp 701 1 3 0 2 50 49 0 5 6 16 7 8\n";
         let root = "device /dev/a mounted on / with fstype ext4\n";
         assert_lines(

@@ -1,4 +1,4 @@
-//! Disks that are reached by several ways, and which of these are open.
+//! Collects the state of device mapper multipath devices and their paths.
 
 use super::{Fault, Unix};
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     page::Page,
 };
 
-/// The kernel counts sizes so, whatever the disk does.
+/// The kernel reports sizes in 512-byte sectors regardless of the disk's sector size.
 const SECTOR_BYTES: f64 = 512.0;
 
 pub(super) fn multipath(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
@@ -24,16 +24,16 @@ fn show(page: &mut Page, disk: &Folder, mapper: &Folder, uuid: &str) {
     let name = mapper.text("name").unwrap_or_default();
     let labels = [("device", &*name), ("sysfs_name", &*disk.name)];
     let info = [labels[0], labels[1], ("uuid", uuid)];
-    let help = "What a disk with several ways is called.";
+    let help = "Names and UUID of the multipath device.";
     page.info("node_dmmultipath_device_info", help, &info);
     let ways = disk.folders("slaves");
     let mut open = 0;
     for way in &ways {
         let state = way.text("device/state").unwrap_or_default();
-        // What disks of SCSI say, and those of NVMe.
+        // The healthy states of SCSI and NVMe devices, respectively.
         open += u64::from(["running", "live"].contains(&&*state));
         let labels = [("device", &*name), ("path", &*way.name), ("state", &*state)];
-        let help = "The state of a way to a disk.";
+        let help = "State of a path to the device.";
         page.info("node_dmmultipath_path_state", help, &labels);
     }
     let all = ways.len() as u64;
@@ -42,13 +42,13 @@ fn show(page: &mut Page, disk: &Folder, mapper: &Folder, uuid: &str) {
     for (part, help, value) in [
         (
             "active",
-            "Whether a disk with several ways takes requests.",
+            "Whether the multipath device is active rather than suspended.",
             f64::from(u8::from(is_active)),
         ),
-        ("size_bytes", "Bytes of the disk.", bytes),
-        ("paths", "Ways to the disk.", count(all)),
-        ("paths_active", "Ways that are open.", count(open)),
-        ("paths_failed", "Ways that are not.", count(all - open)),
+        ("size_bytes", "Size of the device in bytes.", bytes),
+        ("paths", "Number of paths to the device.", count(all)),
+        ("paths_active", "Number of active paths.", count(open)),
+        ("paths_failed", "Number of failed paths.", count(all - open)),
     ] {
         let name = format!("node_dmmultipath_device_{part}");
         page.gauge(&name, help, &labels, value);
@@ -65,7 +65,7 @@ mod tests {
     use crate::unix::{Options, Paths};
 
     #[test]
-    fn ways_are_counted_by_their_state() {
+    fn counts_paths_by_state() {
         let folder = tempfile::tempdir().unwrap();
         for (file, text) in [
             ("dm-0/dm/uuid", "LVM-1"),

@@ -1,4 +1,4 @@
-//! Network devices: what went through them, and how they are set.
+//! Collects traffic statistics and settings of network devices.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,8 @@ use crate::{
     page::Page,
 };
 
-/// The fields of a line of `/proc/net/dev`, in their order. The kernel adds up there what netlink tells apart.
+/// The fields of a `/proc/net/dev` line, in order. Some are sums of counters that netlink reports
+/// separately.
 const FIELDS: [&str; 16] = [
     "receive_bytes",
     "receive_packets",
@@ -41,7 +42,7 @@ pub(super) fn netdev(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         }
         let mut show = |field: &str, value: f64| {
             let name = format!("node_network_{field}_total");
-            let help = "A count of a network device.";
+            let help = "A network device statistic from /proc/net/dev.";
             page.counter(&name, help, &[("device", device)], value);
         };
         for (field, value) in FIELDS.iter().zip(values.split_ascii_whitespace()) {
@@ -104,7 +105,7 @@ fn scope(address: IpAddr) -> &'static str {
     }
 }
 
-/// Files of a device, and what they are called.
+/// A device's sysfs files and their metric names.
 const PROPERTIES: [(&str, &str); 16] = [
     ("addr_assign_type", "address_assign_type"),
     ("carrier", "carrier"),
@@ -124,7 +125,7 @@ const PROPERTIES: [(&str, &str); 16] = [
     ("type", "protocol_type"),
 ];
 
-/// The bit of a device's flags that says that somebody has switched it on.
+/// `IFF_UP`: the device is administratively up.
 const IS_UP: u64 = 1;
 
 pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
@@ -139,7 +140,7 @@ pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let is_up = f64::from(u8::from(state == "up"));
         page.gauge(
             "node_network_up",
-            "Whether a network device can be used.",
+            "Whether the device's operational state is up.",
             &labels,
             is_up,
         );
@@ -158,13 +159,17 @@ pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ("ifalias", get("ifalias")),
         ];
         let info = info.each_ref().map(|(name, value)| (*name, &**value));
-        page.info("node_network_info", "What a network device is.", &info);
+        page.info(
+            "node_network_info",
+            "Address and state of the network device.",
+            &info,
+        );
         for (file, property) in PROPERTIES {
             let Some(value) = device.number(file) else {
                 continue;
             };
             let name = format!("node_network_{property}");
-            let help = "A property of a network device.";
+            let help = "A network device attribute from sysfs.";
             match property.ends_with("_total") {
                 true => page.counter(&name, help, &labels, value),
                 false => page.gauge(&name, help, &labels, value),
@@ -173,7 +178,7 @@ pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         if let Some(speed) = device.number("speed")
             && (speed >= 0.0 || !unix.options.netclass_ignore_invalid_speed)
         {
-            let help = "Bytes a second that a network device can send.";
+            let help = "Link speed in bytes per second.";
             page.gauge("node_network_speed_bytes", help, &labels, speed * 1e6 / 8.0);
         }
     }

@@ -1,4 +1,4 @@
-//! Requests to the kernel over netlink, and the attributes of its answers.
+//! A minimal netlink client and attribute parser.
 
 use std::{collections::BTreeMap, io, iter, os::fd::OwnedFd};
 
@@ -31,17 +31,17 @@ const CTRL_CMD_GETFAMILY: u8 = 3;
 const CTRL_ATTR_FAMILY_ID: u16 = 1;
 const CTRL_ATTR_FAMILY_NAME: u16 = 2;
 
-/// The kernel fills datagrams of a dump to half of this.
+/// The receive buffer size. The kernel fills dump datagrams to half of this.
 const DATAGRAM_BYTES: usize = 64 << 10;
 
-/// Payloads of messages.
+/// Message payloads.
 pub(super) type Messages = Vec<Vec<u8>>;
 
-/// A socket to the kernel.
+/// A netlink socket.
 pub(super) struct Netlink(OwnedFd);
 
 impl Netlink {
-    /// One for links, routes and queues.
+    /// Opens a `NETLINK_ROUTE` socket, for links, routes and qdiscs.
     pub(super) fn route() -> io::Result<Self> {
         Self::open(None)
     }
@@ -57,12 +57,12 @@ impl Netlink {
         Ok(Self(socket))
     }
 
-    /// All objects of a kind, whose messages begin with a header of this length.
+    /// Dumps all objects of a kind. `header` is the length of that kind's fixed header.
     pub(super) fn dump(&self, kind: u16, header: usize) -> io::Result<Messages> {
         self.ask(kind, NLM_F_DUMP, &vec![0; header])
     }
 
-    /// The names of network devices, by their indices.
+    /// Returns the names of the network devices by index.
     pub(super) fn links(&self) -> io::Result<BTreeMap<u32, String>> {
         let link = |message: &Vec<u8>| {
             let name = attribute(message.get(IFINFOMSG_LEN..)?, IFLA_IFNAME)?;
@@ -91,14 +91,14 @@ impl Netlink {
     }
 }
 
-/// A family of generic netlink, whose messages have nothing but attributes.
+/// A generic netlink family, whose messages consist only of attributes.
 pub(super) struct Family {
     netlink: Netlink,
     id: u16,
 }
 
 impl Family {
-    /// Fails with "not found" if the kernel has none of this name.
+    /// Fails with `NotFound` if the kernel has no family of this name.
     pub(super) fn open(name: &str) -> io::Result<Self> {
         let netlink = Netlink::open(Some(net::netlink::GENERIC))?;
         let control = Self {
@@ -114,14 +114,14 @@ impl Family {
         })
     }
 
-    /// The one answer to a command.
+    /// Sends a command and returns its single reply.
     pub(super) fn get(&self, command: u8, attributes: &[u8]) -> io::Result<Vec<u8>> {
         self.ask(command, 0, attributes)?
             .pop()
             .ok_or_else(malformed)
     }
 
-    /// All objects that a command lists.
+    /// Sends a dump command and returns all replies.
     pub(super) fn dump(&self, command: u8, attributes: &[u8]) -> io::Result<Messages> {
         self.ask(command, NLM_F_DUMP, attributes)
     }
@@ -137,13 +137,11 @@ impl Family {
 }
 
 fn malformed() -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        "the kernel's answer cannot be read",
-    )
+    io::Error::new(io::ErrorKind::InvalidData, "malformed netlink reply")
 }
 
-/// Needs no sequence number: each answer is read to its end before the next request.
+/// Builds a request. No sequence number is needed, because each reply is read in full before the
+/// next request.
 fn message(kind: u16, flags: u16, payload: &[u8]) -> Vec<u8> {
     let length = (NLMSG_HDRLEN + payload.len()) as u32;
     [
@@ -156,7 +154,7 @@ fn message(kind: u16, flags: u16, payload: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// Takes the messages of a datagram, and says whether it is the last one.
+/// Appends the messages of a datagram and returns whether it is the last one.
 fn split(mut datagram: &[u8], messages: &mut Messages) -> io::Result<bool> {
     while let (Some(length), Some(kind)) = (u32_at(datagram, 0), u16_at(datagram, 4)) {
         let length = length as usize;
@@ -175,7 +173,7 @@ fn split(mut datagram: &[u8], messages: &mut Messages) -> io::Result<bool> {
     Ok(false)
 }
 
-/// An attribute as it is sent.
+/// Encodes an attribute.
 pub(super) fn encode(kind: u16, value: &[u8]) -> Vec<u8> {
     let length = NLA_HDRLEN + value.len();
     let mut bytes = [
@@ -188,7 +186,7 @@ pub(super) fn encode(kind: u16, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Records that begin with their length in two bytes, as attributes and next hops do.
+/// Splits records that start with a 16-bit length, such as attributes and next hops.
 pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     iter::from_fn(move || {
         let length = usize::from(u16_at(bytes, 0)?);
@@ -198,18 +196,18 @@ pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The value of the first attribute of a type.
+/// Returns the value of the first attribute of this type.
 pub(super) fn attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
     let is_it = |record: &&[u8]| u16_at(record, 2).is_some_and(|own| own & NLA_TYPE_MASK == kind);
     records(attributes).find(is_it).map(value)
 }
 
-/// The value of an attribute.
+/// Returns the payload of an attribute record.
 pub(super) fn value(record: &[u8]) -> &[u8] {
     record.get(NLA_HDRLEN..).unwrap_or_default()
 }
 
-/// The value of an attribute that is a number without a sign, of any width.
+/// Returns the value of an unsigned integer attribute of any width.
 pub(super) fn unsigned(attributes: &[u8], kind: u16) -> Option<u64> {
     let value = attribute(attributes, kind)?;
     match value.len() {
@@ -220,7 +218,7 @@ pub(super) fn unsigned(attributes: &[u8], kind: u16) -> Option<u64> {
     }
 }
 
-/// A text that ends with a zero.
+/// Decodes a NUL-terminated string.
 pub(super) fn string(value: &[u8]) -> String {
     String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned()
 }
@@ -242,13 +240,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_names_its_links_and_families() {
+    fn resolves_links_and_families() {
         assert_eq!(Netlink::route().unwrap().links().unwrap()[&1], "lo");
         assert_eq!(Family::open("nlctrl").unwrap().id, GENL_ID_CTRL);
     }
 
     #[test]
-    fn a_dump_ends_well_or_with_an_error() {
+    fn dump_ends_with_done_or_error() {
         let mut messages = Vec::new();
         let first = message(24, 0, b"abcd");
         assert!(!split(&first, &mut messages).unwrap());
@@ -263,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_are_padded_and_one_without_length_ends_them() {
+    fn attributes_are_padded_and_end_at_zero_length() {
         let bytes = [
             encode(1, &[7]),
             encode(2 | NLA_F_NESTED, b"x"),

@@ -1,4 +1,4 @@
-//! What the kernel counts of protocols and connections.
+//! Collects network protocol and connection statistics.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ pub(super) fn arp(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     }
     entries.retain(|device, _| unix.options.arp.takes(device));
     for (device, entries) in entries {
-        let help = "Neighbours that a network device knows.";
+        let help = "Number of ARP entries of the device.";
         page.gauge("node_arp_entries", help, &[("device", device)], entries);
     }
     Ok(())
@@ -33,7 +33,7 @@ pub(super) fn bonding(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let folder = Folder::new(class.path.join(master));
         let slaves = folder.text("bonding/slaves").unwrap_or_default();
         let is_up = |slave: &&str| {
-            // Older kernels have another prefix.
+            // Older kernels use a different prefix.
             let status =
                 |prefix| folder.text(&format!("{prefix}_{slave}/bonding_slave/mii_status"));
             status("lower").or_else(|| status("slave")).as_deref() == Some("up")
@@ -41,20 +41,20 @@ pub(super) fn bonding(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let slaves: Vec<&str> = slaves.split_ascii_whitespace().collect();
         let active = slaves.iter().filter(|slave| is_up(slave)).count();
         let labels = [("master", master)];
-        let help = "Network devices in a bond.";
+        let help = "Number of devices in the bond.";
         page.gauge(
             "node_bonding_slaves",
             help,
             &labels,
             count(slaves.len() as u64),
         );
-        let help = "Network devices in a bond that have a link.";
+        let help = "Number of devices in the bond whose link is up.";
         page.gauge("node_bonding_active", help, &labels, count(active as u64));
     }
     Ok(())
 }
 
-/// Columns of `/proc/net/stat/nf_conntrack` that are shown.
+/// The exposed columns of `/proc/net/stat/nf_conntrack`.
 const CONNTRACK: [&str; 8] = [
     "found",
     "invalid",
@@ -71,12 +71,12 @@ pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         (
             "count",
             "node_nf_conntrack_entries",
-            "Connections that are tracked.",
+            "Number of tracked connections.",
         ),
         (
             "max",
             "node_nf_conntrack_entries_limit",
-            "Connections that may be tracked.",
+            "Maximum number of tracked connections.",
         ),
     ] {
         let text = unix
@@ -90,7 +90,7 @@ pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let names: Vec<&str> = lines.next().into_iter().flatten().collect();
     let mut sums = vec![0; names.len()];
     for line in lines {
-        // A line for each processor.
+        // One line per CPU.
         for (sum, value) in sums.iter_mut().zip(line) {
             *sum += u64::from_str_radix(value, 16).unwrap_or_default();
         }
@@ -98,7 +98,7 @@ pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     for (name, sum) in names.iter().zip(sums) {
         if CONNTRACK.contains(name) {
             let name = format!("node_nf_conntrack_stat_{name}");
-            page.gauge(&name, "A count of connection tracking.", &[], count(sum));
+            page.gauge(&name, "A connection tracking statistic.", &[], count(sum));
         }
     }
     Ok(())
@@ -111,13 +111,13 @@ pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             && let Some(value) = number(value)
         {
             let name = format!("node_netstat_{field}");
-            page.untyped(&name, "A count of a network protocol.", &[], value);
+            page.untyped(&name, "A network protocol statistic.", &[], value);
         }
     };
     for file in ["net/netstat", "net/snmp"] {
         let text = unix.options.paths.proc(file)?;
         let lines: Vec<&str> = text.lines().collect();
-        // A line with names, and one with values.
+        // Each line of names is followed by a line of values.
         for pair in lines.chunks_exact(2) {
             let (names, values) = (
                 pair[0].split_ascii_whitespace(),
@@ -129,7 +129,7 @@ pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             }
         }
     }
-    // Not there where IPv6 is switched off.
+    // Missing if IPv6 is disabled.
     let text = unix.options.paths.proc("net/snmp6").unwrap_or_default();
     for line in text.lines() {
         let mut fields = line.split_ascii_whitespace();
@@ -145,7 +145,7 @@ pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let page_size = page_size();
     for file in ["net/sockstat", "net/sockstat6"] {
-        // Each is missing where its protocol is switched off.
+        // Each file is missing if its protocol is disabled.
         let text = unix.options.paths.proc(file).unwrap_or_default();
         for line in text.lines() {
             let Some((protocol, fields)) = line.split_once(':') else {
@@ -157,16 +157,21 @@ pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     continue;
                 };
                 if protocol == "sockets" {
-                    page.gauge("node_sockstat_sockets_used", "Sockets in use.", &[], value);
+                    page.gauge(
+                        "node_sockstat_sockets_used",
+                        "Number of sockets in use.",
+                        &[],
+                        value,
+                    );
                     continue;
                 }
                 let name = format!("node_sockstat_{protocol}_{}", pair[0]);
-                let help = "Sockets of a protocol in a state.";
+                let help = "A socket statistic of the protocol.";
                 page.gauge(&name, help, &[], value);
                 if pair[0] == "mem" {
                     page.gauge(
                         &format!("{name}_bytes"),
-                        "Memory of a protocol's sockets.",
+                        "Memory used by the protocol's sockets in bytes.",
                         &[],
                         value * page_size,
                     );
@@ -177,29 +182,33 @@ pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Columns of `/proc/net/softnet_stat`, where they are shown.
+/// The exposed columns of `/proc/net/softnet_stat`, by position.
 const SOFTNET: [(usize, &str, &str); 6] = [
-    (0, "processed_total", "Packets that were processed."),
+    (0, "processed_total", "Number of packets processed."),
     (
         1,
         "dropped_total",
-        "Packets that were dropped because the backlog was full.",
+        "Number of packets dropped because the backlog was full.",
     ),
     (
         2,
         "times_squeezed_total",
-        "Times that packets were left for the next round.",
+        "Number of times packet processing ran out of budget.",
     ),
-    (8, "cpu_collision_total", "Collisions for a device's lock."),
+    (
+        8,
+        "cpu_collision_total",
+        "Number of collisions on a device's transmit lock.",
+    ),
     (
         9,
         "received_rps_total",
-        "Times that a processor was woken up by another for packets.",
+        "Number of times the CPU was woken by another to process packets.",
     ),
     (
         10,
         "flow_limit_count_total",
-        "Times that a flow had too many packets.",
+        "Number of times the flow limit was reached.",
     ),
 ];
 
@@ -208,7 +217,7 @@ pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     for (index, line) in text.lines().enumerate() {
         let hexadecimal = |text| u64::from_str_radix(text, 16).unwrap_or_default();
         let columns: Vec<u64> = line.split_ascii_whitespace().map(hexadecimal).collect();
-        // Newer kernels leave out processors that are switched off, and say which one it is.
+        // Newer kernels omit offline CPUs and add a column with the CPU number.
         let cpu = columns.get(12).copied().unwrap_or(index as u64).to_string();
         let labels = [("cpu", &*cpu)];
         for (column, name, help) in SOFTNET {
@@ -218,7 +227,7 @@ pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let backlog = columns.get(11).copied().unwrap_or_default();
         page.gauge(
             "node_softnet_backlog_len",
-            "Packets that wait.",
+            "Number of packets in the backlog.",
             &labels,
             count(backlog),
         );
@@ -226,7 +235,8 @@ pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The queues of each socket in a file such as `/proc/net/udp`: state, bytes to send, bytes received.
+/// Returns the state, send queue and receive queue of each socket in a file such as
+/// `/proc/net/udp`.
 fn sockets(text: &str) -> impl Iterator<Item = (u64, u64, u64)> {
     text.lines().skip(1).filter_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(3);
@@ -253,7 +263,7 @@ pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let labels = [("queue", queue), ("ip", ip)];
             page.gauge(
                 "node_udp_queues",
-                "Bytes in the queues of UDP's sockets.",
+                "Number of bytes queued in UDP sockets.",
                 &labels,
                 count(bytes),
             );
@@ -262,7 +272,7 @@ pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     if found { Ok(()) } else { Err(Fault::Absent) }
 }
 
-/// States of a connection, by number from 1 on.
+/// TCP states, numbered from 1.
 const STATES: [&str; 12] = [
     "established",
     "syn_sent",
@@ -293,7 +303,7 @@ pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         *sums.entry("tx_queued_bytes").or_default() += sent;
     }
     for (state, sum) in sums {
-        let help = "Connections in each state.";
+        let help = "Number of TCP connections by state.";
         page.gauge(
             "node_tcp_connection_states",
             help,
@@ -306,11 +316,11 @@ pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 
 /// Columns of `/proc/net/ip_vs_stats`, in their order.
 const IPVS: [(&str, &str); 5] = [
-    ("connections_total", "Connections."),
-    ("incoming_packets_total", "Packets that came in."),
-    ("outgoing_packets_total", "Packets that went out."),
-    ("incoming_bytes_total", "Bytes that came in."),
-    ("outgoing_bytes_total", "Bytes that went out."),
+    ("connections_total", "Number of connections."),
+    ("incoming_packets_total", "Number of packets received."),
+    ("outgoing_packets_total", "Number of packets sent."),
+    ("incoming_bytes_total", "Number of bytes received."),
+    ("outgoing_bytes_total", "Number of bytes sent."),
 ];
 
 pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
@@ -371,13 +381,13 @@ pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for ((name, help), value) in [
             (
                 "node_ipvs_backend_connections_active",
-                "Connections of a backend that are in use.",
+                "Number of active connections to the backend.",
             ),
             (
                 "node_ipvs_backend_connections_inactive",
-                "Connections of a backend that are not in use.",
+                "Number of inactive connections to the backend.",
             ),
-            ("node_ipvs_backend_weight", "The share that a backend gets."),
+            ("node_ipvs_backend_weight", "Weight of the backend."),
         ]
         .into_iter()
         .zip(values)
@@ -388,7 +398,7 @@ pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// One end of a virtual server.
+/// An IPVS virtual service or backend.
 #[derive(Clone, Debug, Default)]
 struct Service {
     protocol: String,
@@ -398,7 +408,7 @@ struct Service {
 }
 
 impl Service {
-    /// From an address such as `C0A80016:0CEA` or `[26200000000000000000000000000001]:0050`.
+    /// Parses an address such as `C0A80016:0CEA` or `[26200000000000000000000000000001]:0050`.
     fn of(protocol: &str, place: &str) -> Self {
         let (address, port) = place.rsplit_once(':').unwrap_or((place, "0"));
         let address = match address.strip_prefix('[') {

@@ -1,15 +1,15 @@
-//! NFS: what a client asked for, and what a server was asked for.
+//! Collects NFS client and server statistics.
 
 use super::{Fault, Unix};
 use crate::{files::number, page::Page};
 
-/// Procedures of version 2, in the order in which the kernel counts them. As the node exporter spells them.
+/// NFSv2 procedures in the kernel's order, spelled as in `node_exporter`.
 const V2: &[&str] = &[
     "Null", "GetAttr", "SetAttr", "Root", "Lookup", "ReadLink", "Read", "WrCache", "Write",
     "Create", "Remove", "Rename", "Link", "SymLink", "MkDir", "RmDir", "ReadDir", "FsStat",
 ];
 
-/// Those of version 3.
+/// NFSv3 procedures.
 const V3: &[&str] = &[
     "Null",
     "GetAttr",
@@ -35,7 +35,7 @@ const V3: &[&str] = &[
     "Commit",
 ];
 
-/// Those of version 4, at a client.
+/// NFSv4 client procedures.
 const V4_CLIENT: &[&str] = &[
     "Null",
     "Read",
@@ -98,7 +98,7 @@ const V4_CLIENT: &[&str] = &[
     "Clone",
 ];
 
-/// Operations of version 4 that a server counts. The first three have no name.
+/// NFSv4 server operations. The first three are unused.
 const V4_SERVER: &[&str] = &[
     "",
     "",
@@ -142,7 +142,7 @@ const V4_SERVER: &[&str] = &[
     "RelLockOwner",
 ];
 
-/// The lines of a file by their first word, with their numbers.
+/// Splits each line into its first word and its numbers.
 fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<f64>)> {
     text.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
@@ -153,13 +153,13 @@ fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<f64>)> {
 pub(super) fn client(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     for (line, values) in lines(&unix.options.paths.proc("net/rpc/nfs")?) {
         let mut requests = |version: &str, names: &[&str]| {
-            // A kernel that does not know a procedure yet has never asked for it.
+            // Procedures that the kernel does not know yet count as zero.
             let values = values.iter().skip(1).copied().chain(std::iter::repeat(0.0));
             for (method, value) in names.iter().zip(values) {
                 let labels = [("proto", version), ("method", method)];
                 page.counter(
                     "node_nfs_requests_total",
-                    "What this client asked for.",
+                    "Number of NFS requests sent by the client.",
                     &labels,
                     value,
                 );
@@ -174,23 +174,28 @@ pub(super) fn client(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     let labels = [("protocol", protocol)];
                     page.counter(
                         "node_nfs_packets_total",
-                        "Packets of this client.",
+                        "Number of packets of the NFS client.",
                         &labels,
                         packets,
                     );
                 }
                 page.counter(
                     "node_nfs_connections_total",
-                    "Connections of this client.",
+                    "Number of TCP connections of the NFS client.",
                     &[],
                     connections,
                 );
             }
             ("rpc", &[calls, repeated, refreshed]) => {
-                page.counter("node_nfs_rpcs_total", "Calls of this client.", &[], calls);
-                let help = "Calls that were repeated.";
+                page.counter(
+                    "node_nfs_rpcs_total",
+                    "Number of RPCs sent by the client.",
+                    &[],
+                    calls,
+                );
+                let help = "Number of RPC retransmissions.";
                 page.counter("node_nfs_rpc_retransmissions_total", help, &[], repeated);
-                let help = "Times that credentials were renewed.";
+                let help = "Number of RPC credential refreshes.";
                 page.counter(
                     "node_nfs_rpc_authentication_refreshes_total",
                     help,
@@ -216,7 +221,7 @@ pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 let labels = [("proto", version), ("method", method)];
                 page.counter(
                     "node_nfsd_requests_total",
-                    "What this server was asked for.",
+                    "Number of NFS requests received by the server.",
                     &labels,
                     value,
                 );
@@ -228,27 +233,27 @@ pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ("proc4ops", [_, values @ ..]) => requests("4", V4_SERVER, values),
             ("wdeleg_getattr", values) => requests("4", &["WdelegGetattr"], values),
             ("rc", &[hits, misses, not_kept]) => {
-                let help = "Repeated requests that were answered from memory.";
+                let help = "Number of retransmitted requests served from the reply cache.";
                 page.counter("node_nfsd_reply_cache_hits_total", help, &[], hits);
-                let help = "Requests whose answers were kept.";
+                let help = "Number of cacheable requests not found in the reply cache.";
                 page.counter("node_nfsd_reply_cache_misses_total", help, &[], misses);
-                let help = "Requests whose answers need not be kept.";
+                let help = "Number of requests that bypassed the reply cache.";
                 page.counter("node_nfsd_reply_cache_nocache_total", help, &[], not_kept);
             }
             ("fh", &[stale, ..]) => {
-                let help = "Requests for files that are gone.";
+                let help = "Number of stale file handle errors.";
                 page.counter("node_nfsd_file_handles_stale_total", help, &[], stale);
             }
             ("io", &[read, written]) => {
                 page.counter(
                     "node_nfsd_disk_bytes_read_total",
-                    "Bytes that were read.",
+                    "Number of bytes read.",
                     &[],
                     read,
                 );
                 page.counter(
                     "node_nfsd_disk_bytes_written_total",
-                    "Bytes that were written.",
+                    "Number of bytes written.",
                     &[],
                     written,
                 );
@@ -256,15 +261,15 @@ pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ("th", &[threads, ..]) => {
                 page.gauge(
                     "node_nfsd_server_threads",
-                    "Threads of this server.",
+                    "Number of NFS server threads.",
                     &[],
                     threads,
                 );
             }
             ("ra", &[size, .., not_found]) => {
-                let help = "Blocks that may be read ahead.";
+                let help = "Size of the read-ahead cache in blocks.";
                 page.gauge("node_nfsd_read_ahead_cache_size_blocks", help, &[], size);
-                let help = "Reads that were not read ahead.";
+                let help = "Number of read-ahead cache misses.";
                 page.counter(
                     "node_nfsd_read_ahead_cache_not_found_total",
                     help,
@@ -277,14 +282,14 @@ pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     let labels = [("proto", protocol)];
                     page.counter(
                         "node_nfsd_packets_total",
-                        "Packets of this server.",
+                        "Number of packets of the NFS server.",
                         &labels,
                         packets,
                     );
                 }
                 page.counter(
                     "node_nfsd_connections_total",
-                    "Connections to this server.",
+                    "Number of TCP connections to the NFS server.",
                     &[],
                     connections,
                 );
@@ -292,7 +297,7 @@ pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ("rpc", &[calls, _, format, authentication, client]) => {
                 page.counter(
                     "node_nfsd_server_rpcs_total",
-                    "Calls to this server.",
+                    "Number of RPCs received by the server.",
                     &[],
                     calls,
                 );
@@ -301,7 +306,7 @@ pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     let labels = [("error", error)];
                     page.counter(
                         "node_nfsd_rpc_errors_total",
-                        "Calls that were refused.",
+                        "Number of rejected RPCs.",
                         &labels,
                         calls,
                     );

@@ -1,4 +1,4 @@
-//! The health of the machine's NTP server, from one request of SNTP (RFC 5905).
+//! Checks the health of an NTP server with a single SNTP request (RFC 5905).
 
 use std::{
     io,
@@ -23,26 +23,26 @@ const MAX_DISPERSION: f64 = 16.0;
 const MAX_POLL_SECONDS: f64 = 131_072.0;
 const DAY_SECONDS: f64 = 86_400.0;
 
-/// The start of 1970 as a timestamp, which has 32 bits of seconds since 1900 and 32 of a fraction.
+/// The Unix epoch as an NTP timestamp: 32 bits of seconds since 1900 and 32 bits of fraction.
 const EPOCH: u64 = 2_208_988_800 << 32;
 const SECOND: f64 = (1_u64 << 32) as f64;
 
-/// Who `ntp` asks, and what it takes for sane.
+/// The server that `ntp` queries and the limits of its sanity check.
 #[derive(Clone, Debug, Default)]
 pub struct NtpOptions {
-    /// An address or a name, with or without a port.
+    /// A host name or IP address with an optional port.
     pub server: String,
-    /// The protocol's version.
+    /// The NTP protocol version.
     pub version: u8,
-    /// Hops of a request; 0 leaves it to the system.
+    /// The IP TTL of requests. 0 uses the system default.
     pub ttl: u8,
-    /// How far away the server's reference clock may be.
+    /// The maximum root distance.
     pub max_distance: Duration,
-    /// How far the clocks may be apart.
+    /// The maximum offset between the local clock and the server's.
     pub offset_tolerance: Duration,
 }
 
-/// An answer, and when its request went and it came.
+/// A response and the local send and receive times.
 struct Exchange {
     packet: [u8; PACKET_BYTES],
     sent: u64,
@@ -52,7 +52,7 @@ struct Exchange {
 pub(super) fn ntp(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let options = &unix.options.ntp;
     let exchange = ask(options).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => Fault::at(&options.server, &"no answer within a second"),
+        io::ErrorKind::WouldBlock => Fault::at(&options.server, &"timed out after 1s"),
         _ => Fault::at(&options.server, &error),
     })?;
     let mut midnight = unix
@@ -70,7 +70,7 @@ fn resolve(server: &str) -> io::Result<SocketAddr> {
     };
     found
         .next()
-        .ok_or_else(|| io::Error::other("it has no address"))
+        .ok_or_else(|| io::Error::other("host name resolves to no address"))
 }
 
 fn ask(options: &NtpOptions) -> io::Result<Exchange> {
@@ -86,7 +86,7 @@ fn ask(options: &NtpOptions) -> io::Result<Exchange> {
     }
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect(server)?;
-    // The server echoes the transmit timestamp, and a random one cannot be guessed by others.
+    // The server echoes the transmit timestamp, so a random one guards against spoofed responses.
     let nonce: u64 = rand::random();
     let mut packet = [0; PACKET_BYTES];
     packet[0] = (options.version << 3) | MODE_CLIENT;
@@ -106,7 +106,7 @@ fn ask(options: &NtpOptions) -> io::Result<Exchange> {
         && between(exchange.timestamp(32), exchange.timestamp(40)) >= 0.0;
     is_answer
         .then_some(exchange)
-        .ok_or_else(|| io::Error::other("what came is no answer to the request"))
+        .ok_or_else(|| io::Error::other("the response does not match the request"))
 }
 
 fn now() -> u64 {
@@ -114,12 +114,12 @@ fn now() -> u64 {
     EPOCH.wrapping_add(((since.as_nanos() << 32) / 1_000_000_000) as u64)
 }
 
-/// Seconds from one timestamp to another, also across their overflow in 2036.
+/// Returns the seconds between two timestamps, even across the rollover in 2036.
 fn between(from: u64, to: u64) -> f64 {
     to.wrapping_sub(from).cast_signed() as f64 / SECOND
 }
 
-/// Seconds since 1970; a server that has never been set sends 0.
+/// Converts to Unix seconds. A server that was never synchronized sends 0.
 fn unix_seconds(timestamp: u64) -> f64 {
     match timestamp {
         0 => 0.0,
@@ -135,7 +135,7 @@ impl Exchange {
             .map_or(0, u64::from_be_bytes)
     }
 
-    /// Seconds in the short format, which has 16 bits of a fraction.
+    /// Reads seconds in the NTP short format (16.16 fixed point).
     fn short(&self, offset: usize) -> f64 {
         f64::from(
             self.packet[offset..]
@@ -153,13 +153,13 @@ fn show(page: &mut Page, options: &NtpOptions, exchange: &Exchange, leap_midnigh
     let there = between(exchange.sent, exchange.timestamp(32));
     let back = between(transmitted, exchange.received);
     let round_trip = (there + back).max(0.0);
-    // Servers may smear a leap second over the day before it and the day after it.
+    // Servers may smear a leap second over the day before and the day after.
     let time = unix_seconds(transmitted);
     if matches!(leap, 1 | 2) {
         *leap_midnight = ((time / DAY_SECONDS).floor() + 1.0) * DAY_SECONDS;
     }
     let smear = f64::from((time - *leap_midnight).abs() < DAY_SECONDS);
-    // Nothing arrives before it is sent, so the clocks are at least this far apart.
+    // Nothing arrives before it is sent, so the clocks differ by at least this much.
     let least_error = -there.min(back);
     let is_sane = leap != LEAP_UNSYNCHRONIZED
         && (1..MAX_STRATUM).contains(&stratum)
@@ -168,32 +168,36 @@ fn show(page: &mut Page, options: &NtpOptions, exchange: &Exchange, leap_midnigh
         && (round_trip + delay) / 2.0 + dispersion <= options.max_distance.as_secs_f64()
         && least_error <= options.offset_tolerance.as_secs_f64() + smear;
     for (part, help, value) in [
-        ("stratum", "The server's stratum.", stratum.into()),
-        ("leap", "The server's leap indicator.", leap.into()),
-        ("rtt_seconds", "The round trip to the server.", round_trip),
+        ("stratum", "Stratum of the NTP server.", stratum.into()),
+        ("leap", "Leap indicator of the NTP server.", leap.into()),
+        (
+            "rtt_seconds",
+            "Round-trip time to the server in seconds.",
+            round_trip,
+        ),
         (
             "offset_seconds",
-            "How far the server's clock is ahead.",
+            "Offset of the server's clock from the local clock in seconds.",
             (there - back) / 2.0,
         ),
         (
             "reference_timestamp_seconds",
-            "When the server's clock was set, in seconds since 1970.",
+            "Unix time at which the server's clock was last set.",
             unix_seconds(reference),
         ),
         (
             "root_delay_seconds",
-            "The round trip from the server to its reference clock.",
+            "Round-trip time from the server to its reference clock in seconds.",
             delay,
         ),
         (
             "root_dispersion_seconds",
-            "The server's dispersion from its reference clock.",
+            "Dispersion of the server relative to its reference clock in seconds.",
             dispersion,
         ),
         (
             "sanity",
-            "Whether the server is synchronized, and within the limits.",
+            "Whether the server is synchronized and within the configured limits.",
             is_sane.into(),
         ),
     ] {
@@ -208,7 +212,7 @@ mod tests {
     use super::*;
     use crate::unix::testing::{assert_lines, written};
 
-    /// A time behind the overflow of 2036.
+    /// A time after the rollover in 2036.
     const TIME: u64 = EPOCH.wrapping_add(2_100_000_000 << 32);
     const QUARTER: u64 = 1 << 30;
 
@@ -222,7 +226,7 @@ mod tests {
         }
     }
 
-    /// An exchange of half a second with a server that is so many quarters of a second ahead.
+    /// Renders a half-second exchange with a server that is `ahead` quarter seconds ahead.
     fn page(leap: u8, ahead: u64, options: &NtpOptions, midnight: &mut f64) -> String {
         let time = TIME + (1 + ahead) * QUARTER;
         let head = [
@@ -256,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_shown_in_seconds() {
+    fn exposes_response_in_seconds() {
         assert_lines(
             &page(0, 1, &options(), &mut 0.0),
             &[
@@ -272,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn sanity_has_limits_which_a_leap_second_widens() {
+    fn leap_second_widens_sanity_limits() {
         let near = NtpOptions {
             max_distance: Duration::from_millis(700),
             ..options()
@@ -290,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_answer_to_the_request_is_taken() {
+    fn rejects_response_that_does_not_echo_request() {
         let server = UdpSocket::bind("127.0.0.1:0").unwrap();
         let options = NtpOptions {
             server: server.local_addr().unwrap().to_string(),

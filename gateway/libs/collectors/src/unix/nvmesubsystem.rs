@@ -1,4 +1,4 @@
-//! Subsystems of NVMe, and the controllers through which they are reached.
+//! Collects the state of NVMe subsystems and their controllers.
 
 use super::{Fault, Unix};
 use crate::{
@@ -34,7 +34,11 @@ fn show(page: &mut Page, subsystem: &Folder) {
         ("serial", &get("serial")),
         ("iopolicy", &get("iopolicy")),
     ];
-    page.info("node_nvmesubsystem_info", "What a subsystem is.", &info);
+    page.info(
+        "node_nvmesubsystem_info",
+        "Identifying information about the NVMe subsystem.",
+        &info,
+    );
     let is_index = |text: &str| text.parse::<u32>().is_ok();
     let (mut paths, mut live) = (0, 0);
     for part in subsystem.folders("") {
@@ -47,7 +51,7 @@ fn show(page: &mut Page, subsystem: &Folder) {
             .split_once('n')
             .is_some_and(|(a, b)| is_index(a) && is_index(b))
         {
-            let help = "A block device of a subsystem.";
+            let help = "A namespace block device of the subsystem.";
             page.info(
                 "node_nvmesubsystem_namespace_info",
                 help,
@@ -57,13 +61,13 @@ fn show(page: &mut Page, subsystem: &Folder) {
     }
     page.gauge(
         "node_nvmesubsystem_paths",
-        "Controllers of a subsystem.",
+        "Number of controllers of the subsystem.",
         &[name],
         count(paths),
     );
     page.gauge(
         "node_nvmesubsystem_paths_live",
-        "Those that are live.",
+        "Number of live controllers of the subsystem.",
         &[name],
         count(live),
     );
@@ -83,7 +87,7 @@ fn show_controller(page: &mut Page, subsystem: (&str, &str), controller: &Folder
         ("controller", &controller.name),
         ("transport", &transport),
     ];
-    let help = "The state of a controller.";
+    let help = "State of the controller.";
     page.state_set(
         "node_nvmesubsystem_path_state",
         help,
@@ -100,7 +104,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, shown};
 
     #[test]
-    fn controllers_are_counted_and_namespaces_are_not() {
+    fn counts_controllers_but_not_namespaces() {
         let text = shown(
             nvmesubsystem,
             &[

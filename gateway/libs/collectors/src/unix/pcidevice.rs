@@ -1,4 +1,4 @@
-//! Devices on the PCI buses: what they are, their links and their power.
+//! Collects the identity, link state and power state of PCI devices.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ const PARENT: [&str; 4] = [
     "parent_function",
 ];
 
-/// Files that say what a device is, and their labels.
+/// The files that identify a device, and their labels.
 const IDS: [(&str, &str); 6] = [
     ("class", "class_id"),
     ("vendor", "vendor_id"),
@@ -26,7 +26,7 @@ const IDS: [(&str, &str); 6] = [
     ("revision", "revision"),
 ];
 
-/// Files that begin with a number, their metrics, the factors to these, and what is shown without a number.
+/// Numeric files: the file, the metric name, the scale factor, and the value if unknown.
 const NUMBERS: [(&str, &str, f64, f64); 9] = [
     ("max_link_speed", "max_link_transfers_per_second", 1e9, -1.0),
     ("max_link_width", "max_link_width", 1.0, -1.0),
@@ -63,7 +63,7 @@ pub(super) fn pcidevice(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The parts of `0000:00:1f.3`. A root, `pci0000:00`, has none.
+/// Splits an address such as `0000:00:1f.3`. Returns `None` for a root such as `pci0000:00`.
 fn address(name: &str) -> Option<[&str; 4]> {
     name.split([':', '.']).collect::<Vec<_>>().try_into().ok()
 }
@@ -77,7 +77,11 @@ fn show_info(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
     let mut info = labels.to_vec();
     info.extend(PARENT.into_iter().zip(parent.unwrap_or(["*"; 4])));
     info.extend(ids.iter().map(|(label, id)| (*label, &**id)));
-    page.info("node_pcidevice_info", "What a PCI device is.", &info);
+    page.info(
+        "node_pcidevice_info",
+        "IDs and parent bridge of the PCI device.",
+        &info,
+    );
 }
 
 fn show_values(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
@@ -87,7 +91,7 @@ fn show_values(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
         let value = value.map_or(unknown, |value| value * factor);
         page.gauge(
             &format!("node_pcidevice_{part}"),
-            "A property of a PCI device.",
+            "A PCI device attribute from sysfs.",
             labels,
             value,
         );
@@ -120,7 +124,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, collected, rooted, tree};
 
     #[test]
-    fn a_device_knows_its_bridge_and_its_link() {
+    fn exposes_parent_bridge_and_link() {
         let root = tree(&[
             (
                 "sys/devices/pci0000:00/0000:00:02.1/max_link_speed",

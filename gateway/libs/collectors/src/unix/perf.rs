@@ -1,4 +1,4 @@
-//! Performance counters of each processor, which count from the first scrape on.
+//! Collects per-CPU performance counters, which start counting at the first scrape.
 
 use std::{collections::BTreeSet, io, sync::PoisonError};
 
@@ -14,21 +14,22 @@ use crate::{
     page::Page,
 };
 
-/// More than any kernel is built for.
+/// More CPUs than any kernel supports.
 const CPUS_MAX: usize = 1 << 16;
 
-/// What `perf` counts. A list of profilers that is empty stands for all of its kind; none stands for none.
+/// The events that `perf` counts. An empty profiler list enables every profiler of its kind, and
+/// `None` disables them.
 #[derive(Clone, Debug, Default)]
 pub struct PerfOptions {
-    /// The processors; all that are online if it is empty.
+    /// The CPUs to monitor. Empty means all online CPUs.
     pub cpus: BTreeSet<usize>,
-    /// Profilers of the hardware: `CpuCycles`.
+    /// Hardware profilers, such as `CpuCycles`.
     pub hardware: Option<Vec<String>>,
-    /// Profilers of the kernel: `PageFault`.
+    /// Software profilers, such as `PageFault`.
     pub software: Option<Vec<String>>,
-    /// Profilers of caches: `LLReadMiss`.
+    /// Cache profilers, such as `LLReadMiss`.
     pub caches: Option<Vec<String>>,
-    /// Tracepoints, each as its subsystem and its event.
+    /// Tracepoints as `(subsystem, event)`.
     pub tracepoints: BTreeSet<(String, String)>,
 }
 
@@ -40,10 +41,10 @@ enum Event {
     Tracepoint(u64),
 }
 
-/// What the configuration calls it, what its metric is called, and what it counts.
+/// The configuration name, the metric name and the event.
 type Profiler = (&'static str, &'static str, Event);
 
-/// What a kind of profilers is called, all of them, and the names of those that are chosen.
+/// The name of a profiler kind, its profilers, and the selected names.
 type Kind<'a> = (&'static str, &'static [Profiler], Option<&'a [String]>);
 
 #[rustfmt::skip]
@@ -68,7 +69,7 @@ const SOFTWARE: &[Profiler] = &[
     ("MajorFault", "major_faults", Event::Software(Software::PAGE_FAULTS_MAJ)),
 ];
 
-/// What the node exporter calls hits are all accesses.
+/// The metrics that `node_exporter` calls hits count all accesses.
 #[rustfmt::skip]
 const CACHES: &[Profiler] = &[
     ("L1DataReadHit", "cache_l1d_read_hits", accesses(CacheId::L1D, CacheOp::READ)),
@@ -98,7 +99,7 @@ const fn misses(cache: CacheId, operation: CacheOp) -> Event {
 }
 
 impl PerfOptions {
-    /// The processors in a list such as `0,4-7,8-15:2`, where a number behind a colon is a stride.
+    /// Parses a CPU list such as `0,4-7,8-15:2`, where the number after a colon is a stride.
     pub fn parse_cpus(list: &str) -> Option<BTreeSet<usize>> {
         let index = |text: &str| text.trim().parse().ok().filter(|index| *index < CPUS_MAX);
         let mut cpus = BTreeSet::new();
@@ -111,7 +112,7 @@ impl PerfOptions {
         Some(cpus)
     }
 
-    /// Names in the lists that are no profilers of their kind.
+    /// Returns the configured names that are not profilers of their kind.
     pub fn unknown_profilers(&self) -> Vec<&str> {
         let mut unknown = Vec::new();
         for (_, profilers, chosen) in self.kinds() {
@@ -130,29 +131,29 @@ impl PerfOptions {
     }
 }
 
-/// The counters that are open.
+/// The open perf counters.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
-    /// Each with the name of its metric, and its processor.
+    /// The metric name, the CPU and the counter.
     open: Vec<(String, String, Counter)>,
-    /// Why others are not.
+    /// Errors of the counters that failed to open.
     faults: Vec<String>,
-    /// Whether they took more file descriptors than the process may have.
+    /// Whether opening them hit the file descriptor limit.
     are_too_many: bool,
 }
 
 pub(super) fn perf(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let mut counters = unix.perf.lock().unwrap_or_else(PoisonError::into_inner);
-    // What was refused may have been allowed since.
+    // Retry, because permission may have been granted since.
     if counters.open.is_empty() && !counters.are_too_many {
         *counters = Counters::open(&unix.options.perf, &unix.options.paths, Event::open)?;
     }
     for (name, cpu, counter) in &mut counters.open {
-        // One of a processor that has gone offline may have nothing to read.
+        // The counter of a CPU that went offline may be unreadable.
         if let Ok(value) = counter.read() {
             page.counter(
                 name,
-                "Events on a processor.",
+                "Number of perf events on the CPU.",
                 &[("cpu", cpu)],
                 count(value),
             );
@@ -177,8 +178,9 @@ impl Counters {
                 .and_then(|list| PerfOptions::parse_cpus(&list)),
             false => Some(options.cpus.clone()),
         };
-        let cpus =
-            cpus.ok_or_else(|| Fault::failed("devices/system/cpu/online names no processors"))?;
+        let cpus = cpus.ok_or_else(|| {
+            Fault::failed("failed to read the CPU list from devices/system/cpu/online")
+        })?;
         let mut counters = Self::default();
         for (group, events) in groups(options, &sys, &mut counters.faults) {
             let (before, mut refusal) = (counters.open.len(), None);
@@ -186,10 +188,10 @@ impl Counters {
                 for cpu in &cpus {
                     match open(*event, *cpu) {
                         Ok(counter) => counters.open.push((name.clone(), cpu.to_string(), counter)),
-                        // The rest of the process needs descriptors more.
+                        // Release all counters, because the rest of the process needs the
+                        // descriptors more.
                         Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => {
-                            let faults =
-                                vec![format!("{error}: choose fewer processors or profilers")];
+                            let faults = vec![format!("{error}: select fewer CPUs or profilers")];
                             return Ok(Self {
                                 open: Vec::new(),
                                 faults,
@@ -200,7 +202,7 @@ impl Counters {
                     }
                 }
             }
-            // Hardly any processor has all events, so it is a fault only to have none of a group.
+            // Few CPUs support every event, so only a group without any counter is a failure.
             if let Some(error) = refusal.filter(|_| counters.open.len() == before) {
                 counters
                     .faults
@@ -211,7 +213,7 @@ impl Counters {
     }
 }
 
-/// The events that are wanted, with their metrics: a group for each kind of profilers, and for each tracepoint.
+/// Returns the selected events and their metric names, grouped by profiler kind or tracepoint.
 fn groups(
     options: &PerfOptions,
     sys: &Folder,
@@ -242,7 +244,7 @@ fn groups(
                     Event::Tracepoint(id),
                 )],
             )),
-            None => faults.push(format!("{group}: it cannot be read in tracefs")),
+            None => faults.push(format!("{group}: not readable in tracefs")),
         }
     }
     groups
@@ -251,9 +253,11 @@ fn groups(
 fn explain(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "they need CAP_PERFMON, or kernel.perf_event_paranoid at 0".to_owned()
+            "requires CAP_PERFMON or kernel.perf_event_paranoid=0".to_owned()
         }
-        io::ErrorKind::NotFound => "this machine has none, as many virtual ones".to_owned(),
+        io::ErrorKind::NotFound => {
+            "not supported by this host, which is common in virtual machines".to_owned()
+        }
         _ => error.to_string(),
     }
 }
@@ -288,7 +292,7 @@ mod tests {
     };
 
     #[test]
-    fn processors_are_listed_with_ranges_and_strides() {
+    fn parses_cpu_lists() {
         assert_eq!(
             PerfOptions::parse_cpus("1,3-4,10-20:5"),
             Some([1, 3, 4, 10, 15, 20].into())
@@ -300,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_chosen_is_opened_on_each_processor_and_refusals_are_explained() {
+    fn opens_selected_events_per_cpu_and_explains_errors() {
         let root = tree(&[
             ("sys/devices/system/cpu/online", "0,2\n"),
             ("sys/kernel/debug/tracing/events/irq/entry/id", "41\n"),
@@ -320,16 +324,17 @@ mod tests {
             Err(match event {
                 Event::Cache(CacheId::LL, CacheOp::READ, CacheResult::MISS) => Errno::NOENT.into(),
                 Event::Tracepoint(41) => Errno::ACCESS.into(),
-                _ => panic!("it is not chosen"),
+                _ => panic!("the event was not selected"),
             })
         });
         assert_eq!(asked, [0, 2, 0, 2]);
         assert_eq!(
             counters.unwrap().faults,
             [
-                "tracepoint irq:none: it cannot be read in tracefs",
-                "cache profilers: this machine has none, as many virtual ones",
-                "tracepoint irq:entry: they need CAP_PERFMON, or kernel.perf_event_paranoid at 0",
+                "tracepoint irq:none: not readable in tracefs",
+                "cache profilers: not supported by this host, which is common in virtual \
+                 machines",
+                "tracepoint irq:entry: requires CAP_PERFMON or kernel.perf_event_paranoid=0",
             ]
         );
         let counters = Counters::open(&options, &paths, |_, _| Err(Errno::MFILE.into()));
@@ -337,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn context_switches_are_counted_where_that_is_allowed() {
+    fn counts_context_switches_if_permitted() {
         let software = Some(vec!["ContextSwitch".to_owned()]);
         let unix = Unix::new(Options {
             perf: PerfOptions {

@@ -1,4 +1,4 @@
-//! How many processes and threads there are, in which state.
+//! Counts processes and threads by state.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -13,7 +13,7 @@ pub(super) fn processes(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let (mut processes, mut threads) = (BTreeMap::new(), BTreeMap::new());
     let (mut pids, mut all_threads) = (0, 0.0);
     for pid in numbered(proc)? {
-        // One that has ended since.
+        // The process has exited in the meantime.
         let Some((state, of_process)) = stat(&proc.join(&pid)) else {
             continue;
         };
@@ -26,18 +26,18 @@ pub(super) fn processes(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             }
         }
     }
-    page.gauge("node_processes_threads", "Threads.", &[], all_threads);
-    page.gauge("node_processes_pids", "Processes.", &[], count(pids));
+    page.gauge("node_processes_threads", "Number of threads.", &[], all_threads);
+    page.gauge("node_processes_pids", "Number of processes.", &[], count(pids));
     for (states, name, help) in [
         (
             processes,
             "node_processes_state",
-            "Processes in each state.",
+            "Number of processes by state.",
         ),
         (
             threads,
             "node_processes_threads_state",
-            "Threads in each state.",
+            "Number of threads by state.",
         ),
     ] {
         let label = if name.ends_with("threads_state") {
@@ -53,12 +53,12 @@ pub(super) fn processes(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         (
             "threads-max",
             "node_processes_max_threads",
-            "Threads that there may be.",
+            "Maximum number of threads.",
         ),
         (
             "pid_max",
             "node_processes_max_processes",
-            "The highest number that a process may have.",
+            "Upper limit for process IDs.",
         ),
     ] {
         let text = unix.options.paths.proc(&format!("sys/kernel/{file}"))?;
@@ -67,7 +67,7 @@ pub(super) fn processes(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The entries of a folder that are numbers.
+/// Returns the numeric entry names of a directory.
 fn numbered(folder: &Path) -> std::io::Result<Vec<String>> {
     let entries = fs::read_dir(folder)?.flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -76,7 +76,8 @@ fn numbered(folder: &Path) -> std::io::Result<Vec<String>> {
         .collect())
 }
 
-/// The state and the number of threads in a `stat`, whose second field may have spaces and brackets.
+/// Reads the state and thread count from `stat`, whose second field may contain spaces and
+/// parentheses.
 fn stat(folder: &Path) -> Option<(String, f64)> {
     let text = files::text(&folder.join("stat")).ok()?;
     let (_, fields) = text.rsplit_once(')')?;

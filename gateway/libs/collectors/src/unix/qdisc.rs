@@ -1,4 +1,4 @@
-//! The queuing discipline at the root of each network device.
+//! Collects statistics of each network device's root queuing discipline.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +19,16 @@ const TCA_STATS_PKT64: u16 = 8;
 
 /// The fields of `gnet_stats_queue`.
 const QUEUE: [(&str, &str); 5] = [
-    ("node_qdisc_current_queue_length", "Packets in a queue."),
-    ("node_qdisc_backlog", "Bytes in a queue."),
-    ("node_qdisc_drops_total", "Packets that were dropped."),
     (
-        "node_qdisc_requeues_total",
-        "Packets that were queued again.",
+        "node_qdisc_current_queue_length",
+        "Number of packets in the queue.",
     ),
+    ("node_qdisc_backlog", "Number of bytes in the queue."),
+    ("node_qdisc_drops_total", "Number of packets dropped."),
+    ("node_qdisc_requeues_total", "Number of packets requeued."),
     (
         "node_qdisc_overlimits_total",
-        "Packets that were over a limit.",
+        "Number of packets that exceeded a limit.",
     ),
 ];
 
@@ -51,16 +51,16 @@ fn show(page: &mut Page, links: &BTreeMap<u32, String>, message: &[u8]) -> Optio
     let basic = attribute(statistics, TCA_STATS_BASIC)?;
     page.counter(
         "node_qdisc_bytes_total",
-        "Bytes that were sent.",
+        "Number of bytes sent.",
         &labels,
         count(u64_at(basic, 0)?),
     );
-    // The wide count is there once the narrow one has overflowed.
+    // The 64-bit counter appears once the 32-bit one has overflowed.
     let packets =
         unsigned(statistics, TCA_STATS_PKT64).or_else(|| u32_at(basic, 8).map(u64::from))?;
     page.counter(
         "node_qdisc_packets_total",
-        "Packets that were sent.",
+        "Number of packets sent.",
         &labels,
         count(packets),
     );
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn roots_are_shown_and_their_children_are_not() {
+    fn exposes_only_root_qdiscs() {
         let links = BTreeMap::from([(2, "a".to_owned()), (3, "b".to_owned())]);
         let wide = encode(8, &5_000_000_000_u64.to_ne_bytes());
         let text = written(|page| {

@@ -1,4 +1,4 @@
-//! The unicast routes of all routing tables.
+//! Collects the unicast routes of all routing tables.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,7 @@ const RTA_PRIORITY: u16 = 6;
 const RTA_PREFSRC: u16 = 7;
 const RTA_MULTIPATH: u16 = 9;
 
-/// A route over one of its next hops.
+/// A route via one of its next hops.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Route {
     link: u32,
@@ -47,7 +47,7 @@ pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), Fault> {
 fn show(page: &mut Page, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
     let device = |route: &Route| links.get(&route.link).map_or("", String::as_str);
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
-    // No label tells the table, so a route that is in several is one series.
+    // There is no table label, so a route in several tables yields one series.
     let mut distinct = BTreeSet::new();
     for route in messages
         .iter()
@@ -70,12 +70,16 @@ fn show(page: &mut Page, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
             ("proto", route.protocol),
             ("weight", &label(route.weight)),
         ];
-        page.info("node_network_route_info", "A route.", &labels);
+        page.info(
+            "node_network_route_info",
+            "An entry of the routing table.",
+            &labels,
+        );
     }
     for (device, routes) in sums {
         page.gauge(
             "node_network_routes",
-            "Routes over a device.",
+            "Number of routes via the device.",
             &[("device", device)],
             count(routes),
         );
@@ -128,7 +132,7 @@ fn address(attributes: &[u8], kind: u16) -> Option<IpAddr> {
         .ok()
 }
 
-/// Who has made a route.
+/// Names the routing protocol that installed a route.
 fn protocol(number: u8) -> &'static str {
     match number {
         0 => "unspec",
@@ -183,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn each_next_hop_is_a_series_and_no_series_is_there_twice() {
+    fn exposes_each_next_hop_once() {
         let link = encode(4, &2_u32.to_ne_bytes());
         let near = [
             encode(1, &[10, 1, 0, 0]),

@@ -1,4 +1,4 @@
-//! Services of runit, from the status files that `runsv` keeps.
+//! Collects the state of runit services from the status files of `runsv`.
 
 use std::fs;
 
@@ -8,10 +8,10 @@ use crate::{
     page::Page,
 };
 
-/// The start of 1970 as a TAI64 label.
+/// The Unix epoch as a TAI64 label.
 const TAI64_EPOCH: u64 = (1 << 62) + 10;
 
-/// Where a status says whether the service is wanted up, and whether it is down (0), up (1) or finishing (2).
+/// Offsets of the desired state and the current state (0 down, 1 up, 2 finishing) in a status file.
 const WANTED: usize = 17;
 const STATE: usize = 19;
 
@@ -30,22 +30,22 @@ pub(super) fn runit(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for (part, help, value) in [
             (
                 "state",
-                "Whether a service is down (0), up (1) or finishing (2).",
+                "State of the service: 0 down, 1 up, 2 finishing.",
                 f64::from(*state),
             ),
             (
                 "desired_state",
-                "Whether it is wanted up.",
+                "Whether the service is requested to be up.",
                 f64::from(is_wanted),
             ),
             (
                 "normal_state",
-                "Whether it starts by itself.",
+                "Whether the service starts automatically.",
                 f64::from(is_normally_up),
             ),
             (
                 "state_last_change_timestamp_seconds",
-                "When its state changed, in seconds since 1970.",
+                "Unix time at which the service last changed its state.",
                 count(changed),
             ),
         ] {
@@ -64,7 +64,7 @@ mod tests {
     };
 
     #[test]
-    fn a_status_is_read_and_one_that_is_cut_short_is_not() {
+    fn reads_status_and_skips_truncated_files() {
         let root = tree(&[
             ("web/supervise/status", ""),
             ("web/down", ""),

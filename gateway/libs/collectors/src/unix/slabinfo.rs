@@ -1,29 +1,35 @@
-//! The kernel's caches of objects, which only root may read.
+//! Collects slab allocator statistics, which only root can read.
 
 use std::collections::BTreeMap;
 
 use super::{Fault, Unix};
 use crate::{files::number, page::Page};
 
-/// The columns behind a cache's name.
+/// The columns after a cache's name.
 const COLUMNS: [(&str, &str); 5] = [
-    ("node_slabinfo_active_objects", "Objects that are in use."),
-    ("node_slabinfo_objects", "Objects that are allocated."),
-    ("node_slabinfo_object_size_bytes", "Bytes of an object."),
-    ("node_slabinfo_objects_per_slab", "Objects in a slab."),
-    ("node_slabinfo_pages_per_slab", "Pages of a slab."),
+    ("node_slabinfo_active_objects", "Number of objects in use."),
+    ("node_slabinfo_objects", "Number of allocated objects."),
+    (
+        "node_slabinfo_object_size_bytes",
+        "Size of an object in bytes.",
+    ),
+    (
+        "node_slabinfo_objects_per_slab",
+        "Number of objects per slab.",
+    ),
+    ("node_slabinfo_pages_per_slab", "Number of pages per slab."),
 ];
 
 pub(super) fn slabinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let text = unix.options.paths.proc("slabinfo").map_err(Fault::failed)?;
     let mut caches: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    // The version and the head come first.
+    // Skip the version and header lines.
     for (slab, values) in text.lines().skip(2).filter_map(|line| line.split_once(' ')) {
         caches.entry(slab).or_default().push(values);
     }
     for (slab, namesakes) in caches {
         for (index, values) in namesakes.iter().enumerate() {
-            // Some drivers make a cache of the same name for each device.
+            // Some drivers create a cache with the same name for each device.
             let labels = [("slab", slab), ("index", &index.to_string())];
             let labels = &labels[..namesakes.len().min(2)];
             let values = values.split_ascii_whitespace().map_while(number);
@@ -41,7 +47,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, shown};
 
     #[test]
-    fn caches_of_the_same_name_are_told_apart() {
+    fn indexes_caches_with_the_same_name() {
         let file = "slabinfo - version: 2.1\n# name <active_objs> <num_objs>\n\
                     card   1  2 64 8 1 : tunables 0 0 0 : slabdata 1 1 0\n\
                     dentry 30 42 192 21 2 : tunables 0 0 0 : slabdata 2 2 0\n\

@@ -1,4 +1,4 @@
-//! What lies between file systems and disks: arrays, volumes, controllers, networks for storage.
+//! Collects storage metrics: MD arrays, Btrfs, NVMe, tapes, Fibre Channel and InfiniBand.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::{
     page::Page,
 };
 
-/// States of an array, as they are shown, and the words for them.
+/// The `state` label values and the corresponding words in `mdstat`.
 const ARRAY_STATES: [(&str, &str); 5] = [
     ("active", "active"),
     ("inactive", "inactive"),
@@ -42,20 +42,20 @@ pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         if let Some(degraded) = array_state.number("degraded") {
             page.gauge(
                 "node_md_degraded",
-                "Disks that an array lacks.",
+                "Number of disks missing from the array.",
                 &labels,
                 degraded,
             );
         } else if array_state.path.is_dir() {
-            // Levels without redundancy have no such file.
+            // RAID levels without redundancy have no such file.
             page.gauge(
                 "node_md_degraded",
-                "Disks that an array lacks.",
+                "Number of disks missing from the array.",
                 &labels,
                 0.0,
             );
         }
-        // "4 (3)" while an array is made larger.
+        // The value reads "4 (3)" while the array grows.
         let disks = array_state.text("raid_disks");
         if let Some(disks) = disks
             .as_deref()
@@ -63,7 +63,7 @@ pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         {
             page.gauge(
                 "node_md_raid_disks",
-                "Disks that an array should have.",
+                "Configured number of disks in the array.",
                 &labels,
                 disks,
             );
@@ -82,7 +82,7 @@ fn show_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
         .unwrap_or_default();
     let is_striped = about.contains("raid0") || about.contains("linear");
     let is_active = !about.starts_with("inactive");
-    // "[4/3]": it should have four, and has three.
+    // "[4/3]" means four disks are required and three are active.
     let disks = status
         .split('[')
         .filter_map(|part| part.split(']').next()?.split_once('/'));
@@ -99,7 +99,7 @@ fn show_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
     };
     page.gauge(
         "node_md_disks_required",
-        "Disks that an array needs.",
+        "Number of disks the array requires.",
         &[of],
         required,
     );
@@ -111,7 +111,7 @@ fn show_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
     ] {
         page.gauge(
             "node_md_disks",
-            "Disks of an array in each state.",
+            "Number of disks in the array by state.",
             &[of, ("state", state)],
             disks,
         );
@@ -139,15 +139,20 @@ fn show_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
         let labels = [of, ("state", name)];
         page.gauge(
             "node_md_state",
-            "The state of an array.",
+            "Whether the array is in this state.",
             &labels,
             f64::from(u8::from(word == state)),
         );
     }
-    page.gauge("node_md_blocks", "Blocks of an array.", &[of], blocks);
+    page.gauge(
+        "node_md_blocks",
+        "Number of blocks in the array.",
+        &[of],
+        blocks,
+    );
     page.gauge(
         "node_md_blocks_synced",
-        "Blocks of an array that are in order.",
+        "Number of synchronized blocks in the array.",
         &[of],
         synced,
     );
@@ -155,7 +160,7 @@ fn show_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
 
 pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     for system in unix.options.paths.sys("fs/btrfs")? {
-        // "features" lies there, too, and one of them is called "metadata_uuid".
+        // Skip the "features" directory, which also has a "metadata_uuid" file.
         let uuid = system.text("metadata_uuid");
         let Some(uuid) = uuid.filter(|_| system.name.contains('-')) else {
             continue;
@@ -164,25 +169,25 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let label = system.text("label").unwrap_or_default();
         page.info(
             "node_btrfs_info",
-            "What a btrfs is called.",
+            "Label of the Btrfs filesystem.",
             &[of, ("label", &*label)],
         );
         if let Some(size) = system.number("allocation/global_rsv_size") {
             page.gauge(
                 "node_btrfs_global_rsv_size_bytes",
-                "Bytes that are kept for the file system itself.",
+                "Size of the global reserve in bytes.",
                 &[of],
                 size,
             );
         }
         let devices = system.folders("devices");
         for device in &devices {
-            // In sectors of 512 bytes.
+            // In 512-byte sectors.
             let size = device.number("size").unwrap_or_default() * 512.0;
             let labels = [of, ("device", &*device.name)];
             page.gauge(
                 "node_btrfs_device_size_bytes",
-                "Bytes of a device.",
+                "Size of the device in bytes.",
                 &labels,
                 size,
             );
@@ -193,7 +198,7 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             if let Some(reserved) = folder.number("bytes_reserved") {
                 page.gauge(
                     "node_btrfs_reserved_bytes",
-                    "Bytes that are reserved.",
+                    "Reserved space in bytes.",
                     &labels,
                     reserved,
                 );
@@ -204,12 +209,12 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     (
                         "used_bytes",
                         "node_btrfs_used_bytes",
-                        "Bytes that are used.",
+                        "Used space in bytes.",
                     ),
                     (
                         "total_bytes",
                         "node_btrfs_size_bytes",
-                        "Bytes that there are.",
+                        "Allocated space in bytes.",
                     ),
                 ] {
                     page.gauge(name, help, &labels, layout.number(file).unwrap_or_default());
@@ -217,7 +222,7 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 let ratio = copies(&layout.name, count(devices.len() as u64));
                 page.gauge(
                     "node_btrfs_allocation_ratio",
-                    "Bytes on disks for each byte of data.",
+                    "Ratio of raw disk space to usable space.",
                     &labels,
                     ratio,
                 );
@@ -231,22 +236,22 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let value = number(value.trim()).unwrap_or_default();
             let labels = [of];
             match key {
-                "commits" => page.counter("node_btrfs_commits_total", "Commits.", &labels, value),
+                "commits" => page.counter("node_btrfs_commits_total", "Number of commits.", &labels, value),
                 "last_commit_ms" => page.gauge(
                     "node_btrfs_last_commit_seconds",
-                    "How long the last commit took.",
+                    "Duration of the last commit in seconds.",
                     &labels,
                     value / 1e3,
                 ),
                 "max_commit_ms" => page.gauge(
                     "node_btrfs_max_commit_seconds",
-                    "How long the slowest commit took.",
+                    "Duration of the slowest commit in seconds.",
                     &labels,
                     value / 1e3,
                 ),
                 "total_commit_ms" => page.counter(
                     "node_btrfs_commit_seconds_total",
-                    "How long all commits took.",
+                    "Total duration of all commits in seconds.",
                     &labels,
                     value / 1e3,
                 ),
@@ -257,7 +262,7 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Bytes on disks for each byte of data, by layout.
+/// Returns the ratio of raw to usable space for a RAID profile.
 fn copies(layout: &str, devices: f64) -> f64 {
     match layout {
         "dup" | "raid1" | "raid10" => 2.0,
@@ -283,9 +288,13 @@ pub(super) fn nvme(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let labels: Vec<_> = std::iter::once(of)
             .chain(about.iter().map(|(name, value)| (*name, &**value)))
             .collect();
-        page.info("node_nvme_info", "What an NVMe device is.", &labels);
+        page.info(
+            "node_nvme_info",
+            "Identity and state of the NVMe device.",
+            &labels,
+        );
         for namespace in device.folders("") {
-            // "nvme0c0n1", the path to a namespace, or "nvme0n1".
+            // Either "nvme0c0n1", a path to a namespace, or "nvme0n1".
             let path = namespace
                 .behind("nvme")
                 .and_then(|name| name.split_once('n'));
@@ -299,7 +308,7 @@ pub(super) fn nvme(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let info = [of, ("nsid", id), ("ana_state", &*state)];
             page.info(
                 "node_nvme_namespace_info",
-                "The state of a namespace.",
+                "ANA state of the namespace.",
                 &info,
             );
             let block = namespace
@@ -309,16 +318,24 @@ pub(super) fn nvme(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             for (name, help, value) in [
                 (
                     "capacity_bytes",
-                    "Bytes that a namespace may have.",
+                    "Capacity of the namespace in bytes.",
                     bytes("size"),
                 ),
-                ("size_bytes", "Bytes of a namespace.", bytes("size")),
+                (
+                    "size_bytes",
+                    "Size of the namespace in bytes.",
+                    bytes("size"),
+                ),
                 (
                     "used_bytes",
-                    "Bytes of a namespace that are used.",
+                    "Used space of the namespace in bytes.",
                     bytes("nuse"),
                 ),
-                ("logical_block_size_bytes", "Bytes of a block.", block),
+                (
+                    "logical_block_size_bytes",
+                    "Logical block size in bytes.",
+                    block,
+                ),
             ] {
                 page.gauge(&format!("node_nvme_namespace_{name}"), help, &labels, value);
             }
@@ -327,7 +344,7 @@ pub(super) fn nvme(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Files of a tape, their names, and the number by which they are divided.
+/// A tape drive's files, their metric names, and their divisors.
 const TAPE: [(&str, &str, f64); 9] = [
     ("io_ns", "io_time_seconds_total", 1e9),
     ("other_cnt", "io_others_total", 1.0),
@@ -342,7 +359,7 @@ const TAPE: [(&str, &str, f64); 9] = [
 
 pub(super) fn tapestats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     for tape in unix.options.paths.sys("class/scsi_tape")? {
-        // "nst0" and "st0a" are the same one in another mode.
+        // "nst0" and "st0a" are the same drive in other modes.
         let is_plain = tape
             .behind("st")
             .is_some_and(|number| number.parse::<u32>().is_ok());
@@ -354,13 +371,18 @@ pub(super) fn tapestats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for (file, name, unit) in TAPE {
             if let Some(value) = stats.number(file) {
                 let name = format!("node_tape_{name}");
-                page.counter(&name, "A count of a tape.", &labels, value / unit);
+                page.counter(
+                    &name,
+                    "A tape drive statistic from sysfs.",
+                    &labels,
+                    value / unit,
+                );
             }
         }
         if let Some(value) = stats.number("in_flight") {
             page.gauge(
                 "node_tape_io_now",
-                "Requests that are under way.",
+                "Number of I/O requests in flight.",
                 &labels,
                 value,
             );
@@ -369,7 +391,7 @@ pub(super) fn tapestats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Files of a Fibre Channel host, and what they are called.
+/// A Fibre Channel host's files and their metric names.
 const FIBRE_CHANNEL: [(&str, &str); 14] = [
     ("dumped_frames", "dumped_frames_total"),
     ("error_frames", "error_frames_total"),
@@ -412,24 +434,29 @@ pub(super) fn fibrechannel(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             .collect();
         page.info(
             "node_fibrechannel_info",
-            "What a Fibre Channel host is.",
+            "Identity and port state of the Fibre Channel host.",
             &labels,
         );
         for (file, name) in FIBRE_CHANNEL {
-            // All ones stand for what the hardware does not count.
+            // All bits set means that the hardware lacks the counter.
             let value = host.text(&format!("statistics/{file}"));
             if let Some(value) = value.filter(|text| text != "0xffffffffffffffff")
                 && let Some(value) = number(&value)
             {
                 let name = format!("node_fibrechannel_{name}");
-                page.counter(&name, "A count of a Fibre Channel host.", &[of], value);
+                page.counter(
+                    &name,
+                    "A Fibre Channel host statistic from sysfs.",
+                    &[of],
+                    value,
+                );
             }
         }
     }
     Ok(())
 }
 
-/// Files of an InfiniBand port, and what they are called.
+/// An InfiniBand port's files and their metric names.
 const INFINIBAND: &[(&str, &str)] = &[
     (
         "counters/excessive_buffer_overrun_errors",
@@ -625,7 +652,7 @@ pub(super) fn infiniband(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         ];
         page.info(
             "node_infiniband_info",
-            "What an InfiniBand device is.",
+            "Identifying information about the InfiniBand device.",
             &labels,
         );
         for port in device.folders("ports") {
@@ -636,11 +663,15 @@ pub(super) fn infiniband(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     .and_then(|text| number(text.split(':').next()?))
             };
             for (file, name, help) in [
-                ("state", "node_infiniband_state_id", "The state of a port."),
+                (
+                    "state",
+                    "node_infiniband_state_id",
+                    "Logical state of the port.",
+                ),
                 (
                     "phys_state",
                     "node_infiniband_physical_state_id",
-                    "The state of a port's link.",
+                    "Physical state of the port.",
                 ),
             ] {
                 if let Some(state) = state(file) {
@@ -652,7 +683,7 @@ pub(super) fn infiniband(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 .text("rate")
                 .and_then(|text| number(text.split(' ').next()?));
             if let Some(gigabits) = rate {
-                let help = "Bytes a second that a port can send.";
+                let help = "Link rate of the port in bytes per second.";
                 page.gauge(
                     "node_infiniband_rate_bytes_per_second",
                     help,
@@ -663,17 +694,22 @@ pub(super) fn infiniband(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let mut values = BTreeMap::new();
             for (file, name) in INFINIBAND {
                 if let Some(value) = port.number(file) {
-                    // Data is counted in words of four bytes.
+                    // Data is counted in four-byte words.
                     let unit = if file.contains("_data") { 4.0 } else { 1.0 };
                     values.insert(name, value * unit);
                 }
             }
             for (name, value) in values {
                 let name = format!("node_infiniband_{name}");
-                page.counter(&name, "A count of an InfiniBand port.", &labels, value);
+                page.counter(
+                    &name,
+                    "An InfiniBand port statistic from sysfs.",
+                    &labels,
+                    value,
+                );
             }
             if let Some(milliseconds) = port.number("hw_counters/lifespan") {
-                let help = "How old the counts of the hardware may be.";
+                let help = "Maximum age of the cached hardware counters in seconds.";
                 page.gauge(
                     "node_infiniband_lifespan_seconds",
                     help,

@@ -1,4 +1,4 @@
-//! Processes of supervisord, as it tells them over XML-RPC.
+//! Collects the state of supervisord's processes over XML-RPC.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -23,33 +23,33 @@ use crate::{
 const CALL: &str = "<?xml version=\"1.0\"?><methodCall><methodName>supervisor.getAllProcessInfo</methodName>\
                     <params></params></methodCall>";
 
-/// Enough for ten thousand processes.
+/// Maximum response size, enough for ten thousand processes.
 const ANSWER_BYTES: usize = 16 << 20;
 
-/// The states in which there is a process: starting, running and stopping.
+/// The states in which a process exists: starting, running and stopping.
 const UP: [f64; 3] = [10.0, 20.0, 40.0];
 
-/// Where supervisord answers.
+/// A client for supervisord's XML-RPC endpoint.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     dialer: Dialer,
-    /// A host and a port, or the path of a socket.
+    /// `host:port` or a socket path.
     place: String,
     target: String,
     authorization: Option<HeaderValue>,
 }
 
 impl Supervisor {
-    /// One at `http://host:9001/RPC2`, with `https`, or at `unix:///run/supervisor.sock`. `dialer` is told whether
-    /// connections need TLS.
+    /// Creates a client for a URL such as `http://host:9001/RPC2` (or `https`) or
+    /// `unix:///run/supervisor.sock`. `dialer` receives whether connections need TLS.
     ///
     /// # Errors
-    /// What is wrong with the URL, without the URL: it may have a password.
+    /// If the URL is invalid. The message omits the URL, which may contain a password.
     pub fn new(
         url: &str,
         dialer: impl FnOnce(bool) -> Result<Dialer, String>,
     ) -> Result<Self, String> {
-        let url = Url::parse(url).map_err(|error| format!("url cannot be read: {error}"))?;
+        let url = Url::parse(url).map_err(|error| format!("invalid url: {error}"))?;
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy();
         let (place, target) = match (url.scheme(), url.host_str(), url.port_or_known_default()) {
             ("http" | "https", Some(host), Some(port)) => (
@@ -59,7 +59,7 @@ impl Supervisor {
             ("unix", ..) if url.path().starts_with('/') => {
                 (decoded(url.path()).into_owned(), "/RPC2")
             }
-            _ => return Err("url has to begin with http://, https:// or unix:///".to_owned()),
+            _ => return Err("url must begin with http://, https:// or unix:///".to_owned()),
         };
         let mut authorization = None;
         if !url.username().is_empty() {
@@ -109,7 +109,7 @@ impl Supervisor {
             let answer = sender.send_request(request).await.map_err(broken)?;
             if answer.status() != StatusCode::OK {
                 return Err(Fault::Failed(format!(
-                    "{} answers {}",
+                    "{} returned HTTP status {}",
                     self.place,
                     answer.status()
                 )));
@@ -129,7 +129,7 @@ impl Supervisor {
     }
 }
 
-/// An answer of XML-RPC, as deep as this one is: an array of structs, or a fault, which is a struct.
+/// The subset of an XML-RPC response used here: an array of structs, or a fault struct.
 #[derive(Deserialize)]
 struct Response {
     params: Option<Params>,
@@ -209,14 +209,14 @@ pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 }
 
 fn show(page: &mut Page, answer: &[u8]) -> Result<(), Fault> {
-    let response: Response =
-        quick_xml::de::from_reader(answer).map_err(|error| Fault::at("the answer", &error))?;
+    let response: Response = quick_xml::de::from_reader(answer)
+        .map_err(|error| Fault::at("invalid response", &error))?;
     let Some(params) = response.params else {
         let why = response
             .fault
             .as_ref()
-            .map_or("it has no result", |fault| fault.value.get("faultString"));
-        return Err(Fault::at("the answer", &why));
+            .map_or("no result", |fault| fault.value.get("faultString"));
+        return Err(Fault::at("XML-RPC call failed", &why));
     };
     for process in params.param.value.array.data.value {
         let labels = [
@@ -227,24 +227,24 @@ fn show(page: &mut Page, answer: &[u8]) -> Result<(), Fault> {
         let is_up = UP.contains(&get("state"));
         page.gauge(
             "node_supervisord_up",
-            "Whether a process is there.",
+            "Whether the process is up.",
             &labels,
             is_up.into(),
         );
         page.gauge(
             "node_supervisord_state",
-            "The state of a process.",
+            "State code of the process.",
             &labels,
             get("state"),
         );
         page.gauge(
             "node_supervisord_exit_status",
-            "How a process ended last.",
+            "Last exit status of the process.",
             &labels,
             get("exitstatus"),
         );
         if is_up {
-            let help = "When a process was started, in seconds since 1970.";
+            let help = "Unix time at which the process started.";
             page.counter(
                 "node_supervisord_start_time_seconds",
                 help,
@@ -271,7 +271,8 @@ mod tests {
         },
     };
 
-    /// A server that sends this to requests with the password, and refuses others; none never answers.
+    /// A mock server that returns `body` to authenticated requests and 401 to others. Without a
+    /// body it hangs.
     fn supervisor(url: &str, body: Option<String>) -> Supervisor {
         let dialer = Dialer::new(move |_| {
             let ((client, mut server), body) = (duplex(1 << 16), body.clone());
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn processes_are_shown_to_whom_has_the_password() {
+    async fn exposes_processes_with_basic_auth() {
         let body = format!(
             "<?xml version='1.0'?>\n<methodResponse><params><param><value><array><data>\n{}{}</data></array></value>\
              </param></params></methodResponse>",
@@ -343,18 +344,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failures_are_told_without_the_password() {
+    async fn errors_omit_the_password() {
         let wrong = supervisor("http://u:secret@host/RPC2", Some(String::new()));
         assert_eq!(
             format!("{:?}", wrong.ask().await),
-            r#"Err(Failed("host:80 answers 401 Unauthorized"))"#
+            r#"Err(Failed("host:80 returned HTTP status 401 Unauthorized"))"#
         );
         assert!(format!("{wrong:?}").contains("authorization: Some(Sensitive)"));
         let silent = supervisor("unix:///run/s.sock", None);
         assert_eq!(silent.place, "/run/s.sock");
         assert_eq!(
             format!("{:?}", in_time(silent.ask()).await),
-            r#"Err(Failed("no answer within 4s"))"#
+            r#"Err(Failed("timed out after 4s"))"#
         );
         for url in ["u:secret@host", "http://u:secret@host:port/"] {
             assert!(

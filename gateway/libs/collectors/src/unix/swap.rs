@@ -1,4 +1,4 @@
-//! Devices and files that memory is swapped to.
+//! Collects the size and usage of swap areas.
 
 use super::{Fault, Unix};
 use crate::{files::number, page::Page};
@@ -14,19 +14,19 @@ pub(super) fn swap(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for (name, help, value, factor) in [
             (
                 "node_swap_size_bytes",
-                "Bytes of a swap area.",
+                "Size of the swap area in bytes.",
                 size,
                 1024.0,
             ),
             (
                 "node_swap_used_bytes",
-                "Bytes of it that are used.",
+                "Used space of the swap area in bytes.",
                 used,
                 1024.0,
             ),
             (
                 "node_swap_priority",
-                "Higher ones are used first.",
+                "Priority of the swap area. Higher priorities are used first.",
                 priority,
                 1.0,
             ),

@@ -1,4 +1,4 @@
-//! What the tests of collectors share.
+//! Helpers for the collectors' tests.
 
 use std::{fs, path::Path};
 
@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::{Collect, Options, Paths, Unix};
 use crate::page::Page;
 
-/// A folder with these files.
+/// Creates a temporary directory with these files.
 pub(super) fn tree(files: &[(&str, &str)]) -> TempDir {
     let root = tempfile::tempdir().unwrap();
     for (file, text) in files {
@@ -19,7 +19,7 @@ pub(super) fn tree(files: &[(&str, &str)]) -> TempDir {
     root
 }
 
-/// Options for a machine whose `proc` and `sys` are in this folder.
+/// Returns options that read `proc` and `sys` under `root`.
 pub(super) fn rooted(root: &Path) -> Options {
     Options {
         paths: Paths {
@@ -31,24 +31,24 @@ pub(super) fn rooted(root: &Path) -> Options {
     }
 }
 
-/// The text of a page.
+/// Returns the exposition that `write` produces.
 pub(super) fn written(write: impl FnOnce(&mut Page)) -> String {
     let mut exposition = Exposition::new();
     write(&mut Page::new(&mut exposition));
     exposition.finish()
 }
 
-/// What a collector shows with these options.
+/// Returns a collector's output with these options.
 pub(super) fn collected(collect: Collect, options: Options) -> String {
     written(|page| collect(&Unix::new(options), page).unwrap())
 }
 
-/// What a collector shows of a machine with these files.
+/// Returns a collector's output for a host with these files.
 pub(super) fn shown(collect: Collect, files: &[(&str, &str)]) -> String {
     collected(collect, rooted(tree(files).path()))
 }
 
-/// Each of these lines is in the text, once.
+/// Asserts that each line occurs exactly once.
 #[track_caller]
 pub(super) fn assert_lines(text: &str, lines: &[&str]) {
     for wanted in lines {

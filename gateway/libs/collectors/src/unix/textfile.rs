@@ -1,4 +1,4 @@
-//! Metrics that others have written into files, `*.prom`: of backups, of jobs, of whatever has no server.
+//! Exposes metrics from `*.prom` files, which batch jobs and other programs without a server write.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -31,7 +31,7 @@ pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             match show(page, &file, &mut written) {
                 Ok(changed) => {
                     let changed = changed.duration_since(UNIX_EPOCH).unwrap_or_default();
-                    let help = "When a file was written, in seconds since 1970.";
+                    let help = "Unix time at which the file was last modified.";
                     let labels = [("file", &*name)];
                     page.gauge(
                         "node_textfile_mtime_seconds",
@@ -47,7 +47,7 @@ pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let failed = f64::from(u8::from(!faults.is_empty()));
     page.gauge(
         "node_textfile_scrape_error",
-        "Whether a file could not be read.",
+        "Whether any file or directory failed to be read.",
         &[],
         failed,
     );
@@ -55,7 +55,7 @@ pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         "textfile",
         (!faults.is_empty()).then(|| Fault::Failed(faults.join("; "))),
     );
-    // The other files are shown: the node exporter calls that a success, too.
+    // The other files were exposed, which `node_exporter` also counts as success.
     Ok(())
 }
 
@@ -84,7 +84,7 @@ fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Shows a file, all of it or nothing, and says when it was written.
+/// Exposes all of a file's samples, or none on error. Returns its modification time.
 fn show(
     page: &mut Page,
     file: &Path,
@@ -110,9 +110,7 @@ fn show(
             }
             Entry::Sample(sample) => {
                 if sample.timestamp.is_some() {
-                    return Err(
-                        "it has timestamps, which would be those of another machine".to_owned()
-                    );
+                    return Err("samples with timestamps are not supported".to_owned());
                 }
                 sample
                     .series

@@ -1,4 +1,4 @@
-//! The clock, as the kernel steers it: how far it is from the time that others tell.
+//! Collects the kernel's clock synchronization state from `adjtimex`.
 
 use std::{io, sync::atomic::Ordering};
 
@@ -7,30 +7,30 @@ use rtime_clock::adjtime::{Timex, adjtimex};
 use super::{Fault, Unix};
 use crate::{files::count, page::Page};
 
-/// The state of a clock that nobody sets right (`TIME_ERROR`).
+/// The state of an unsynchronized clock (`TIME_ERROR`).
 const NOT_SYNCHRONIZED: i32 = 5;
 
-/// The status bit of a clock that counts nanoseconds where others count microseconds (`STA_NANO`).
+/// The status bit that switches units from microseconds to nanoseconds (`STA_NANO`).
 const NANOSECONDS: i32 = 0x2000;
 
-/// Frequencies are in parts per million, with 16 binary digits behind the point.
+/// Frequencies are in parts per million with a 16-bit fraction.
 const PARTS: f64 = 1e6 * 65536.0;
 
-/// Some virtual machines tell an offset that has lost a digit of 32 bits, which are 4.29 s. The kernel steers half a
-/// second at most.
+/// Some virtual machines report an offset that has overflowed 32 bits (4.29 s). Real offsets are at
+/// most half a second.
 const OFFSET_MAX: f64 = 4.0;
 
 pub(super) fn timex(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    // Asks, and changes nothing.
+    // With no mode bits set, the call only reads.
     let mut timex = Timex::new();
     match adjtimex(&mut timex) {
         Ok(state) => {
             show(unix, &timex, state, page);
             Ok(())
         }
-        // Some sandboxes refuse the question together with the change.
+        // Some sandboxes block the system call even for reading.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(Fault::Absent),
-        Err(error) => Err(Fault::Failed(format!("the kernel's clock: {error}"))),
+        Err(error) => Err(Fault::Failed(format!("adjtimex failed: {error}"))),
     }
 }
 
@@ -46,67 +46,67 @@ fn show(unix: &Unix, timex: &Timex, state: i32, page: &mut Page) {
     let gauges = [
         (
             "sync_status",
-            "Whether the clock is set right by another.",
+            "Whether the clock is synchronized.",
             f64::from(u8::from(state != NOT_SYNCHRONIZED)),
         ),
         (
             "offset_seconds",
-            "How far the clock is from the one that it follows.",
+            "Offset between the clock and its reference in seconds.",
             offset,
         ),
         (
             "frequency_adjustment_ratio",
-            "How much faster the clock is made.",
+            "Factor by which the clock frequency is adjusted.",
             1.0 + clock.freq as f64 / PARTS,
         ),
         (
             "maxerror_seconds",
-            "How wrong the clock can be.",
+            "Maximum clock error in seconds.",
             clock.maxerror as f64 / 1e6,
         ),
         (
             "estimated_error_seconds",
-            "How wrong the clock is thought to be.",
+            "Estimated clock error in seconds.",
             clock.esterror as f64 / 1e6,
         ),
         (
             "status",
-            "The bits of the clock's status.",
+            "Status bits of the clock.",
             f64::from(clock.status),
         ),
         (
             "loop_time_constant",
-            "How slowly the clock is set right.",
+            "Time constant of the phase-locked loop.",
             clock.constant as f64,
         ),
         (
             "tick_seconds",
-            "Seconds between two ticks of the clock.",
+            "Interval between clock ticks in seconds.",
             clock.tick as f64 / 1e6,
         ),
         (
             "pps_frequency_hertz",
-            "The frequency by the pulse of each second.",
+            "Frequency offset derived from the pulse-per-second (PPS) signal.",
             clock.ppsfreq as f64 / PARTS,
         ),
         (
             "pps_jitter_seconds",
-            "How unsteady that pulse is.",
+            "Jitter of the PPS signal in seconds.",
             clock.jitter as f64 / unit,
         ),
         (
             "pps_shift_seconds",
-            "For how long that pulse is measured.",
+            "Length of the PPS calibration interval.",
             f64::from(clock.shift),
         ),
         (
             "pps_stability_hertz",
-            "How much the frequency by that pulse changes.",
+            "Frequency stability of the PPS signal.",
             clock.stabil as f64 / PARTS,
         ),
         (
             "tai_offset_seconds",
-            "Leap seconds between atomic time and this one.",
+            "Offset between TAI and UTC in seconds.",
             f64::from(clock.tai),
         ),
     ];
@@ -116,27 +116,27 @@ fn show(unix: &Unix, timex: &Timex, state: i32, page: &mut Page) {
     let counters = [
         (
             "offset_overflow_total",
-            "Offsets that the kernel cannot have meant.",
+            "Number of implausible offsets reported by the kernel.",
             count(overflows),
         ),
         (
             "pps_jitter_total",
-            "Pulses that were too unsteady.",
+            "Number of times the PPS jitter limit was exceeded.",
             clock.jitcnt as f64,
         ),
         (
             "pps_calibration_total",
-            "Times that the pulse was measured.",
+            "Number of PPS calibration intervals.",
             clock.calcnt as f64,
         ),
         (
             "pps_error_total",
-            "Times that this failed.",
+            "Number of PPS calibration errors.",
             clock.errcnt as f64,
         ),
         (
             "pps_stability_exceeded_total",
-            "Times that the frequency changed too much.",
+            "Number of times the PPS stability limit was exceeded.",
             clock.stbcnt as f64,
         ),
     ];
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn units_are_those_of_the_clocks_status() {
+    fn units_follow_the_nano_status_bit() {
         let unix = Unix::default();
         let mut timex = Timex::new();
         timex.0.offset = -1_500_000;

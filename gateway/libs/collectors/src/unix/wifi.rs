@@ -1,4 +1,4 @@
-//! Wireless devices, and the stations that they talk to.
+//! Collects statistics of wireless devices and their stations.
 
 use std::io;
 
@@ -26,7 +26,7 @@ const STA_INFO_RX_BITRATE: u16 = 14;
 const RATE_INFO_BITRATE: u16 = 1;
 const RATE_INFO_BITRATE32: u16 = 5;
 
-/// Metrics of a station, their attributes with the widest first, and how many of their units make one.
+/// A station's metric names, their attributes (widest first), and their divisors.
 const NUMBERS: [(&str, &[u16], f64); 9] = [
     ("connected_seconds_total", &[16], 1.0),
     ("inactive_seconds", &[1], 1000.0),
@@ -47,7 +47,7 @@ pub(super) fn wifi(_: &Unix, page: &mut Page) -> Result<(), Fault> {
 
 fn show(page: &mut Page, dump: impl Fn(u8, &[u8]) -> io::Result<Messages>) -> io::Result<()> {
     for interface in dump(CMD_GET_INTERFACE, &[])? {
-        // An interface for peer-to-peer discovery is no network device.
+        // A peer-to-peer discovery interface has no network device.
         let (Some(name), Some(index)) = (
             attribute(&interface, ATTR_IFNAME),
             attribute(&interface, ATTR_IFINDEX),
@@ -57,7 +57,7 @@ fn show(page: &mut Page, dump: impl Fn(u8, &[u8]) -> io::Result<Messages>) -> io
         let (name, index) = (string(name), encode(ATTR_IFINDEX, index));
         let device = ("device", &*name);
         let megahertz = count(unsigned(&interface, ATTR_WIPHY_FREQ).unwrap_or_default());
-        let help = "The frequency of a wireless device.";
+        let help = "Operating frequency of the device in hertz.";
         page.gauge(
             "node_wifi_interface_frequency_hertz",
             help,
@@ -87,7 +87,7 @@ fn show(page: &mut Page, dump: impl Fn(u8, &[u8]) -> io::Result<Messages>) -> io
     Ok(())
 }
 
-/// Shows a network if the device has joined it: the others in a scan have no status.
+/// Exposes a network if the device has joined it. Other scan results have no status.
 fn show_network(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option<()> {
     let network = attribute(message, ATTR_BSS)?;
     let mode = match unsigned(network, BSS_STATUS)? {
@@ -104,13 +104,13 @@ fn show_network(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option
     ];
     page.info(
         "node_wifi_station_info",
-        "The network that a device has joined.",
+        "The network that the device has joined.",
         &labels,
     );
     Some(())
 }
 
-/// The information element with the number 0.
+/// Returns the SSID, which is information element 0.
 fn ssid(mut elements: &[u8]) -> Option<&[u8]> {
     loop {
         let ([id, length], rest) = elements.split_first_chunk()?;
@@ -129,7 +129,7 @@ fn show_station(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option
         let labels = [device, ("mac_address", &address)];
         page.by_name(
             &format!("node_wifi_station_{part}"),
-            "A value of a wireless station.",
+            "A statistic of the wireless station.",
             &labels,
             value,
         );
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_has_its_network_and_its_access_point() {
+    fn exposes_network_and_access_point() {
         let text = written(|page| {
             show(page, |command, attributes| Ok(kernel(command, attributes))).unwrap()
         });

@@ -1,4 +1,4 @@
-//! Packets that IPsec has dropped, by the reason.
+//! Counts the packets that IPsec dropped, by reason.
 
 use super::{Fault, Unix};
 use crate::{files::number, page::Page};
@@ -14,7 +14,7 @@ pub(super) fn xfrm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let (Some(key), Some(packets)) = (fields.next(), fields.next().and_then(number)) else {
             continue;
         };
-        // `XfrmInNoPols` is `node_xfrm_in_no_pols_packets_total`.
+        // `XfrmInNoPols` becomes `node_xfrm_in_no_pols_packets_total`.
         let mut name = String::from("node");
         for letter in key.chars() {
             if letter.is_ascii_uppercase() {
@@ -25,7 +25,7 @@ pub(super) fn xfrm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         name.push_str("_packets_total");
         page.counter(
             &name,
-            "Packets that IPsec has dropped for this reason.",
+            "Number of packets that IPsec dropped for this reason.",
             &[],
             packets,
         );
@@ -39,7 +39,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, shown};
 
     #[test]
-    fn the_words_of_a_key_are_its_name() {
+    fn converts_keys_to_snake_case() {
         let file = "XfrmInNoPols            \t4\nXfrmAcquireError        \t9\n";
         assert_lines(
             &shown(xfrm, &[("proc/net/xfrm_stat", file)]),

@@ -1,9 +1,9 @@
-//! XFS: what each file system counts.
+//! Collects per-filesystem XFS statistics.
 
 use super::{Fault, Unix};
 use crate::{files::number, page::Page};
 
-/// Lines of a file system's `stats`, and the names of their numbers.
+/// The lines of a filesystem's `stats` file and the metric names of their values.
 const LINES: [(&str, &[&str]); 8] = [
     (
         "extent_alloc",
@@ -92,7 +92,7 @@ pub(super) fn xfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let names = LINES.iter().find(|(line, _)| *line == first);
             for (name, value) in names.into_iter().flat_map(|(_, names)| *names).zip(fields) {
                 let name = format!("node_xfs_{name}");
-                let help = "A count of an XFS file system.";
+                let help = "An XFS filesystem statistic.";
                 page.counter(&name, help, &labels, number(value).unwrap_or_default());
             }
         }

@@ -1,4 +1,4 @@
-//! ZFS: its caches, its pools and its data sets.
+//! Collects statistics of ZFS caches, pools and datasets.
 
 use std::{fs, path::Path};
 
@@ -8,7 +8,7 @@ use crate::{
     page::Page,
 };
 
-/// Files with what all pools share, and what their numbers are called after.
+/// The global kstat files and their metric prefixes.
 const SHARED: [(&str, &str); 11] = [
     ("abdstats", "zfs_abd"),
     ("arcstats", "zfs_arc"),
@@ -33,16 +33,16 @@ const STATES: [&str; 7] = [
     "suspended",
 ];
 
-/// Types of the numbers in these files that are shown.
+/// The exposed kstat data types: signed and unsigned 64-bit integers.
 const NUMBERS: [&str; 2] = ["3", "4"];
 
-const HELP: &str = "A count of ZFS.";
+const HELP: &str = "A ZFS statistic from kstat.";
 
 pub(super) fn zfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let base = unix.options.paths.proc.join("spl/kstat/zfs");
     let pools = folders(&base)?;
     for (file, subsystem) in SHARED {
-        // Each came with a version of ZFS, and some have gone since.
+        // Which files exist depends on the ZFS version.
         let text = files::text(&base.join(file)).unwrap_or_default();
         for (name, kind, value) in rows(&text) {
             if NUMBERS.contains(&kind) {
@@ -91,7 +91,7 @@ fn show_pool(page: &mut Page, pool: &Folder) {
             let labels = [of_pool, ("state", state)];
             page.gauge(
                 "node_zfs_zpool_state",
-                "The state of a pool.",
+                "Whether the pool is in this state.",
                 &labels,
                 is_current,
             );
@@ -112,7 +112,7 @@ fn show_pool(page: &mut Page, pool: &Folder) {
     }
 }
 
-/// The files of a pool's data sets.
+/// Returns the names of a pool's dataset files.
 fn sets(pool: &Path) -> Vec<String> {
     let entries = fs::read_dir(pool).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());

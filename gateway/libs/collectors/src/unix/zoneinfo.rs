@@ -1,4 +1,4 @@
-//! Zones of memory: their pages and watermarks.
+//! Collects page counts and watermarks of memory zones.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ pub(super) fn zoneinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let Some((node, zone)) = lines.next().and_then(|head| head.split_once(", zone")) else {
             continue;
         };
-        // The first zone of a node has the node's counts too: of two with one key, the zone's comes last.
+        // A node's first zone also lists the node's counters. For duplicate keys the zone's value
+        // comes last and wins.
         let mut values = BTreeMap::new();
         for (key, value) in lines.filter_map(|line| line.trim().split_once(' ')) {
             if key == "protection:" {
@@ -28,13 +29,18 @@ pub(super) fn zoneinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let labels = [("node", node), ("zone", zone.trim())];
         for (part, value) in values {
             let name = format!("node_zoneinfo_{part}");
-            page.by_name(&name, "A count of a zone of memory.", &labels, value);
+            page.by_name(
+                &name,
+                "A memory zone statistic from /proc/zoneinfo.",
+                &labels,
+                value,
+            );
         }
     }
     Ok(())
 }
 
-/// What a key is called, if it is shown.
+/// Returns the metric name for a key, or `None` if it is not exposed.
 fn metric(key: &str) -> Option<String> {
     let suffix = match key {
         "nr_free_pages" | "nr_anon_pages" | "nr_file_pages" | "nr_anon_transparent_hugepages" => "",
@@ -72,7 +78,7 @@ mod tests {
     use crate::unix::testing::{assert_lines, shown};
 
     #[test]
-    fn the_watermark_is_not_that_of_a_processor() {
+    fn zone_watermark_ignores_per_cpu_values() {
         let file = "Node 0, zone      DMA\n  per-node stats\n      nr_kernel_stack 11\n  pages free 5\n        \
                     high     30\n        protection: (0, 17, 40)\n      numa_hit     9\n  pagesets\n    \
                     cpu: 0\n              high:  378\nNode 1, zone   Normal\n        managed  700\n";

@@ -1,4 +1,4 @@
-//! Probes of a name server that knows one name.
+//! DNS probes against a server that knows one name.
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -7,7 +7,7 @@ use tokio::{
 
 use super::{probe, serve};
 
-/// Answers with an address, or with the zone where that is asked for.
+/// Responds with an A record, or with the SOA record if that was queried.
 fn answer(question: &[u8]) -> Vec<u8> {
     let knows = question.windows(3).any(|part| part == b"\x01a\x04");
     let asks_for_zone = question[question.len() - 3] == 6;
@@ -16,7 +16,7 @@ fn answer(question: &[u8]) -> Vec<u8> {
     answer[3] = if knows { 0 } else { 3 };
     answer[7] = u8::from(knows);
     let data: &[u8] = match asks_for_zone {
-        // Both names are that which was asked for, then five numbers.
+        // Two pointers to the queried name, then five numbers.
         true => b"\xc0\x0c\xc0\x0c\0\0\0\x2a\0\0\0\x01\0\0\0\x02\0\0\0\x03\0\0\0\x04",
         false => b"\x7f\0\0\x09",
     };
@@ -30,7 +30,7 @@ fn answer(question: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn answers_are_counted_and_looked_at() {
+async fn counts_and_validates_records() {
     let tcp = serve(async |mut stream: TcpStream| {
         let length = usize::from(stream.read_u16().await.unwrap_or_default());
         let mut question = vec![0; length];
@@ -47,7 +47,7 @@ async fn answers_are_counted_and_looked_at() {
         let mut question = [0; 512];
         while let Ok((length, from)) = udp.recv_from(&mut question).await {
             let answer = answer(&question[..length]);
-            // An answer to another question comes first.
+            // Send a response with the wrong ID first.
             let mut other = answer.clone();
             other[0] ^= 1;
             let _ = udp.send_to(&other, from).await;
@@ -61,7 +61,7 @@ async fn answers_are_counted_and_looked_at() {
         ("query_name: b.test, valid_rcodes: [NXDOMAIN]", "", one, 0.0),
         (
             "query_name: b.test, valid_rcodes: [NX]",
-            "no code",
+            "unknown response code",
             one,
             0.0,
         ),
@@ -81,7 +81,7 @@ async fn answers_are_counted_and_looked_at() {
         (
             "query_name: a.test, query_type: A, validate_authority_rrs: \
              {fail_if_not_matches_regexp: ['.']}",
-            "authority records: there are none",
+            "the section is empty",
             one,
             1.0,
         ),

@@ -1,4 +1,4 @@
-//! Probes of web servers without TLS.
+//! HTTP probes without TLS.
 
 use std::io::Write;
 
@@ -41,7 +41,7 @@ fn packed(kind: &str) -> Vec<u8> {
     }
 }
 
-/// Answers as the path says.
+/// Responds according to the request path.
 async fn site(mut stream: TcpStream) {
     let request = head(&mut stream).await;
     let path = request.split(' ').nth(1).unwrap_or_default().to_owned();
@@ -75,7 +75,7 @@ fn module(settings: &str) -> String {
 }
 
 #[tokio::test]
-async fn an_answer_is_described_by_its_metrics() {
+async fn exposes_response_metrics() {
     let port = serve(site).await;
     let found = probe(&module(""), &format!("127.0.0.1:{port}/chunked")).await;
     found.fails_with("");
@@ -99,7 +99,7 @@ async fn an_answer_is_described_by_its_metrics() {
 }
 
 #[tokio::test]
-async fn redirects_are_followed_with_their_cookies() {
+async fn follows_redirects_with_cookies() {
     let port = serve(site).await;
     let table = [
         ("", "/to?/cookie", "", 1.0, 200.0),
@@ -123,7 +123,7 @@ async fn redirects_are_followed_with_their_cookies() {
             ("probe_http_status_code", status),
         ]);
     }
-    // The rest of the query is the next place, so that this one never ends.
+    // This server redirects to itself forever.
     let endless = serve(async |mut stream: TcpStream| {
         head(&mut stream).await;
         let _ = stream
@@ -136,7 +136,7 @@ async fn redirects_are_followed_with_their_cookies() {
 }
 
 #[tokio::test]
-async fn what_a_module_wants_is_looked_for() {
+async fn validates_responses() {
     let port = serve(site).await;
     let table = [
         ("fail_if_body_not_matches_regexp: ['(?i)^get']", ""),
@@ -185,9 +185,9 @@ async fn what_a_module_wants_is_looked_for() {
             "fail_if_header_matches: [{header: x-no, regexp: '2', allow_missing: true}]",
             "",
         ),
-        ("valid_http_versions: [HTTP/1.0]", "speaks HTTP/1.1"),
+        ("valid_http_versions: [HTTP/1.0]", "not in valid_http_versions"),
         ("valid_status_codes: [404]", "status 200"),
-        ("fail_if_not_ssl: true", "not encrypted"),
+        ("fail_if_not_ssl: true", "did not use TLS"),
         (
             "preferred_ip_protocol: ip6, ip_protocol_fallback: false",
             "no address of IPv6",
@@ -202,7 +202,7 @@ async fn what_a_module_wants_is_looked_for() {
 }
 
 #[tokio::test]
-async fn packed_bodies_are_unpacked_as_far_as_they_may_be() {
+async fn decompresses_bodies_up_to_the_limit() {
     let port = serve(site).await;
     let table = [
         ("gzip", "gzip", "0", "", 1200.0),
@@ -210,7 +210,7 @@ async fn packed_bodies_are_unpacked_as_far_as_they_may_be() {
         ("deflate", "zlib", "0", "", 1200.0),
         ("gzip", "raw", "0", "gzip", 0.0),
         ("gzip", "gzip", "1KB", "larger than body_size_limit", 1024.0),
-        ("lzma", "gzip", "0", "is not known", 0.0),
+        ("lzma", "gzip", "0", "unknown compression", 0.0),
     ];
     for (compression, kind, limit, reason, length) in table {
         let settings = module(&format!(
@@ -223,7 +223,7 @@ async fn packed_bodies_are_unpacked_as_far_as_they_may_be() {
 }
 
 #[tokio::test]
-async fn a_name_and_a_password_are_sent_and_not_shown() {
+async fn sends_basic_auth() {
     let port = serve(site).await;
     let basic = module("basic_auth: {username: user, password: p}");
     let table = [
@@ -238,8 +238,8 @@ async fn a_name_and_a_password_are_sent_and_not_shown() {
 }
 
 #[tokio::test]
-async fn a_token_is_fetched_and_brought_along() {
-    // It takes the client's name and password in the form alone.
+async fn fetches_and_sends_oauth2_token() {
+    // This server accepts client credentials only in the form body.
     let tokens = serve(async |mut stream: TcpStream| {
         let request = head(&mut stream).await;
         let bytes = match request.contains("Authorization") {
@@ -258,20 +258,20 @@ async fn a_token_is_fetched_and_brought_along() {
     found.fails_with("");
     let settings = module("oauth2: { client_id: a, token_url: 'http://127.0.0.1:1' }");
     let found = probe(&settings, &format!("127.0.0.1:{port}")).await;
-    found.fails_with("no token from token_url");
+    found.fails_with("failed to get a token from token_url");
 }
 
 #[tokio::test]
-async fn a_server_that_says_nothing_is_left_in_time() {
+async fn silent_server_times_out() {
     let port = serve(site).await;
     let settings = "{ prober: http, timeout: 50ms }";
     let found = probe(settings, &format!("127.0.0.1:{port}/silent")).await;
-    found.fails_with("did not end within 50ms, while an answer was awaited");
+    found.fails_with("timed out after 50ms while waiting for the response");
     found.has(&[("probe_http_status_code", 0.0)]);
 }
 
 #[tokio::test]
-async fn a_proxy_is_asked_in_place_of_the_server() {
+async fn uses_http_proxy() {
     let proxy = serve(async |mut stream: TcpStream| {
         let request = head(&mut stream).await;
         let _ = stream
@@ -291,13 +291,13 @@ async fn a_proxy_is_asked_in_place_of_the_server() {
 }
 
 #[tokio::test]
-async fn a_socks_proxy_leads_to_the_server() {
+async fn uses_socks_proxy() {
     let port = serve(site).await;
     let proxy = serve(async |mut stream: TcpStream| {
         let mut greeting = [0; 3];
         stream.read_exact(&mut greeting).await.unwrap();
         stream.write_all(&[5, 0]).await.unwrap();
-        // To an address of IPv4, which is followed by the port.
+        // A request for an IPv4 address, followed by the port.
         let mut request = [0; 10];
         stream.read_exact(&mut request).await.unwrap();
         assert_eq!(request[..8], [5, 1, 0, 1, 127, 0, 0, 1]);

@@ -1,7 +1,7 @@
-//! Probes of servers that are started here. What is expected of metrics is what the original gives, as
-//! `gateway/tests/exporters_compare/blackbox.py` shows.
+//! Probes against local test servers. The expected metrics are those of `blackbox_exporter`, as
+//! verified by `gateway/tests/exporters_compare/blackbox.py`.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod dns;
 mod http;
@@ -18,9 +18,9 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// What a probe has found.
+/// The result of a probe.
 struct Found {
-    /// Values by series, written as in the exposition.
+    /// Values by series, in exposition syntax.
     values: BTreeMap<String, f64>,
     failure: String,
 }
@@ -32,7 +32,7 @@ impl Found {
         value.unwrap_or_else(|| panic!("no {series} in {:#?} {}", self.values, self.failure))
     }
 
-    /// Checks single series.
+    /// Asserts the values of individual series.
     #[track_caller]
     fn has(&self, expected: &[(&str, f64)]) {
         for (series, value) in expected {
@@ -40,7 +40,7 @@ impl Found {
         }
     }
 
-    /// Checks why the probe has failed, or that it has not.
+    /// Asserts that the probe failed with `reason`, or succeeded if `reason` is empty.
     #[track_caller]
     fn fails_with(&self, reason: &str) {
         let succeeded = f64::from(u8::from(reason.is_empty()));
@@ -53,7 +53,7 @@ impl Found {
     }
 }
 
-/// Probes with a module, which is written in YAML's short form.
+/// Runs a probe with a module written in YAML flow style.
 async fn probe(module: &str, target: &str) -> Found {
     let modules = Modules::read(&format!("modules: {{ test: {module} }}")).unwrap();
     let request = Request {
@@ -76,7 +76,7 @@ async fn probe(module: &str, target: &str) -> Found {
     }
 }
 
-/// Lets a function answer every connection to a port of this machine.
+/// Handles every connection to a new loopback port with `answer`.
 async fn serve<F: Future<Output = ()> + Send + 'static>(
     answer: impl Fn(TcpStream) -> F + Send + 'static,
 ) -> u16 {
@@ -90,7 +90,7 @@ async fn serve<F: Future<Output = ()> + Send + 'static>(
     port
 }
 
-/// The head of a request; empty where there is none.
+/// Reads a request head. Empty if the client sends none.
 async fn head(stream: impl AsyncRead + Unpin) -> String {
     let (mut stream, mut text) = (BufReader::new(stream), String::new());
     while !text.ends_with("\r\n\r\n") {

@@ -1,10 +1,10 @@
-//! Files of modules, good and bad.
+//! Parsing and validation of module files.
 
 use collectors::blackbox::{Modules, Request};
 use protos::prometheus::exposition::Exposition;
 
 #[test]
-fn every_setting_of_the_original_is_taken() {
+fn accepts_every_blackbox_exporter_setting() {
     let text = include_str!("modules.yml");
     let modules = Modules::read(text).unwrap();
     let names: Vec<&str> = modules.names().collect();
@@ -12,7 +12,7 @@ fn every_setting_of_the_original_is_taken() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_line() {
+fn errors_report_their_line() {
     let table = [
         ("module:\n  a: {}", 1, "unknown field `module`"),
         (
@@ -61,7 +61,7 @@ fn what_is_wrong_is_said_with_its_line() {
 }
 
 #[tokio::test]
-async fn a_request_that_cannot_be_answered_is_refused() {
+async fn rejects_invalid_requests() {
     let modules =
         "modules: { http: { prober: http, http: { headers: { Host: a } } }, odd: { prober: x } }";
     let modules = Modules::read(modules).unwrap();

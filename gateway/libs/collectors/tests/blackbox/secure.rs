@@ -1,4 +1,4 @@
-//! Probes that look at certificates: of web servers, of mail servers, of gRPC.
+//! TLS probes over HTTP, STARTTLS and gRPC.
 
 use std::sync::Arc;
 
@@ -20,12 +20,12 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::{head, probe, serve};
 
-/// When certificates end: an authority's, and a server's.
+/// The expiry year and Unix time of each test certificate.
 const AUTHORITY: (i32, f64) = (2090, 3_786_912_000.0);
 const SERVER: (i32, f64) = (2080, 3_471_292_800.0);
 const EXPIRED: (i32, f64) = (2020, 1_577_836_800.0);
 
-/// An authority, whose certificate stands in a file.
+/// A certificate authority and its certificate file.
 struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     file: NamedTempFile,
@@ -51,7 +51,7 @@ impl Authority {
         )
     }
 
-    /// What a server needs whose certificate ends in that year.
+    /// Returns an acceptor whose certificate expires in `year`.
     fn server(&self, year: i32, protocol: &str) -> TlsAcceptor {
         self.server_with(IsCa::NoCa, year, protocol)
     }
@@ -80,7 +80,7 @@ impl Authority {
     }
 }
 
-/// Sends to itself under another name, once.
+/// Redirects once to the same server under another name.
 async fn send_elsewhere(mut stream: TlsStream<TcpStream>) {
     let request = head(&mut stream).await;
     let host = request.split("Host: ").nth(1).unwrap_or_default();
@@ -95,7 +95,7 @@ async fn send_elsewhere(mut stream: TlsStream<TcpStream>) {
     let _ = stream.shutdown().await;
 }
 
-/// Serves what speaks TLS.
+/// Starts a TLS server.
 async fn serve_secure<F: Future<Output = ()> + Send + 'static>(
     acceptor: TlsAcceptor,
     answer: impl Fn(TlsStream<TcpStream>) -> F + Clone + Send + 'static,
@@ -119,7 +119,7 @@ async fn say_hello(mut stream: TlsStream<TcpStream>) {
 }
 
 #[tokio::test]
-async fn a_certificate_is_described_even_when_it_is_refused() {
+async fn exposes_certificate_metrics_even_if_verification_fails() {
     let authority = Authority::new();
     let good = authority.server(SERVER.0, "http/1.1");
     let expired = authority.server(EXPIRED.0, "http/1.1");
@@ -165,7 +165,7 @@ async fn a_certificate_is_described_even_when_it_is_refused() {
 }
 
 #[tokio::test]
-async fn a_server_is_known_by_the_name_that_the_module_gives_it() {
+async fn host_header_sets_the_server_name() {
     let authority = Authority::new();
     let port = serve_secure(authority.server(SERVER.0, "http/1.1"), say_hello).await;
     let trusted = authority.trusted();
@@ -178,7 +178,7 @@ async fn a_server_is_known_by_the_name_that_the_module_gives_it() {
 }
 
 #[tokio::test]
-async fn a_name_that_a_module_gives_a_server_is_not_that_of_another() {
+async fn server_name_does_not_apply_after_redirect_to_another_host() {
     let authority = Authority::new();
     let port = serve_secure(authority.server(SERVER.0, "http/1.1"), send_elsewhere).await;
     let trusted = authority.trusted();
@@ -190,7 +190,7 @@ async fn a_name_that_a_module_gives_a_server_is_not_that_of_another() {
 }
 
 #[tokio::test]
-async fn a_tunnel_of_a_proxy_leads_to_the_server() {
+async fn tunnels_through_proxy() {
     let authority = Authority::new();
     let port = serve_secure(authority.server(SERVER.0, "http/1.1"), say_hello).await;
     let proxy = serve(async |mut stream: TcpStream| {
@@ -213,7 +213,7 @@ async fn a_tunnel_of_a_proxy_leads_to_the_server() {
 }
 
 #[tokio::test]
-async fn http2_is_spoken_where_both_want_it() {
+async fn negotiates_http2() {
     let authority = Authority::new();
     let acceptor = authority.server(SERVER.0, "h2");
     let port = serve_secure(acceptor, async |stream| {
@@ -237,7 +237,7 @@ async fn http2_is_spoken_where_both_want_it() {
 }
 
 #[tokio::test]
-async fn a_connection_is_encrypted_when_the_server_is_ready() {
+async fn upgrades_with_starttls() {
     let authority = Authority::new();
     let acceptor = authority.server(SERVER.0, "smtp");
     let port = serve(move |stream| {
@@ -264,7 +264,7 @@ async fn a_connection_is_encrypted_when_the_server_is_ready() {
     found.has(&[("probe_ssl_earliest_cert_expiry", SERVER.1)]);
 }
 
-/// How a gRPC server answers: its health as a message, or none, and a status.
+/// A gRPC health server whose response depends on the requested service.
 async fn say_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static) {
     let answer = service_fn(async |request: http::Request<hyper::body::Incoming>| {
         let question = request.into_body().collect().await.unwrap().to_bytes();
@@ -289,7 +289,7 @@ async fn say_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 's
 }
 
 #[tokio::test]
-async fn a_grpc_server_says_how_it_is() {
+async fn checks_grpc_health() {
     let authority = Authority::new();
     let plain = serve(async |stream| say_health(TokioIo::new(stream)).await).await;
     let secure = authority.server(SERVER.0, "h2");

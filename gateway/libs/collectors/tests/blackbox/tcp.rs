@@ -1,4 +1,4 @@
-//! Probes of connections without TLS, of sockets of this machine, and by ICMP.
+//! Plain TCP, Unix socket and ICMP probes.
 
 use tokio::{
     io::AsyncWriteExt,
@@ -13,7 +13,7 @@ async fn greet(mut stream: impl AsyncWriteExt + Unpin) {
 }
 
 #[tokio::test]
-async fn a_dialogue_goes_on_as_long_as_lines_match() {
+async fn runs_query_response_steps() {
     let port = serve(async |mut stream: TcpStream| {
         greet(&mut stream).await;
         head(&mut stream).await;
@@ -29,9 +29,13 @@ async fn a_dialogue_goes_on_as_long_as_lines_match() {
     });
     let table = [
         ("{expect: '^SSH-2.0-'}", "", 0.0),
-        ("{expect: '^SSH-1'}", "the last was \"SSH-2.0-Test 1\"", 1.0),
+        (
+            "{expect: '^SSH-1'}",
+            "the last line was \"SSH-2.0-Test 1\"",
+            1.0,
+        ),
         ("{expect_bytes: first}", "", 0.0),
-        ("{expect_bytes: other}", "other bytes", 0.0),
+        ("{expect_bytes: other}", "does not match expect_bytes", 0.0),
     ];
     for (step, reason, by_regex) in table {
         for (prober, target) in [
@@ -53,11 +57,11 @@ async fn a_dialogue_goes_on_as_long_as_lines_match() {
 }
 
 #[tokio::test]
-async fn this_machine_answers_by_icmp() {
+async fn loopback_replies_to_icmp() {
     for (target, protocol) in [("127.0.0.1", 4.0), ("::1", 6.0)] {
         let module = "{ prober: icmp, icmp: { payload_size: 3000, dont_fragment: true, ttl: 7 } }";
         let found = probe(module, target).await;
-        // Not everybody may, nor does every machine speak IPv6.
+        // The test may lack the privilege, or the host may lack IPv6.
         if ["CAP_NET_RAW", "assign requested address", "unreachable"]
             .iter()
             .any(|why| found.failure.contains(why))
