@@ -1,13 +1,13 @@
-//! Prints what processes do, as folded stacks with how often each was seen:
+//! Prints folded stacks with their sample counts:
 //! `cargo run --package profiler --example stacks -- SECONDS [PID...]`
 
-#![expect(clippy::print_stdout, reason = "it is there to print")]
+#![expect(clippy::print_stdout, reason = "the example prints its result")]
 
 use std::{collections::BTreeMap, env, io, thread::sleep, time::Duration};
 
 use profiler::{Demangle, Frame, Origin, Profiler};
 
-/// Samples in a second.
+/// Samples per second.
 const RATE: u32 = 97;
 
 fn main() -> io::Result<()> {

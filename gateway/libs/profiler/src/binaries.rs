@@ -1,5 +1,5 @@
-//! The programs and libraries that processes run: how to unwind their frames, and the names of their
-//! functions. What several processes use is there once.
+//! Caches the unwind tables and function names of executables and shared libraries. A binary used
+//! by several processes is loaded once.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -19,47 +19,48 @@ use crate::{
     unwind::Unwinder,
 };
 
-/// What the code is called that the kernel gives to processes.
+/// The name of the vDSO mapping.
 const VDSO: &str = "[vdso]";
 
-/// Bytes of what tells how to unwind, of all binaries together: some megabytes for a usual machine. Frames of
-/// what finds no room are found by frame pointers.
+/// Memory budget for the unwind tables of all binaries. A typical host needs a few megabytes.
+/// Binaries beyond the budget are unwound by frame pointers.
 const UNWINDING_BYTES_MAX: u64 = 64 << 20;
 
-/// Functions of one binary whose names are remembered; then it begins anew.
+/// Maximum number of cached function names per binary. The cache is cleared when it is exceeded.
 const FUNCTIONS_MAX: usize = 16 << 10;
 
-/// Binaries that are open at once, from when an address is seen until it has a name.
+/// Maximum number of binaries held open between sampling an address and symbolizing it.
 const OPEN_MAX: usize = 256;
 
-/// A program or library.
+/// An executable or shared library.
 #[derive(Debug)]
 pub struct Binary {
-    /// Its path, as a process has it.
+    /// The path as the process sees it.
     pub path: Arc<str>,
-    /// What tells this build from all others, if it says so.
+    /// The GNU build ID, or empty if there is none.
     pub build_id: Arc<str>,
-    /// Where its code is in memory, as it says itself.
+    /// The virtual address at which its code starts.
     pub start: u64,
-    /// Where its code ends in memory.
+    /// The virtual address at which its code ends.
     pub end: u64,
-    /// Where its code is in the file.
+    /// The file offset of its code.
     pub offset: u64,
 }
 
-/// What is known of a binary.
+/// The cached data of one binary.
 struct Known {
     about: Arc<Binary>,
     segments: Vec<Segment>,
     unwinder: Option<Unwinder>,
     unwinding_bytes: u64,
-    /// Functions by where they begin, with their end and their name, if they have one.
+    /// The end address and optional name of each function, by start address.
     functions: BTreeMap<u64, (u64, Option<Arc<str>>)>,
-    /// The file, as long as there are addresses without a name, and a process that has it.
+    /// The open file and a process that maps it, held while addresses await symbolization.
     open: Option<(Elf, u32)>,
 }
 
-/// What tells files apart: their build, or who has none, its place and its last change.
+/// Identifies a binary by build ID, falling back to inode and modification time, and then to its
+/// path.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Key {
     Build(Arc<str>, u64),
@@ -67,7 +68,7 @@ enum Key {
     Path(Arc<str>),
 }
 
-/// All binaries.
+/// The cache of all binaries.
 #[derive(Default)]
 pub(crate) struct Binaries {
     numbers: HashMap<Key, u32>,
@@ -78,7 +79,7 @@ pub(crate) struct Binaries {
 }
 
 impl Binaries {
-    /// Looks at where a piece of code comes from.
+    /// Identifies the binary behind a mapping, loading it if necessary.
     pub(crate) fn learn(&mut self, pid: u32, mapping: &Mapping) -> Code {
         let path: Arc<str> = match &mapping.code {
             Code::File(path) => path.clone(),
@@ -91,7 +92,7 @@ impl Binaries {
         };
         let about = source.metadata();
         let Some(elf) = Elf::open(source) else {
-            // What is in a file and is no binary was made by the process.
+            // A file-backed mapping that is not ELF holds JIT-compiled code.
             return Code::Generated;
         };
         let build_id: Arc<str> = elf.build_id().unwrap_or_default().into();
@@ -132,12 +133,12 @@ impl Binaries {
         }
     }
 
-    /// What knows how to unwind the frames of a binary.
+    /// Returns the unwinder of a binary.
     pub(crate) fn unwinder(&self, number: u32) -> Option<&Unwinder> {
         self.known.get(&number)?.unwinder.as_ref()
     }
 
-    /// Where a place in a file is in memory, as the binary has it.
+    /// Converts a file offset to the binary's virtual address.
     pub(crate) fn address(&self, number: u32, offset: u64) -> u64 {
         let segments = self.known.get(&number).map(|known| &known.segments[..]);
         let segment = segments
@@ -150,7 +151,8 @@ impl Binaries {
         }
     }
 
-    /// Keeps the file at hand of which this address will want a name: the process may end before.
+    /// Holds the file open for symbolizing `address` later, because the process may exit before
+    /// then.
     pub(crate) fn want(&mut self, number: u32, address: u64, pid: u32, mapping: &Mapping) {
         let Some(known) = self.known.get(&number) else {
             return;
@@ -165,7 +167,7 @@ impl Binaries {
         }
     }
 
-    /// Finds the names of the functions at these addresses, each with its binary, and closes all files.
+    /// Symbolizes these `(binary, address)` pairs and closes all files.
     pub(crate) fn name(&mut self, mut addresses: Vec<(u32, u64)>) {
         addresses.sort_unstable();
         addresses.dedup();
@@ -180,14 +182,14 @@ impl Binaries {
         self.open = 0;
     }
 
-    /// The binary, and the name of the function at this address of it.
+    /// Returns the binary and the name of the function at `address`.
     pub(crate) fn get(&self, number: u32, address: u64) -> Option<(Arc<Binary>, Option<Arc<str>>)> {
         let known = self.known.get(&number)?;
         let name = known.function(address).cloned().flatten();
         Some((known.about.clone(), name))
     }
 
-    /// Forgets all but these.
+    /// Evicts all binaries that are not in `used`.
     pub(crate) fn retain(&mut self, used: &HashSet<u32>) {
         self.numbers.retain(|_, number| used.contains(number));
         self.known.retain(|number, _| used.contains(number));
@@ -235,7 +237,7 @@ impl Known {
         }
     }
 
-    /// What is known of an address: the name of the function, or that it has none.
+    /// Looks up `address` in the cache. `Some(None)` means that it is known to have no name.
     fn function(&self, address: u64) -> Option<&Option<Arc<str>>> {
         let (_, (end, name)) = self.functions.range(..=address).next_back()?;
         (address < *end).then_some(name)
@@ -262,7 +264,7 @@ impl Known {
         }
     }
 
-    /// Those of which nothing is known.
+    /// Returns the addresses that are not cached yet.
     fn without_name(&self, addresses: impl IntoIterator<Item = u64>) -> Vec<u64> {
         let addresses = addresses.into_iter();
         addresses
@@ -278,22 +280,22 @@ impl Known {
     }
 }
 
-/// Opens what a piece of code comes from.
+/// Opens the file behind a mapping.
 fn open(pid: u32, mapping: &Mapping, path: &str) -> io::Result<Source> {
     if path != VDSO {
         let file = process::open_code(pid, mapping, path)?;
         return Ok(Source::new(file, 0));
     }
-    // The kernel gives the same to all processes.
+    // The vDSO is the same in every process, so read our own.
     let own = process::mappings(std::process::id());
     let vdso = own.iter().find(|mapping| mapping.code == Code::Vdso);
     let vdso = vdso.ok_or(io::ErrorKind::NotFound)?;
     Ok(Source::new(File::open("/proc/self/mem")?, vdso.start))
 }
 
-/// What tells how to unwind a binary's frames, and how many bytes it has, if it fits.
+/// Loads a binary's unwind tables and returns their size, unless that exceeds `room`.
 fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
-    // Go keeps frame pointers everywhere; what it says about frames is about those of C.
+    // Go code always has frame pointers, and its `.eh_frame` covers only C code.
     if go::table(elf).is_some() {
         return None;
     }
@@ -320,7 +322,8 @@ fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
         got_svma: elf.section(b".got").map(range),
         ..ExplicitModuleSectionInfo::default()
     };
-    // Addresses are given as the binary has them, so that what is remembered serves all its processes.
+    // Use the binary's own virtual addresses, so that cached rules apply to every process that maps
+    // it.
     let mut unwinder = Unwinder::new();
     unwinder.add_module(Module::new(
         String::new(),
@@ -331,7 +334,7 @@ fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
     Some((unwinder, bytes))
 }
 
-/// The file with the names that were taken out of a binary, where debuggers look for it.
+/// Finds the separate debug file of a stripped binary in the standard locations.
 fn debug_file(elf: &Elf, about: &Binary, pid: u32) -> Option<Elf> {
     const FOLDER: &str = "/usr/lib/debug";
     let by_id = about.build_id.split_at_checked(2);

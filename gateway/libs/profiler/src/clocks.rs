@@ -1,4 +1,4 @@
-//! Clocks that take samples into rings: one on each CPU of the machine, or one on each thread of this process.
+//! Perf events that write samples to ring buffers: one per CPU, or one per thread of this process.
 
 use std::{collections::BTreeMap, fs, io, time::Duration};
 
@@ -6,53 +6,53 @@ use perf_event::{Builder, SampleFlag, Sampler, events::Software};
 
 use crate::record::{self, REGISTERS, Record};
 
-/// Bytes of the stack that are copied with each sample: enough for some hundred frames of most programs.
-/// What is deeper is found by frame pointers, if there are any.
+/// Bytes of stack copied with each sample, enough for a few hundred frames in most programs. Deeper
+/// frames are found by frame pointers, if present.
 const STACK_BYTES: u32 = 32 << 10;
 
-/// Bytes of a sample beside the stack: 127 addresses at most, and a few numbers.
+/// Size of a sample without the stack: up to 127 addresses and a few fields.
 const REST_BYTES: usize = 2 << 10;
 
-/// Bytes of a CPU's ring. Of more than the largest, all users together may not have unless an
-/// administrator allows it (`perf_event_mlock_kb`). A thread always has the smallest, for there are many.
+/// Size limits of a CPU's ring buffer. Larger buffers require raising `perf_event_mlock_kb`.
+/// Threads always use the minimum, because there are many.
 const RING_BYTES_MIN: usize = 128 << 10;
 const RING_BYTES_MAX: usize = 512 << 10;
 
-/// For how long a ring should have room: others may keep a reader from its CPU.
+/// How much time a ring buffer should cover, since the reader may be descheduled.
 const ROOM: Duration = Duration::from_millis(350);
 
-/// So often the rings of threads are read before it is looked which threads there are.
+/// Number of reads between rescans of this process's threads.
 const READS: u32 = 16;
 
-/// Where the system says which CPUs it has at the moment, and which threads this process has.
+/// The paths that list the online CPUs and this process's threads.
 const ONLINE: &str = "/sys/devices/system/cpu/online";
 const THREADS: &str = "/proc/self/task";
 
-/// The clocks.
+/// A set of sampling perf events.
 pub(crate) struct Clocks {
     whose: Whose,
-    /// Samples that each takes in a second.
+    /// Samples per second, per event.
     rate: u32,
     ring_bytes: usize,
-    /// By the number of the CPU or the thread.
+    /// Keyed by CPU number or thread ID.
     samplers: BTreeMap<usize, Sampler>,
     reads: u32,
 }
 
-/// What each clock runs for.
+/// What each event is attached to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Whose {
-    /// A CPU, whoever works on it.
+    /// A CPU, whichever process runs on it.
     Cpus,
-    /// A thread of this process, and what the kernel does for it if that may be seen.
+    /// A thread of this process, including its kernel time if permitted.
     Threads { with_kernel: bool },
 }
 
 impl Clocks {
-    /// Starts those of all CPUs.
+    /// Starts sampling on all CPUs.
     ///
     /// # Errors
-    /// If the system does not let us.
+    /// If the kernel refuses to open the events.
     pub(crate) fn of_cpus(rate: u32) -> io::Result<Self> {
         let bytes = rate as usize * (STACK_BYTES as usize + REST_BYTES);
         let bytes = bytes * ROOM.as_millis() as usize / 1000;
@@ -64,11 +64,11 @@ impl Clocks {
         )
     }
 
-    /// Starts those of this process's threads. Most systems let every process do that for itself, without a look
-    /// into the kernel.
+    /// Starts sampling this process's threads. Most systems permit that without privileges if
+    /// kernel frames are excluded.
     ///
     /// # Errors
-    /// If this one does not.
+    /// If the kernel refuses to open the events.
     pub(crate) fn of_threads(rate: u32) -> io::Result<Self> {
         let start = |with_kernel| Self::start(Whose::Threads { with_kernel }, rate, RING_BYTES_MIN);
         match start(true) {
@@ -89,18 +89,18 @@ impl Clocks {
         Ok(clocks)
     }
 
-    /// How long a reader may pause: a quarter of the time for which the rings have room.
+    /// Returns the read interval: a quarter of the time that the ring buffers cover.
     pub(crate) fn pause(&self) -> Duration {
         let each = STACK_BYTES as usize + REST_BYTES;
         let samples = self.ring_bytes / each;
         Duration::from_secs(1) * samples as u32 / self.rate / 4
     }
 
-    /// Starts the clocks of CPUs or threads that have come, and lets go of those that are gone.
+    /// Opens events for new CPUs or threads and closes those of departed ones.
     ///
     /// # Errors
-    /// If the system does not let us. Of threads one that can be followed is enough: others have just ended, or
-    /// there are more than there may be rings.
+    /// If the kernel refuses to open an event. For threads, one success is enough, because others
+    /// may have just exited or exceeded the ring buffer limit.
     pub(crate) fn follow(&mut self) -> io::Result<()> {
         let present = match self.whose {
             Whose::Cpus => parse(&fs::read_to_string(ONLINE)?),
@@ -148,14 +148,14 @@ impl Clocks {
             .comm(true)
             .comm_exec(true)
             .task(true)
-            // Nobody waits for the ring: it is looked at when its time has come.
+            // The buffer is polled on a timer, so avoid wakeups.
             .wakeup_watermark(self.ring_bytes)
             .build()?;
         counter.enable()?;
         counter.sampled(self.ring_bytes)
     }
 
-    /// Takes what has come since the last time.
+    /// Passes on each record written since the last call.
     pub(crate) fn read(&mut self, mut take: impl FnMut(Record<'_>)) {
         for sampler in self.samplers.values_mut() {
             while let Some(found) = sampler.next_record() {
@@ -167,20 +167,20 @@ impl Clocks {
         }
         self.reads = self.reads.wrapping_add(1);
         if self.whose != Whose::Cpus && self.reads.is_multiple_of(READS) {
-            // What cannot be followed now will be the next time.
+            // A failure is retried at the next rescan.
             let _ = self.follow();
         }
     }
 }
 
-/// The numbers of this process's threads.
+/// Returns the IDs of this process's threads.
 fn threads() -> io::Result<Vec<usize>> {
     let entries = fs::read_dir(THREADS)?.filter_map(Result::ok);
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     Ok(numbers.collect())
 }
 
-/// Reads a list like `0-3,8`.
+/// Parses a CPU list such as `0-3,8`.
 fn parse(list: &str) -> Vec<usize> {
     let ranges = list.trim().split(',').filter_map(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_of_cpus_are_read() {
+    fn parses_cpu_lists() {
         assert_eq!(parse("0\n"), [0]);
         assert_eq!(parse("0-2,5,8-9\n"), [0, 1, 2, 5, 8, 9]);
         assert!(parse("").is_empty());

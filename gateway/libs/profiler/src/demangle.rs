@@ -1,22 +1,22 @@
-//! Names of C++ and Rust as people write them.
+//! Demangles C++ and Rust symbol names.
 
 use cpp_demangle::{DemangleOptions, Symbol};
 
-/// How much of a name is shown.
+/// How much detail a demangled name keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demangle {
-    /// The name as the linker has it.
+    /// The mangled name.
     None,
-    /// Without parameters, also without those of templates.
+    /// Without function or template parameters.
     Simplified,
-    /// Without parameters, but with those of templates.
+    /// With template parameters but without function parameters.
     Templates,
-    /// All of it.
+    /// The complete signature.
     Full,
 }
 
 impl Demangle {
-    /// The name as it is shown.
+    /// Demangles `name`, or returns it unchanged if it is not mangled.
     pub fn name(self, name: &str) -> String {
         if self == Self::None {
             return name.to_owned();
@@ -41,7 +41,7 @@ impl Demangle {
     }
 }
 
-/// A name without what stands in angle brackets, unless these are an operator's.
+/// Removes template arguments, keeping the angle brackets of operators.
 fn without_templates(name: &str) -> String {
     const OPERATOR: &str = "operator";
     let mut shown = String::new();
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_much_is_shown_as_is_wanted() {
+    fn demangles_at_each_level() {
         // std::vector<int, std::allocator<int> >::push_back(int const&)
         let name = "_ZNSt6vectorIiSaIiEE9push_backERKi";
         for (demangle, expected) in [
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_are_no_templates() {
+    fn keeps_angle_brackets_of_operators() {
         for (name, expected) in [
             ("a<b<c>>::operator<< <d>", "a::operator<<"),
             ("a<b>::operator->", "a::operator->"),

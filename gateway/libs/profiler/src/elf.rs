@@ -1,5 +1,4 @@
-//! Programs and libraries as files, of which only the pieces are read that are wanted: the tables of a
-//! large program have hundreds of megabytes.
+//! Reads ELF files on demand, because the tables of a large executable take hundreds of megabytes.
 
 use std::{
     fs::{File, Metadata},
@@ -7,53 +6,53 @@ use std::{
     os::unix::fs::FileExt,
 };
 
-/// Sections and segments that a file may have.
+/// Maximum number of sections or segments.
 const TABLE_MAX: usize = 4096;
 
-/// Bytes of a name.
+/// Maximum length of a name.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// Bytes of a note that identifies a build.
+/// Maximum length of a build ID.
 const BUILD_ID_BYTES_MAX: usize = 64;
 
-/// Kinds of sections and segments.
+/// Section and segment types.
 const SYMBOLS: u32 = 2;
 const NOTES: u32 = 7;
 const DYNAMIC_SYMBOLS: u32 = 11;
 const EMPTY: u32 = 8;
 const LOADED: u32 = 1;
 
-/// Where bytes are read.
+/// A file that contains an ELF image.
 #[derive(Debug)]
 pub(crate) struct Source {
     file: File,
-    /// Where the file that is meant begins in this one.
+    /// The offset of the image within the file.
     base: u64,
 }
 
-/// A file of 64 bits in the order of this machine's bytes.
+/// A 64-bit little-endian ELF file.
 #[derive(Debug)]
 pub(crate) struct Elf {
     source: Source,
     sections: Vec<Section>,
-    /// The segments that can be executed.
+    /// The executable segments.
     pub(crate) segments: Vec<Segment>,
 }
 
-/// A section.
+/// A section header.
 #[derive(Clone, Debug)]
 pub(crate) struct Section {
     name: Vec<u8>,
     kind: u32,
-    /// Where it is in memory, as the file has it.
+    /// The virtual address.
     pub(crate) address: u64,
     pub(crate) offset: u64,
     pub(crate) bytes: u64,
-    /// The section that belongs to it: the names of symbols.
+    /// The index of the linked section. For a symbol table, that is its string table.
     link: usize,
 }
 
-/// A part of the file that is loaded.
+/// A loadable segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Segment {
     pub(crate) address: u64,
@@ -63,7 +62,7 @@ pub(crate) struct Segment {
 
 #[cfg(test)]
 impl Section {
-    /// A table of so many bytes at the beginning of a file.
+    /// Creates a symbol table of this size at the start of a file.
     pub(crate) fn alone(bytes: u64) -> Self {
         Self {
             name: Vec::new(),
@@ -81,19 +80,19 @@ impl Source {
         Self { file, base }
     }
 
-    /// What the system says of the file.
+    /// Returns the file's metadata.
     pub(crate) fn metadata(&self) -> io::Result<Metadata> {
         self.file.metadata()
     }
 
-    /// Reads so many bytes, or fails.
+    /// Reads exactly `length` bytes.
     pub(crate) fn read(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length];
         self.file.read_exact_at(&mut bytes, self.at(offset)?)?;
         Ok(bytes)
     }
 
-    /// The text that begins there, up to its zero.
+    /// Reads the NUL-terminated string at `offset`.
     pub(crate) fn text(&self, offset: u64) -> io::Result<String> {
         let mut text = Vec::new();
         let mut piece = [0; 128];
@@ -117,10 +116,10 @@ impl Source {
 }
 
 impl Elf {
-    /// Reads what a file says of its parts. None if it is no such file.
+    /// Reads the headers. Returns `None` if the file is not a supported ELF file.
     pub(crate) fn open(source: Source) -> Option<Self> {
         let head = source.read(0, 64).ok()?;
-        // 64 bits, the little end first.
+        // 64-bit, little-endian.
         if !head.starts_with(b"\x7fELF\x02\x01") {
             return None;
         }
@@ -135,7 +134,7 @@ impl Elf {
         let (segments, sections) = (u64_at(&head, 32)?, u64_at(&head, 40)?);
         let number = |at| u16_at(&head, at);
         let segments = table(segments, number(54)?, number(56)?, 56).unwrap_or_default();
-        // What is in memory alone has no sections to speak of.
+        // An in-memory image may have no section headers.
         let sections = table(sections, number(58)?, number(60)?, 64).unwrap_or_default();
         let segments = segments.iter().filter_map(|entry| segment(entry)).collect();
         let mut sections: Vec<(u32, Section)> =
@@ -164,7 +163,7 @@ impl Elf {
         sections.find(|section| section.name == name && section.kind != EMPTY)
     }
 
-    /// The tables of symbols, the fullest first, each with where its names are.
+    /// Returns the symbol tables, most complete first, each with the offset of its string table.
     pub(crate) fn symbols(&self) -> impl Iterator<Item = (&Section, u64)> {
         let tables = self.of_kind(SYMBOLS).chain(self.of_kind(DYNAMIC_SYMBOLS));
         tables.filter_map(|table| Some((table, self.sections.get(table.link)?.offset)))
@@ -175,7 +174,7 @@ impl Elf {
         sections.filter(move |section| section.kind == kind)
     }
 
-    /// What tells this build from all others.
+    /// Returns the GNU build ID in hexadecimal.
     pub(crate) fn build_id(&self) -> Option<String> {
         self.of_kind(NOTES)
             .filter(|section| section.name == b".note.gnu.build-id")
@@ -190,7 +189,7 @@ impl Elf {
             })
     }
 
-    /// The name of the file with what was stripped from this one.
+    /// Returns the name of the separate debug file.
     pub(crate) fn debug_link(&self) -> Option<String> {
         let section = self.section(b".gnu_debuglink")?;
         let name = self.source.text(section.offset).ok()?;
@@ -208,7 +207,7 @@ fn segment(entry: &[u8]) -> Option<Segment> {
     })
 }
 
-/// A section with where its name is among the names.
+/// Parses a section header and returns it with the offset of its name.
 fn section(entry: &[u8]) -> Option<(u32, Section)> {
     let section = Section {
         name: Vec::new(),
@@ -241,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_test_knows_itself() {
+    fn parses_the_test_executable() {
         let file = File::open(std::env::current_exe().unwrap()).unwrap();
         let elf = Elf::open(Source::new(file, 0)).unwrap();
         assert!(elf.section(b".text").is_some_and(|text| text.bytes > 0));
@@ -251,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_none() {
+    fn rejects_files_that_are_not_elf() {
         for bytes in [&b""[..], b"#!/bin/sh\n", &[0x7f; 200], b"\x7fELF\x02\x01"] {
             let mut file = tempfile();
             io::Write::write_all(&mut file, bytes).unwrap();

@@ -1,7 +1,7 @@
-//! Names of code that a process made while it ran.
+//! Symbolizes JIT-compiled code.
 //!
-//! Node.js, Java, .NET, Python and others write them to `/tmp/perf-PID.map` if they are told to, each line
-//! with where a function begins, how long it is, and what it is called.
+//! Node.js, Java, .NET, Python and other runtimes can write `/tmp/perf-PID.map`, which lists the
+//! start address, size and name of each function.
 
 use std::{
     collections::HashMap,
@@ -11,12 +11,12 @@ use std::{
 
 use crate::process;
 
-/// Bytes of such a file: those of large programs have some tens of megabytes.
+/// Maximum size of a perf map. Those of large programs take tens of megabytes.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// The names at these addresses, which are in order, as far as the process told them.
+/// Looks up the sorted `addresses` in the process's perf map.
 pub(crate) fn find(pid: u32, addresses: &[u64]) -> HashMap<u64, Arc<str>> {
-    // In its file's name a process has the number that it knows of itself.
+    // The file is named after the PID in the process's own namespace.
     let Some(own) = process::own_pid(pid) else {
         return HashMap::new();
     };
@@ -43,7 +43,7 @@ fn look_up(list: impl BufRead, addresses: &[u64]) -> HashMap<u64, Arc<str>> {
         let inside = inside.take_while(|address| **address - start < bytes);
         let mut name = None;
         for address in inside {
-            // Places are used again: what was written last holds.
+            // Addresses are reused, so the last entry wins.
             let name = name.get_or_insert_with(|| Arc::from(words.next().unwrap_or_default()));
             found.insert(*address, Arc::clone(name));
         }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_last_holds() {
+    fn last_entry_wins() {
         let list = b"1000 100 LazyCompile:*old file.js:1\nbroken\n0x2000 10 two\n1000 80 new one\n";
         let found = look_up(&list[..], &[0xfff, 0x1010, 0x1090, 0x200f, 0x2010]);
         let name = |address| found.get(&address).map(|name| &**name);

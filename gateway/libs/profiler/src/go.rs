@@ -1,4 +1,4 @@
-//! Names of functions in programs of Go, which have a table for their own use that nobody strips.
+//! Symbolizes Go executables from their `pclntab`, which survives stripping.
 
 use std::io;
 
@@ -7,34 +7,34 @@ use crate::{
     symbols::Function,
 };
 
-/// How the table begins, by the version of Go from which on it does.
+/// The table's magic numbers, named after the Go version that introduced them.
 const GO_1_20: u32 = 0xffff_fff1;
 const GO_1_18: u32 = 0xffff_fff0;
 const GO_1_16: u32 = 0xffff_fffa;
 
-/// Functions that a program may have; the largest have some hundred thousand.
+/// Maximum number of functions. The largest programs have a few hundred thousand.
 const FUNCTIONS_MAX: u64 = 4 << 20;
 
-/// Where the table is in the file, if it is there.
+/// Returns the file offset of the table, if there is one.
 pub(crate) fn table(elf: &Elf) -> Option<u64> {
     let names = [&b".gopclntab"[..], b".data.rel.ro.gopclntab"];
     let section = names.into_iter().find_map(|name| elf.section(name))?;
     Some(section.offset)
 }
 
-/// What the head of the table says.
+/// The parsed table header.
 struct Head {
-    /// Where the functions' own places and descriptions begin, in the file.
+    /// The file offset of the function table.
     functions: u64,
     names: u64,
     count: u64,
-    /// To what the places are relative.
+    /// The address that function entries are relative to.
     base: u64,
-    /// Bytes of a place, and of where its description is.
+    /// The size of each of the two fields of a function entry.
     width: usize,
 }
 
-/// The functions at these addresses, which are in order; None if the program is not of Go.
+/// Returns the functions at the sorted `addresses`, or `None` if this is not a Go executable.
 pub(crate) fn find(elf: &Elf, addresses: &[u64]) -> Option<Vec<Function>> {
     let head = head(elf, table(elf)?)?;
     find_in(elf.source(), &head, addresses).ok()
@@ -45,7 +45,7 @@ fn head(elf: &Elf, table: u64) -> Option<Head> {
     let word = |number: usize| u64_at(&bytes, 8 + 8 * number);
     let offset = |number: usize| table.checked_add(word(number)?);
     let count = word(0).filter(|count| *count <= FUNCTIONS_MAX)?;
-    // Pointers of 8 bytes are the only ones of programs of 64 bits.
+    // Only 64-bit executables are supported.
     if bytes[7] != 8 {
         return None;
     }
@@ -68,8 +68,8 @@ fn head(elf: &Elf, table: u64) -> Option<Head> {
     }
 }
 
-/// Where the code begins. Where the linker leaves that to the start of the program, it is where the section
-/// begins, unless there is code of C, which comes first.
+/// Returns the start address of the Go code. If the linker left it to be filled in at load time, it
+/// is the start of `.text`, unless C code comes first.
 fn base(elf: &Elf, said: u64) -> Option<u64> {
     match said {
         0 if elf.section(b".init").is_some() => None,
@@ -79,7 +79,8 @@ fn base(elf: &Elf, said: u64) -> Option<u64> {
 }
 
 fn find_in(source: &Source, head: &Head, addresses: &[u64]) -> io::Result<Vec<Function>> {
-    // Each has its place and where its description is; behind the last stands where the code ends.
+    // Each entry has a start address and a descriptor offset. The end address of the code follows
+    // the last entry.
     let entry = 2 * head.width;
     let bytes = source.read(head.functions, head.count as usize * entry + head.width)?;
     let number = |at: usize| match head.width {

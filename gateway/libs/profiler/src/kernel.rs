@@ -1,4 +1,4 @@
-//! Names of the kernel's functions.
+//! Symbolizes kernel addresses.
 
 use std::{
     fs::File,
@@ -6,24 +6,24 @@ use std::{
     sync::Arc,
 };
 
-/// Where the kernel says where its functions are.
+/// The kernel's symbol list.
 const SYMBOLS: &str = "/proc/kallsyms";
 
-/// So often names are asked for until the list is read again, since modules come and go: to read it costs
-/// the kernel some tens of milliseconds.
+/// Number of uses between reloads of the list. Modules come and go, but a reload costs tens of
+/// milliseconds.
 const USES: u32 = 40;
 
-/// The names, in two pieces that take little memory.
+/// The kernel's symbols, stored compactly in one index and one string.
 #[derive(Debug, Default)]
 pub(crate) struct Kernel {
-    /// Where functions begin, in order, and where their names end.
+    /// Each function's start address and the end of its name in `names`, sorted by address.
     functions: Vec<(u64, u32)>,
     names: String,
     uses: u32,
 }
 
 impl Kernel {
-    /// The names are about to be asked for.
+    /// Reloads the list if that is due. Call before looking up names.
     pub(crate) fn refresh(&mut self) {
         if self.uses.is_multiple_of(USES)
             && let Ok(file) = File::open(SYMBOLS)
@@ -42,7 +42,7 @@ impl Kernel {
             else {
                 continue;
             };
-            // Who may not know the addresses is told that they are all zero.
+            // Without permission, every address reads as zero.
             let address = u64::from_str_radix(address, 16).unwrap_or_default();
             if matches!(kind, "t" | "T" | "w" | "W") && address != 0 {
                 found.push((address, name.to_owned()));
@@ -58,7 +58,7 @@ impl Kernel {
         }
     }
 
-    /// What is at an address.
+    /// Returns the name of the function at `address`.
     pub(crate) fn name(&self, address: u64) -> Option<Arc<str>> {
         let behind = self
             .functions
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found_by_their_addresses() {
+    fn finds_names_by_address() {
         let mut kernel = Kernel::default();
         let list =
             "ffff2000 T second\nffff1000 t first\nffff1800 D data\nffff3000 t third\t[ext4]\n";
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn without_permission_there_are_no_names() {
+    fn hidden_addresses_yield_no_names() {
         let mut kernel = Kernel::default();
         kernel.load(&b"0000000000000000 T first\n0000000000000000 T second\n"[..]);
         assert_eq!(kernel.name(0xffff1000), None);

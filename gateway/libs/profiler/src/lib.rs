@@ -1,8 +1,8 @@
-//! What the processors of this machine work on.
+//! A sampling CPU profiler for the whole host.
 //!
-//! A clock on each CPU takes samples, as `perf` has it: what the kernel does, and the registers and a piece of
-//! the stack of the process. From these its frames are unwound by what its binaries say about them, or by frame
-//! pointers. Equal stacks are counted, and get names when they are taken.
+//! As with `perf`, a timer on each CPU samples the kernel call chain and the process's registers
+//! and stack. User frames are unwound with the binaries' unwind tables or with frame pointers.
+//! Identical stacks are counted, and symbolized when the profiles are collected.
 
 mod binaries;
 mod clocks;
@@ -25,75 +25,74 @@ pub use demangle::Demangle;
 use clocks::Clocks;
 use tally::Tally;
 
-/// What takes samples.
+/// A running profiler.
 pub struct Profiler {
     clocks: Clocks,
     tally: Tally,
 }
 
-/// What was taken.
+/// The profiles of one collection interval.
 #[derive(Debug)]
 pub struct Taken {
-    /// The places that stacks consist of.
+    /// The frames that the stacks refer to.
     pub frames: Vec<Frame>,
-    /// What each process did.
+    /// One profile per process.
     pub profiles: Vec<Profile>,
-    /// Samples that found no room.
+    /// Number of samples dropped because a buffer was full.
     pub lost: u64,
-    /// Samples of processes that cannot be seen from the PID namespace that this process is in.
+    /// Number of samples from processes outside this process's PID namespace.
     pub outside: u64,
 }
 
-/// What a process did.
+/// The samples of one process.
 #[derive(Debug)]
 pub struct Profile {
-    /// Its number.
+    /// The process ID.
     pub pid: u32,
-    /// The container that it is in.
+    /// The ID of its container.
     pub container: Option<Arc<str>>,
-    /// Its stacks.
+    /// The distinct stacks that were sampled.
     pub stacks: Vec<Stack>,
 }
 
-/// A stack that was seen.
+/// A sampled stack.
 #[derive(Debug)]
 pub struct Stack {
-    /// Places among the frames, the innermost first.
+    /// Indexes into the frames, innermost first.
     pub frames: Arc<[u32]>,
-    /// The name of the thread, if it was asked for.
+    /// The thread name, if requested.
     pub thread: Option<Arc<str>>,
-    /// How often it was seen.
+    /// Number of samples with this stack.
     pub samples: u64,
 }
 
-/// A place in code.
+/// A code location.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// Its address; in a binary, as that has it.
+    /// The address. For a binary, its own virtual address.
     pub address: u64,
-    /// The name of the function, if it is known.
+    /// The function name, if known.
     pub function: Option<Arc<str>>,
-    /// From where the code is.
+    /// Where the code comes from.
     pub origin: Origin,
 }
 
-/// From where code is.
+/// The origin of a frame's code.
 #[derive(Clone, Debug)]
 pub enum Origin {
     /// The kernel.
     Kernel,
-    /// A program or a library.
+    /// An executable or shared library.
     Binary(Arc<Binary>),
-    /// The process made it, or nobody knows.
+    /// JIT-compiled or unknown code.
     Unknown,
 }
 
 impl Profiler {
-    /// Begins to take so many samples in a second, on each CPU that works. `with_threads` asks for the names of
-    /// threads.
+    /// Starts sampling each busy CPU `rate` times per second. `with_threads` records thread names.
     ///
     /// # Errors
-    /// If the system does not let us.
+    /// If the kernel refuses to open perf events.
     pub fn start(rate: u32, with_threads: bool) -> io::Result<Self> {
         Ok(Self {
             clocks: Clocks::of_cpus(rate.max(1))?,
@@ -101,11 +100,11 @@ impl Profiler {
         })
     }
 
-    /// Begins to take so many samples in a second of each thread of this process that works. That may be allowed
-    /// where the machine may not be looked at.
+    /// Starts sampling each busy thread of this process `rate` times per second. This needs fewer
+    /// privileges than profiling the host.
     ///
     /// # Errors
-    /// If the system does not let us.
+    /// If the kernel refuses to open perf events.
     pub fn start_own(rate: u32) -> io::Result<Self> {
         Ok(Self {
             clocks: Clocks::of_threads(rate.max(1))?,
@@ -113,22 +112,22 @@ impl Profiler {
         })
     }
 
-    /// How long may pass from one `read` to the next before samples find no room.
+    /// Returns how often to call `read` so that no samples are lost.
     pub fn pause(&self) -> Duration {
         self.clocks.pause()
     }
 
-    /// Reads what has come. `is_wanted` says of which processes stacks are kept, by their number and their
-    /// container; of others nothing is looked at.
+    /// Processes pending samples. `is_wanted` selects processes by PID and container ID; others are
+    /// not inspected.
     pub fn read(&mut self, is_wanted: impl Fn(u32, Option<&str>) -> bool) {
         self.clocks
             .read(|record| self.tally.add(record, &is_wanted));
         self.tally.settle();
     }
 
-    /// Gives names to what was seen since the last time, and begins anew.
+    /// Symbolizes and returns the stacks sampled since the last call.
     pub fn take(&mut self) -> Taken {
-        // A CPU that cannot be followed now will be the next time.
+        // A failure is retried at the next call.
         let _ = self.clocks.follow();
         self.tally.take()
     }

@@ -1,49 +1,49 @@
-//! What the system tells of a process: its container, where its code is, and what its files have.
+//! Reads a process's container ID, memory mappings and files through `/proc`.
 
 use std::{fs, fs::File, io, os::fd::AsRawFd, sync::Arc};
 
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 
-/// Pieces of code that a process may have; who makes code as it runs may have some thousand.
+/// Maximum number of executable mappings. JIT runtimes can have several thousand.
 const MAPPINGS_MAX: usize = 16 << 10;
 
-/// Digits in the id of a container.
+/// Length of a container ID.
 const CONTAINER_ID_DIGITS: usize = 64;
 
-/// What the system puts behind the path of a file that is not there any more.
+/// The suffix that the kernel appends to the path of a deleted file.
 const DELETED: &str = " (deleted)";
 
-/// A piece of a process's memory with code in it.
+/// An executable memory mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mapping {
     pub(crate) start: u64,
     pub(crate) end: u64,
-    /// Where it begins in its file.
+    /// The offset in the mapped file.
     pub(crate) offset: u64,
     pub(crate) code: Code,
 }
 
-/// Where code comes from.
+/// What backs a mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
-    /// From the file of this name, which was not looked at yet.
+    /// A file that has not been inspected yet.
     File(Arc<str>),
-    /// From the kernel, for calls that need not go there.
+    /// The kernel's vDSO.
     Vdso,
-    /// From a binary that is known by this number.
+    /// The cached binary with this number.
     Binary(u32),
-    /// It was made while the process ran.
+    /// JIT-compiled code.
     Generated,
 }
 
-/// The id of the process's container, if it is in one.
+/// Returns the ID of the process's container, if any.
 pub(crate) fn container(pid: u32) -> Option<Arc<str>> {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
     container_id(&groups).map(Arc::from)
 }
 
-/// The last id in the paths of a process's control groups: a container may be in another, and may have groups
-/// of its own below.
+/// Returns the last container ID in the cgroup paths, because containers can be nested and can have
+/// child cgroups.
 fn container_id(groups: &str) -> Option<&str> {
     let mut words = groups.split(|character: char| !character.is_ascii_alphanumeric());
     let is_id = |word: &&str| {
@@ -52,13 +52,13 @@ fn container_id(groups: &str) -> Option<&str> {
     words.rfind(is_id)
 }
 
-/// The name of a thread.
+/// Returns the name of a thread.
 pub(crate) fn thread_name(pid: u32, tid: u32) -> Option<Arc<str>> {
     let name = fs::read(format!("/proc/{pid}/task/{tid}/comm")).ok()?;
     Some(String::from_utf8_lossy(&name).trim_end().into())
 }
 
-/// The number that a process has for itself, which is another in a container.
+/// Returns the process's PID in its own PID namespace.
 pub(crate) fn own_pid(pid: u32) -> Option<u32> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let numbers = status
@@ -67,7 +67,7 @@ pub(crate) fn own_pid(pid: u32) -> Option<u32> {
     numbers.split_whitespace().next_back()?.parse().ok()
 }
 
-/// Where the process has code, in order.
+/// Returns the executable mappings, sorted by address.
 pub(crate) fn mappings(pid: u32) -> Vec<Mapping> {
     let list = fs::read(format!("/proc/{pid}/maps")).unwrap_or_default();
     let list = String::from_utf8_lossy(&list);
@@ -101,21 +101,21 @@ fn mapping(line: &str) -> Option<Mapping> {
     })
 }
 
-/// Opens the file of a piece of code: the very one, or if we may not, what has its name now.
+/// Opens the mapped file itself or, without permission for that, the file now at its path.
 pub(crate) fn open_code(pid: u32, mapping: &Mapping, path: &str) -> io::Result<File> {
     let (start, end) = (mapping.start, mapping.end);
     let link = format!("/proc/{pid}/map_files/{start:x}-{end:x}");
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     match rustix::fs::open(link, flags, Mode::empty()) {
         Ok(place) => read(&place),
-        // Another file may have its name.
+        // The path may now belong to another file.
         Err(error) if path.ends_with(DELETED) => Err(error.into()),
         Err(_) => open(pid, path),
     }
 }
 
-/// Opens a file by the name that it has for the process, without leaving what the process sees: the name,
-/// and what is behind it, are the process's to choose.
+/// Opens `path` without leaving the process's root, because the process controls both the path and
+/// its target.
 pub(crate) fn open(pid: u32, path: &str) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = rustix::fs::open(format!("/proc/{pid}/root"), flags, Mode::empty())?;
@@ -124,7 +124,8 @@ pub(crate) fn open(pid: u32, path: &str) -> io::Result<File> {
     read(&place)
 }
 
-/// Opens a file that was found. To open a device or a pipe may do something, or wait.
+/// Reopens an `O_PATH` descriptor for reading if it is a regular file. Opening a device or FIFO
+/// could block or have side effects.
 fn read(place: &impl std::os::fd::AsFd) -> io::Result<File> {
     let place = place.as_fd();
     let kind = FileType::from_raw_mode(rustix::fs::fstat(place)?.st_mode);
@@ -142,7 +143,7 @@ mod tests {
     const OTHER: &str = "57ac76ffc93d7e7735ca186bc67115656967fc8aecbe1f65526c4c48b033e6a5";
 
     #[test]
-    fn containers_of_all_engines_are_known() {
+    fn finds_container_ids_of_all_runtimes() {
         for group in [
             format!("0::/kubepods.slice/kubepods-podab_c.slice/cri-containerd-{ID}.scope"),
             format!("0::/system.slice/docker-{ID}.scope"),
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn only_code_is_of_interest() {
+    fn parses_only_executable_mappings() {
         let code = |line: &str| mapping(line).map(|mapping| mapping.code);
         let file =
             "7f1000-7f3000 r-xp 00001000 08:01 1234                       /usr/lib/my lib.so";
@@ -188,11 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_leads_us_out_of_a_process() {
+    fn open_rejects_devices_and_magic_links() {
         let pid = std::process::id();
         assert!(open(pid, "/proc/self/status").is_ok_and(|file| file.metadata().is_ok()));
-        assert!(open(pid, "/dev/null").is_err(), "it is a device");
-        assert!(open(pid, "/proc/self/exe").is_err(), "it is no plain link");
+        assert!(open(pid, "/dev/null").is_err(), "devices must be rejected");
+        assert!(
+            open(pid, "/proc/self/exe").is_err(),
+            "magic links must be rejected"
+        );
         assert_eq!(own_pid(pid), Some(pid));
     }
 }

@@ -1,39 +1,39 @@
-//! What the kernel writes of a CPU: samples, and what becomes of processes.
+//! Parses perf ring buffer records: samples and process lifecycle events.
 //!
-//! A sample of a thread of the kernel has no registers and no stack. Its layout is read here, since the
-//! library that reads the ring expects them in all.
+//! Samples of kernel threads have no registers or stack. They are parsed here because the ring
+//! buffer library expects both in every sample.
 
-/// Kinds of records, and the mark of a name that came with another program.
+/// Record types, and the flag for a name change caused by `exec`.
 const LOST: u32 = 2;
 const RENAMED: u32 = 3;
 const EXITED: u32 = 4;
 const SAMPLE: u32 = 9;
 const BY_EXEC: u16 = 1 << 13;
 
-/// What stands in a chain before the addresses of the kernel, and of the process.
+/// The call chain markers that precede kernel and user addresses.
 const IN_KERNEL: u64 = -128_i64 as u64;
 const IN_PROCESS: u64 = -512_i64 as u64;
 
-/// All from here on are such marks.
+/// All values from here on are markers.
 const MARKS: u64 = -4095_i64 as u64;
 
-/// The registers that unwinding needs, as the kernel numbers them: the frame pointer, the stack pointer
-/// and the place in the program.
+/// The kernel's numbers for the registers that unwinding needs: frame pointer, stack pointer and
+/// instruction pointer.
 #[cfg(target_arch = "x86_64")]
 pub(crate) const REGISTERS: [u32; 3] = [6, 7, 8];
 
-/// The same, with the return address behind the frame pointer.
+/// On ARM, the link register follows the frame pointer.
 #[cfg(target_arch = "aarch64")]
 pub(crate) const REGISTERS: [u32; 4] = [29, 30, 31, 32];
 
-/// The registers of a process with addresses of 64 bits.
+/// The register ABI of a 64-bit process.
 const ABI_64: u64 = 2;
 
-/// What happened on a CPU.
+/// A parsed record.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Record<'a> {
     Sample(Sample<'a>),
-    /// A thread has another name; with `by_exec` its process runs another program.
+    /// A thread's name changed. With `by_exec`, its process now runs another program.
     Renamed {
         pid: u32,
         tid: u32,
@@ -43,26 +43,26 @@ pub(crate) enum Record<'a> {
         pid: u32,
         tid: u32,
     },
-    /// So many records found no room.
+    /// This many records were dropped because the buffer was full.
     Lost(u64),
 }
 
-/// What a thread did at a moment.
+/// A sample of one thread.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Sample<'a> {
     pub(crate) pid: u32,
     pub(crate) tid: u32,
-    /// Addresses in the kernel, the innermost first.
+    /// Kernel addresses, innermost first.
     pub(crate) kernel: Vec<u64>,
-    /// Addresses in the process, found by frame pointers.
+    /// User addresses found by frame pointers.
     pub(crate) chain: Vec<u64>,
-    /// The process's registers, if it has any that can be unwound from.
+    /// The user registers, if they can be used for unwinding.
     pub(crate) registers: Option<[u64; REGISTERS.len()]>,
-    /// The stack from the stack pointer on, as far as it was copied.
+    /// The copied part of the stack, starting at the stack pointer.
     pub(crate) stack: &'a [u8],
 }
 
-/// Reads a record. None if it is of no interest, or is cut off.
+/// Parses a record. Returns `None` if it is irrelevant or truncated.
 pub(crate) fn read(kind: u32, marks: u16, bytes: &[u8]) -> Option<Record<'_>> {
     let mut bytes = Bytes(bytes);
     match kind {
@@ -123,7 +123,7 @@ fn sample<'a>(bytes: &mut Bytes<'a>) -> Option<Sample<'a>> {
     })
 }
 
-/// What is left of a record.
+/// The unparsed rest of a record.
 struct Bytes<'a>(&'a [u8]);
 
 impl<'a> Bytes<'a> {
@@ -155,7 +155,7 @@ mod tests {
     const WHO: u64 = 7 | 8 << 32;
 
     #[test]
-    fn a_sample_has_what_both_sides_did() {
+    fn parses_kernel_and_user_parts_of_a_sample() {
         let count = REGISTERS.len() as u64;
         let mut words = vec![
             WHO, 6, IN_KERNEL, 0xf1, 0xf2, IN_PROCESS, 0xa1, 0xa2, ABI_64,
@@ -164,7 +164,7 @@ mod tests {
         words.extend([16, 0xb1, 0xb2, 8]);
         let bytes = bytes(&words);
         let Some(Record::Sample(sample)) = read(SAMPLE, 0, &bytes) else {
-            panic!("it is a sample");
+            panic!("expected a sample");
         };
         assert_eq!((sample.pid, sample.tid), (7, 8));
         assert_eq!(
@@ -180,17 +180,17 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_of_the_kernel_has_neither_registers_nor_stack() {
+    fn kernel_thread_has_no_registers_or_stack() {
         let bytes = bytes(&[WHO, 2, IN_KERNEL, 0xf1, 0, 0]);
         let Some(Record::Sample(sample)) = read(SAMPLE, 0, &bytes) else {
-            panic!("it is a sample");
+            panic!("expected a sample");
         };
         assert_eq!(sample.kernel, [0xf1]);
         assert_eq!((sample.registers, sample.stack), (None, &[][..]));
     }
 
     #[test]
-    fn processes_come_and_go() {
+    fn parses_lifecycle_records() {
         let words = bytes(&[WHO, 0]);
         let renamed = Record::Renamed {
             pid: 7,

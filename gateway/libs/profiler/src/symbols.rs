@@ -1,5 +1,5 @@
-//! Which functions are at some addresses of a binary: looked up in its tables, which are gone through
-//! piece by piece and never kept.
+//! Resolves addresses to functions by scanning a binary's symbol tables in chunks, without keeping
+//! them in memory.
 
 use std::io;
 
@@ -8,15 +8,15 @@ use crate::{
     go,
 };
 
-/// Bytes of a symbol in a table, and how many symbols are read at once.
+/// The size of a symbol entry, and the number of entries read at once.
 const SYMBOL_BYTES: usize = 24;
 const SYMBOLS_AT_ONCE: usize = 16 << 10;
 
-/// Kinds of symbols: functions, and those that choose a function when the program begins.
+/// Symbol types `STT_FUNC` and `STT_GNU_IFUNC`.
 const FUNCTION: u8 = 2;
 const CHOOSER: u8 = 10;
 
-/// A function.
+/// A function's address range and name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Function {
     pub(crate) start: u64,
@@ -24,11 +24,11 @@ pub(crate) struct Function {
     pub(crate) name: String,
 }
 
-/// The functions at these addresses, which are in order and each there once.
+/// Returns the functions at `addresses`, which must be sorted and unique.
 pub(crate) fn find(elf: &Elf, addresses: &[u64]) -> Vec<Function> {
     let mut found = Vec::new();
     let mut missing = addresses.to_vec();
-    // Programs of Go have both, and their own table is the shorter one.
+    // Go executables can have both kinds of table, and Go's own is smaller.
     take(
         &mut missing,
         &mut found,
@@ -53,12 +53,12 @@ fn take(missing: &mut Vec<u64>, found: &mut Vec<Function>, more: Vec<Function>) 
     found.extend(more);
 }
 
-/// A symbol that may be what is at an address.
+/// A symbol that may contain an address.
 #[derive(Clone, Copy)]
 struct Candidate {
     start: u64,
     bytes: u64,
-    /// Of several names for one function, those that others can use are better.
+    /// Among aliases of a function, global names are preferred.
     is_local: bool,
     name: u32,
 }
@@ -72,14 +72,15 @@ impl Candidate {
     }
 }
 
-/// The functions of a table, in their order.
+/// Returns the matching functions of one table, sorted by address.
 fn look_up(
     source: &Source,
     table: &Section,
     names: u64,
     addresses: &[u64],
 ) -> io::Result<Vec<Function>> {
-    // For each address the last function that begins after the address before it, and not behind it.
+    // For each address, the last function that starts after the previous address and at or before
+    // this one.
     let mut nearest: Vec<Option<Candidate>> = vec![None; addresses.len()];
     let (mut offset, end) = (table.offset, table.offset.saturating_add(table.bytes));
     while offset < end {
@@ -102,7 +103,7 @@ fn look_up(
         let Some(function) = last else {
             continue;
         };
-        // What was written in assembler may not say where it ends.
+        // Functions written in assembly may have no size.
         let end = match function.bytes {
             0 => address + 1,
             bytes => function.start.saturating_add(bytes),
@@ -135,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    /// Looks addresses up in a table of (name, start, bytes, whether it is local).
+    /// Looks up addresses in a table of `(name, start, size, is_local)`.
     fn names(symbols: &[(&str, u64, u64, bool)], addresses: &[u64]) -> Vec<(String, u64, u64)> {
         let (mut table, mut names) = (Vec::new(), vec![0_u8]);
         for (name, start, bytes, is_local) in symbols {
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_find_their_functions() {
+    fn resolves_addresses_to_functions() {
         let table = [
             ("late", 300, 50, false),
             ("alias", 100, 20, true),

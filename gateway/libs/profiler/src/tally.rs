@@ -1,5 +1,4 @@
-//! What was seen of the machine's processes: their stacks, how often each, and what has to be known to name
-//! them.
+//! Counts stacks per process and keeps the state needed to symbolize them.
 
 use std::{
     cell::Cell,
@@ -17,20 +16,20 @@ use crate::{
     unwind::{self, Unwinding},
 };
 
-/// Different stacks that are kept until they are taken: those of half a minute on a large machine.
+/// Maximum number of distinct stacks between collections, enough for 30 seconds on a large host.
 const STACKS_MAX: usize = 64 << 10;
 
-/// So often from one take to the next a process's code is looked for again, when an address is in none that is
-/// known: it loads libraries as it runs, but who has no proper stack has such addresses all the time.
+/// How often per interval a process's mappings are reread for an unknown address. Processes load
+/// libraries at run time, but broken stacks yield unknown addresses constantly.
 const LOOKS_MAX: u32 = 3;
 
-/// So many takes without a sample, and a process is forgotten.
+/// A process is forgotten after this many intervals without a sample.
 const IDLE_MAX: u32 = 20;
 
-/// The number of processes that we cannot see, since we have a list of processes of our own.
+/// The PID reported for processes outside our PID namespace.
 const OUTSIDE: u32 = 0;
 
-/// What was seen.
+/// The aggregated samples.
 pub(crate) struct Tally {
     with_threads: bool,
     processes: HashMap<u32, Process>,
@@ -38,9 +37,9 @@ pub(crate) struct Tally {
     kernel: Kernel,
     unwinding: Unwinding,
     places: Places,
-    /// Processes that have ended, of which another CPU may have samples yet.
+    /// Exited processes, for which another CPU's buffer may still hold samples.
     exited: Vec<u32>,
-    /// Stacks of processes that have ended.
+    /// The stacks of exited processes.
     ended: Vec<Counted>,
     stacks: usize,
     lost: u64,
@@ -49,7 +48,7 @@ pub(crate) struct Tally {
 
 struct Process {
     container: Option<Arc<str>>,
-    /// Where it has code; none before somebody wants to know.
+    /// The executable mappings, read on first use.
     mappings: Option<Vec<Mapping>>,
     looks: u32,
     threads: HashMap<u32, Option<Arc<str>>>,
@@ -65,7 +64,7 @@ struct Counted {
     stacks: Stacks,
 }
 
-/// Places by number: each is in many stacks.
+/// Interned code locations, each of which occurs in many stacks.
 #[derive(Default)]
 struct Places {
     numbers: HashMap<Place, u32>,
@@ -76,7 +75,7 @@ struct Places {
 enum Place {
     Kernel(u64),
     Binary(u32, u64),
-    /// In code that this process made.
+    /// JIT-compiled code of this process.
     Generated(u32, u64),
     Unknown,
 }
@@ -98,7 +97,7 @@ impl Tally {
         }
     }
 
-    /// Takes note of what happened on a CPU.
+    /// Processes one record.
     pub(crate) fn add(
         &mut self,
         record: Record<'_>,
@@ -117,7 +116,7 @@ impl Tally {
         }
     }
 
-    /// All CPUs were read: nothing more comes of processes that have ended.
+    /// Finalizes exited processes. Call after reading every CPU's buffer.
     pub(crate) fn settle(&mut self) {
         for pid in std::mem::take(&mut self.exited) {
             self.end(pid);
@@ -140,7 +139,7 @@ impl Tally {
         let pid = sample.pid;
         match pid {
             OUTSIDE => return self.outside += 1,
-            // It is about to end, and is nobody's any more.
+            // The task is exiting and no longer has a PID.
             u32::MAX => return self.lost += 1,
             _ => {}
         }
@@ -168,13 +167,13 @@ impl Tally {
         }
     }
 
-    /// The places of a stack, the innermost first.
+    /// Returns the location indexes of a stack, innermost first.
     fn frames(&mut self, sample: &Sample<'_>) -> Arc<[u32]> {
         let in_process = self.addresses(sample);
         let kernel = sample.kernel.iter().map(|address| Place::Kernel(*address));
         let mut frames: Vec<u32> = kernel.map(|place| self.places.number(place)).collect();
         for (depth, address) in in_process.into_iter().enumerate() {
-            // A return address is behind the call, which may be the last of its function.
+            // A return address points past the call, which may be its function's last instruction.
             let address = address - u64::from(depth > 0);
             let place = self.place(sample.pid, address);
             if place == Place::Unknown && depth > 0 {
@@ -185,7 +184,7 @@ impl Tally {
         frames.into()
     }
 
-    /// The addresses of a process's frames. What is not known of its code yet is looked at on the way.
+    /// Unwinds the user stack, loading mappings and binaries as needed.
     fn addresses(&mut self, sample: &Sample<'_>) -> Vec<u64> {
         loop {
             let unknown = Cell::new(None);
@@ -220,7 +219,7 @@ impl Tally {
         }
     }
 
-    /// Looks at what code is at an address; whether anything is known now that was not.
+    /// Loads the mapping and binary at `address`. Returns whether anything new was learned.
     fn look(&mut self, pid: u32, address: u64) -> bool {
         let Some(process) = self.processes.get_mut(&pid) else {
             return false;
@@ -264,7 +263,7 @@ impl Tally {
                 Place::Binary(number, inside)
             }
             Code::Generated => Place::Generated(pid, address),
-            // Only frame pointers led there, so it was not looked at.
+            // Reached only through frame pointers, so it has not been loaded yet.
             Code::File(_) | Code::Vdso => match self.look(pid, address) {
                 true => self.place(pid, address),
                 false => Place::Unknown,
@@ -272,7 +271,7 @@ impl Tally {
         }
     }
 
-    /// Gives names to what was seen since the last time, and begins anew.
+    /// Symbolizes and returns the stacks sampled since the last call.
     pub(crate) fn take(&mut self) -> Taken {
         let frames = self.name();
         let mut profiles: Vec<Profile> = self.ended.drain(..).map(Counted::take).collect();
@@ -308,7 +307,7 @@ impl Tally {
         }
     }
 
-    /// All places with their names.
+    /// Symbolizes all locations.
     fn name(&mut self) -> Vec<Frame> {
         let places = std::mem::take(&mut self.places).list;
         let (mut in_binaries, mut generated) = (Vec::new(), HashMap::<u32, Vec<u64>>::new());
@@ -381,7 +380,7 @@ impl Process {
 }
 
 impl Mapping {
-    /// Whether it is the same piece of the same file.
+    /// Whether both map the same range of the same file.
     fn is_same(&self, other: &Self) -> bool {
         let place = |mapping: &Self| (mapping.start, mapping.end, mapping.offset);
         place(self) == place(other) && other.code != Code::Generated
@@ -413,7 +412,7 @@ impl Places {
     }
 }
 
-/// The piece of code that an address is in.
+/// Returns the mapping that contains `address`.
 fn find(mappings: &[Mapping], address: u64) -> Option<&Mapping> {
     let at = mappings.partition_point(|mapping| mapping.end <= address);
     mappings.get(at).filter(|mapping| mapping.start <= address)

@@ -1,28 +1,28 @@
-//! From the registers and a piece of the stack to the addresses from which functions were called.
+//! Unwinds a sample's registers and stack copy into return addresses.
 
 use framehop::{CacheNative, FrameAddress, MayAllocateDuringUnwind, UnwindRegsNative};
 use framehop::{Unwinder as _, UnwinderNative};
 
 use crate::record::{REGISTERS, Sample};
 
-/// What knows how to leave the functions of one binary.
+/// The unwinder for one binary.
 pub(crate) type Unwinder = UnwinderNative<Vec<u8>, MayAllocateDuringUnwind>;
 
-/// Frames of a stack; what is deeper recurses, and says nothing new.
+/// Maximum stack depth. Deeper stacks are recursive and add no information.
 const FRAMES_MAX: usize = 256;
 
-/// What unwinding remembers.
+/// The unwinding state shared by all samples.
 pub(crate) struct Unwinding {
     cache: CacheNative<MayAllocateDuringUnwind>,
-    /// For code of which nothing is known: by frame pointers.
+    /// Unwinds unknown code by frame pointers.
     plain: Unwinder,
 }
 
-/// Where an address leads.
+/// The code at an address.
 pub(crate) enum Code<'a> {
-    /// Into a binary, at this address of its own.
+    /// A binary's unwinder and the virtual address within it.
     Binary(&'a Unwinder, u64),
-    /// Into code that is in no binary, or in one that says nothing about its frames.
+    /// Code outside any binary, or in one without unwind tables.
     Other,
 }
 
@@ -34,8 +34,8 @@ impl Unwinding {
         }
     }
 
-    /// The addresses of a process's frames, the innermost first; all but that are return addresses.
-    /// `code` says where an address leads, if to any code.
+    /// Returns the addresses of the user frames, innermost first. All but the first are return
+    /// addresses. `code` resolves an address to its code, if any.
     pub(crate) fn addresses<'a>(
         &mut self,
         sample: &Sample<'_>,
@@ -51,7 +51,7 @@ impl Unwinding {
         join(found, &sample.chain)
     }
 
-    /// The addresses that unwinding finds, and whether it came to the end.
+    /// Returns the unwound addresses and whether the outermost frame was reached.
     fn walk<'a>(
         &mut self,
         registers: [u64; REGISTERS.len()],
@@ -67,10 +67,10 @@ impl Unwinding {
         };
         let mut found = Vec::new();
         while found.len() < FRAMES_MAX {
-            // A return address is behind the call, which may be the last of its function.
+            // A return address points past the call, which may be its function's last instruction.
             let is_call = !found.is_empty();
             let Some(code) = code(address - u64::from(is_call)) else {
-                // The first is where the process is, whatever is there.
+                // The instruction pointer is kept even if its code is unknown.
                 if !is_call {
                     found.push(address);
                 }
@@ -98,19 +98,19 @@ impl Unwinding {
     }
 }
 
-/// What unwinding begins with: the registers, the address of the stack and that in the program.
+/// Returns the initial registers, stack pointer and instruction pointer.
 #[cfg(target_arch = "x86_64")]
 fn start([frame, stack, place]: [u64; 3]) -> (UnwindRegsNative, u64, u64) {
     (UnwindRegsNative::new(place, stack, frame), stack, place)
 }
 
-/// The same.
+/// Returns the initial registers, stack pointer and instruction pointer.
 #[cfg(target_arch = "aarch64")]
 fn start([frame, link, stack, place]: [u64; 4]) -> (UnwindRegsNative, u64, u64) {
     (UnwindRegsNative::new(link, stack, frame), stack, place)
 }
 
-/// What unwinding found before it broke off, with what frame pointers say about the rest.
+/// Completes a partly unwound stack from the frame pointer chain.
 fn join(mut found: Vec<u64>, chain: &[u64]) -> Vec<u64> {
     let last = found.last().copied();
     let at = chain.iter().position(|address| Some(*address) == last);
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frame_pointers_go_on_where_unwinding_breaks_off() {
+    fn frame_pointers_complete_a_partial_stack() {
         assert_eq!(join(vec![1, 2, 3], &[1, 3, 4, 5]), [1, 2, 3, 4, 5]);
         assert_eq!(join(vec![1, 2, 3], &[1, 9]), [1, 2, 3]);
         assert_eq!(join(vec![1], &[1, 7, 8]), [1, 7, 8]);

@@ -1,6 +1,6 @@
-//! Samples programs that do what is known.
+//! Profiles programs with known call stacks.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
     hint::black_box,
@@ -14,7 +14,7 @@ use std::{
 
 use profiler::{Frame, Origin, Profiler, Taken};
 
-/// A program that works until it is dropped.
+/// A child process that spins until it is dropped.
 struct Busy(Child);
 
 impl Busy {
@@ -37,13 +37,13 @@ impl Busy {
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// A profiler, if there may be one.
+/// Starts a profiler, or returns `None` without permission.
 fn start(with_threads: bool) -> Option<Profiler> {
     match Profiler::start(97, with_threads) {
         Ok(profiler) => Some(profiler),
@@ -54,7 +54,7 @@ fn start(with_threads: bool) -> Option<Profiler> {
     }
 }
 
-/// Watches a process for two seconds: others may keep it from its processor.
+/// Samples a process for two seconds, since it may be descheduled for part of the time.
 fn watch(profiler: &mut Profiler, pid: u32) {
     for _ in 0..50 {
         sleep(profiler.pause().min(Duration::from_millis(40)));
@@ -69,7 +69,7 @@ fn sample(profiler: &mut Profiler, pid: u32) -> Taken {
     taken
 }
 
-/// The stack that was seen most often, without what the kernel did.
+/// Returns the most frequent stack without its kernel frames.
 fn usual(taken: &Taken) -> Vec<&Frame> {
     let stacks = taken.profiles.iter().flat_map(|profile| &profile.stacks);
     let usual = stacks.max_by_key(|stack| stack.samples).unwrap();
@@ -86,7 +86,7 @@ fn names<'t>(stack: &[&'t Frame]) -> Vec<&'t str> {
 }
 
 #[test]
-fn stacks_are_whole_with_and_without_frame_pointers() {
+fn unwinds_with_and_without_frame_pointers() {
     let folder = tempfile::tempdir().unwrap();
     for (name, flag) in [
         ("with", "-fno-omit-frame-pointer"),
@@ -104,7 +104,7 @@ fn stacks_are_whole_with_and_without_frame_pointers() {
             ["inner", "middle", "outer", "main"],
             "{name}: {found:?}"
         );
-        // What the C library calls its functions before `main` is its own affair.
+        // The names of the frames before `main` depend on the C library.
         assert!(stack.len() > 4, "{name}: {found:?}");
         let Origin::Binary(binary) = &stack[0].origin else {
             panic!("{stack:?}");
@@ -116,7 +116,7 @@ fn stacks_are_whole_with_and_without_frame_pointers() {
 }
 
 #[test]
-fn a_program_without_names_is_unwound_all_the_same() {
+fn unwinds_stripped_executable() {
     let Some(mut profiler) = start(false) else {
         return;
     };
@@ -129,7 +129,7 @@ fn a_program_without_names_is_unwound_all_the_same() {
 }
 
 #[test]
-fn a_program_that_has_ended_keeps_its_names() {
+fn symbolizes_exited_process() {
     let Some(mut profiler) = start(false) else {
         return;
     };
@@ -142,10 +142,13 @@ fn a_program_that_has_ended_keeps_its_names() {
     profiler.read(|process, _| process == pid);
     let taken = profiler.take();
     assert_eq!(names(&usual(&taken))[..3], ["inner", "middle", "outer"]);
-    assert!(profiler.take().profiles.is_empty(), "it is forgotten");
+    assert!(
+        profiler.take().profiles.is_empty(),
+        "the process must be forgotten"
+    );
 }
 
-/// Works, and is called so that it is found.
+/// Spins in a function that the test can find by name.
 #[inline(never)]
 fn busy(until: &AtomicBool) -> u64 {
     let mut sum = 0_u64;
@@ -156,7 +159,7 @@ fn busy(until: &AtomicBool) -> u64 {
 }
 
 #[test]
-fn a_process_sees_its_own_threads_also_those_that_come_later() {
+fn self_profile_includes_threads_started_later() {
     let mut profiler = match Profiler::start_own(100) {
         Ok(profiler) => profiler,
         Err(error) => {

@@ -1,4 +1,4 @@
-//! The text of a file, which may be packed.
+//! Reads the contents of a plain or compressed file.
 
 use std::{
     io::{self, ErrorKind, Read},
@@ -10,7 +10,7 @@ use flate2::read::{MultiGzDecoder, ZlibDecoder};
 
 use crate::{Disk, place};
 
-/// How archives are packed.
+/// A compression format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// RFC 1952.
@@ -21,12 +21,12 @@ pub enum Format {
     Bzip2,
     /// RFC 8878.
     Zstandard,
-    /// In a way that is known by its mark alone.
+    /// A format that is recognized but not supported.
     Other,
 }
 
-/// What archives begin with that cannot be unpacked: xz, LZ4, zip, compress, 7-Zip, lzip, lzop, LZMA, RAR, and a packed
-/// tar.
+/// Magic bytes of unsupported formats: xz, LZ4, zip, compress, 7-Zip, lzip, lzop, LZMA, RAR and
+/// gzipped tar.
 const OTHER_MARKS: [&[u8]; 10] = [
     b"\xfd7zX",
     b"\x04\x22\x4d\x18",
@@ -40,11 +40,11 @@ const OTHER_MARKS: [&[u8]; 10] = [
     b"\x1f\x8b",
 ];
 
-/// Bytes that are unpacked at once where they are passed by.
+/// Chunk size for skipping decompressed data.
 const SKIP_BYTES: usize = 64 << 10;
 
 impl Format {
-    /// What files with such a name are packed as.
+    /// Returns the format that a file extension indicates.
     pub(crate) fn of_extension(extension: &str) -> Option<Self> {
         match extension {
             "gz" => Some(Self::Gzip),
@@ -58,7 +58,8 @@ impl Format {
         }
     }
 
-    /// Whether a file with these first bytes may be packed so. It needs some that are not there yet if it is empty.
+    /// Whether `head` is consistent with this format's magic bytes. A file that is still too short
+    /// to tell matches.
     pub(crate) fn may_begin(self, head: &[u8]) -> bool {
         let marks: &[&[u8]] = match self {
             Self::Gzip => &[b"\x1f\x8b"],
@@ -73,24 +74,24 @@ impl Format {
     }
 }
 
-/// The text of an open file.
+/// The contents of an open file, decompressed if necessary.
 pub(crate) struct Text<D: Disk> {
     disk: Arc<D>,
     file: Arc<D::File>,
     packed: Option<Packed>,
 }
 
-/// An archive, which can only be unpacked from its beginning on.
+/// The state of a decompressor, which can only read forward from the start.
 struct Packed {
     format: Format,
     reader: Option<Box<dyn Read + Send>>,
-    /// Bytes that the reader has given.
+    /// Number of decompressed bytes read so far.
     offset: u64,
-    /// Whether the archive has an end, and it was reached.
+    /// Whether the end of the compressed stream was reached.
     is_whole: bool,
 }
 
-/// What tells whether a text is another one up to some place.
+/// The bytes that identify a file's contents up to a position.
 pub(crate) struct Around {
     pub(crate) head: Vec<u8>,
     pub(crate) tail: Vec<u8>,
@@ -121,22 +122,22 @@ impl<D: Disk> Text<D> {
         self.packed.is_some()
     }
 
-    /// Whether no more can come: it is an archive of which all was read.
+    /// Whether the file is compressed and was read completely, so that no more data can follow.
     pub(crate) fn is_whole(&self) -> bool {
         self.packed.as_ref().is_some_and(|packed| packed.is_whole)
     }
 
-    /// Whether the next bytes come from where an archive is being unpacked, and not from the disk.
+    /// Whether a read at `offset` continues the current decompression stream.
     pub(crate) fn is_under_way(&self, offset: u64) -> bool {
         let packed = self.packed.as_ref();
         packed.is_some_and(|packed| packed.reader.is_some() && packed.offset == offset)
     }
 
-    /// Bytes at an offset, as many as there are up to a number. An archive that has no end yet has
-    /// those that can be unpacked.
+    /// Reads up to `most` bytes at `offset`. An incomplete compressed file yields what can be
+    /// decompressed so far.
     ///
     /// # Errors
-    /// If they cannot be read or unpacked.
+    /// If reading or decompressing fails.
     pub(crate) fn read(&mut self, offset: u64, most: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; most];
         let count = match &mut self.packed {
@@ -149,15 +150,15 @@ impl<D: Disk> Text<D> {
         Ok(bytes)
     }
 
-    /// Where the next bytes are behind an offset that are not in a hole.
+    /// Returns the first offset at or after `offset` that is not in a hole.
     pub(crate) fn next_data(&self, offset: u64) -> u64 {
         self.disk.next_data(&self.file, offset)
     }
 
-    /// What a place in it is known by; nothing if it is not that long.
+    /// Reads the bytes that identify the position `offset`, or `None` if the file is shorter.
     ///
     /// # Errors
-    /// If it cannot be read or unpacked.
+    /// If reading or decompressing fails.
     pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<Around>> {
         let (head, tail) = place::lengths(offset);
         let around = Around {
@@ -169,7 +170,7 @@ impl<D: Disk> Text<D> {
         Ok(is_there.then_some(around))
     }
 
-    /// Lets go of what unpacking takes.
+    /// Releases the decompressor.
     pub(crate) fn rest(&mut self) {
         if let Some(packed) = &mut self.packed {
             packed.reader = None;
@@ -199,7 +200,7 @@ impl Packed {
                 Format::Bzip2 => Box::new(MultiBzDecoder::new(file)),
                 Format::Zstandard => Box::new(zstd::Decoder::new(file)?),
                 Format::Other => {
-                    let why = "it is packed in a way that is not known here";
+                    let why = "unsupported compression format";
                     return Err(io::Error::new(ErrorKind::Unsupported, why));
                 }
             });
@@ -227,7 +228,7 @@ impl Packed {
                 self.offset += count as u64;
                 Ok(count)
             }
-            // It is still being written: what is there was unpacked.
+            // The file is still being written, and everything present was decompressed.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                 self.reader = None;
                 Ok(0)
@@ -240,7 +241,7 @@ impl Packed {
     }
 }
 
-/// Reads until there is nothing more. An error counts only where nothing was read before it.
+/// Fills `into` until the end of the data. An error is returned only if nothing was read.
 fn fill(
     into: &mut [u8],
     mut read: impl FnMut(usize, &mut [u8]) -> io::Result<usize>,
@@ -258,7 +259,7 @@ fn fill(
     Ok(count)
 }
 
-/// The bytes of a file one after the other.
+/// A sequential reader over a file.
 struct Stream<D: Disk> {
     disk: Arc<D>,
     file: Arc<D::File>,

@@ -1,4 +1,4 @@
-//! What is asked of a file system. Tests have one in memory.
+//! The filesystem interface. Tests use an in-memory implementation.
 
 use std::{
     ffi::OsString,
@@ -19,78 +19,80 @@ use rustix::{
 };
 use xxhash_rust::xxh64::xxh64;
 
-/// A file system with files that are read while others write them. Its calls may block.
+/// A filesystem whose files are read while others write them. Calls may block.
 pub trait Disk: Send + Sync + 'static {
-    /// An open file: it can be read also when it has another name, or none.
+    /// An open file, which stays readable after it is renamed or deleted.
     type File: Send + Sync + 'static;
 
-    /// What a path leads to.
+    /// Returns the metadata of the file at `path`.
     ///
     /// # Errors
-    /// If there is no file.
+    /// If there is no regular file.
     fn stat(&self, path: &Path) -> io::Result<Stat>;
 
-    /// Opens what a path leads to.
+    /// Opens the file at `path`.
     ///
     /// # Errors
-    /// If there is no file, or it may not be read.
+    /// If the file is missing or unreadable.
     fn open(&self, path: &Path) -> io::Result<Self::File>;
 
-    /// What an open file is now.
+    /// Returns the current metadata of an open file.
     ///
     /// # Errors
-    /// If the file system does not answer.
+    /// If the filesystem fails.
     fn stat_open(&self, file: &Self::File) -> io::Result<Stat>;
 
-    /// Reads bytes at an offset. How many there were; 0 is the end.
+    /// Reads at `offset` and returns the number of bytes read, which is 0 at the end.
     ///
     /// # Errors
-    /// If they cannot be read.
+    /// If reading fails.
     fn read(&self, file: &Self::File, offset: u64, into: &mut [u8]) -> io::Result<usize>;
 
-    /// Where the next bytes are behind an offset that are not in a hole, as far as the file system tells.
+    /// Returns the first offset at or after `offset` that is not in a hole, if the filesystem can
+    /// tell.
     fn next_data(&self, _file: &Self::File, offset: u64) -> u64 {
         offset
     }
 
-    /// The names in a folder.
+    /// Lists the names in a directory.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the directory cannot be read.
     fn names(&self, folder: &Path) -> io::Result<Vec<OsString>>;
 
-    /// When a name in a folder was last made, changed or removed: nanoseconds since 1970.
+    /// Returns when an entry of the directory was last created, renamed or removed, in Unix
+    /// nanoseconds.
     ///
     /// # Errors
-    /// If there is no folder.
+    /// If the directory is missing.
     fn renamed(&self, folder: &Path) -> io::Result<u64>;
 
-    /// The path without links.
+    /// Resolves the symlinks in `path`.
     ///
     /// # Errors
-    /// If it leads nowhere.
+    /// If the path does not exist.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
 }
 
-/// What a file system says about a file. Times are nanoseconds since 1970.
+/// File metadata. Times are in Unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stat {
-    /// Device and inode as one number, which is never 0.
+    /// The device and inode combined into one number, which is never 0.
     pub id: u64,
     pub size: u64,
     pub modified: u64,
-    /// When it was made, where that is known.
+    /// The creation time, if known.
     pub born: Option<u64>,
-    /// How many names it has: a removed one has none.
+    /// The number of hard links, which is 0 for a deleted file.
     pub links: u64,
 }
 
-/// The file system of the machine.
+/// The host's filesystem.
 #[derive(Clone, Copy, Debug)]
 pub struct System;
 
-/// An open file of the machine. Where descriptors run short it is opened only while it is read: a program that has none
-/// left cannot connect to anything either.
+/// An open file. When descriptors run short it is reopened for each read, because a process without
+/// free descriptors cannot make connections either.
 #[derive(Debug)]
 pub struct Handle {
     held: Option<File>,
@@ -100,7 +102,8 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// A file that is held open if its descriptor is below a number: a new one has the lowest that is free.
+    /// Keeps the file open only if its descriptor is below `descriptors_max`. The kernel assigns
+    /// the lowest free number, so that number measures usage.
     fn new(path: &Path, file: File, descriptors_max: u64) -> io::Result<Self> {
         let id = Stat::of(&file.metadata()?)?.id;
         let is_held = u64::try_from(file.as_raw_fd()).is_ok_and(|number| number < descriptors_max);
@@ -111,8 +114,8 @@ impl Handle {
         })
     }
 
-    /// Does something with the file. If it is not held open, and another one has its path by now, it is stale like one that
-    /// a network file system has forgotten.
+    /// Runs `work` on the file. If it is not held open and its path now names another file, this
+    /// fails with `ESTALE`, as on a network filesystem.
     fn with<T>(&self, work: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
         if let Some(file) = &self.held {
             return work(file);
@@ -141,11 +144,11 @@ impl Stat {
     fn of(about: &Metadata) -> io::Result<Self> {
         if !about.is_file() {
             let what = if about.is_dir() {
-                "a folder"
+                "a directory"
             } else {
-                "no file"
+                "a special file"
             };
-            let why = format!("it is {what}");
+            let why = format!("expected a regular file, found {what}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
         let mut bytes = [0; 16];
@@ -161,7 +164,7 @@ impl Stat {
     }
 }
 
-/// A time as nanoseconds since 1970.
+/// Converts `time` to Unix nanoseconds.
 #[must_use]
 pub fn nanoseconds(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -176,7 +179,7 @@ impl Disk for System {
     }
 
     fn open(&self, path: &Path) -> io::Result<Handle> {
-        // Opening a pipe would wait for a writer.
+        // Opening a FIFO would block until there is a writer.
         self.stat(path)?;
         let limit = getrlimit(Resource::Nofile).current;
         Handle::new(path, File::open(path)?, limit.unwrap_or(u64::MAX) / 2)
@@ -193,7 +196,7 @@ impl Disk for System {
     fn next_data(&self, file: &Handle, offset: u64) -> u64 {
         let next = file.with(
             |file| match rustix::fs::seek(file, SeekFrom::Data(offset)) {
-                // The hole is the end of the file.
+                // The hole extends to the end of the file.
                 Err(Errno::NXIO) => Ok(file.metadata()?.len()),
                 found => Ok(found?),
             },
@@ -220,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_need_not_be_held_open() {
+    fn reads_files_that_are_not_held_open() {
         let folder = std::env::temp_dir().join(format!("follow-handle-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let [path, renamed] = ["app.log", "app.log.1"].map(|name| folder.join(name));

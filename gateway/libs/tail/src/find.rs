@@ -1,4 +1,4 @@
-//! Finding the files of a log: where it was read last, what came after that, and what is at its path.
+//! Locates a log's files: the one last read, the rotated files after it, and the current one.
 
 use std::{
     ffi::OsStr,
@@ -19,46 +19,46 @@ use crate::{
     place::{HEAD_BYTES, head_sum, lengths},
 };
 
-/// Names in a folder among which files of a log are looked for.
+/// Maximum number of directory entries searched for a renamed file.
 const NAMES_MAX: usize = 10_000;
 
-/// How long a new file is left alone that has the text of a log so far, and a name that an older file of it gets:
-/// it may be a copy for which the log is cut off in a moment.
+/// How long to ignore a new file that has a rotated name and the same contents as its log. It may
+/// be the copy made by a copy-and-truncate rotation in progress.
 const COPY_NANOSECONDS: u64 = 5_000_000_000;
 
-/// Bytes that tell whether two texts go on alike.
+/// Number of bytes compared to decide whether two files continue identically.
 const COMPARED_BYTES: usize = 4096;
 
-/// Bytes among which the last line end is looked for at once.
+/// Chunk size for searching the last line ending.
 const CHUNK_BYTES: u64 = 64 << 10;
 
-/// Bytes among which lines are counted at once.
+/// Chunk size for counting lines.
 const COUNTED_BYTES: usize = 256 << 10;
 
-/// An older file of a log, found by its name.
+/// A rotated file of a log, found by its name.
 struct Older {
-    /// Its name, seen from the log's folder: it may be in one beside the log.
+    /// The path relative to the log's directory. It may be in a subdirectory.
     name: PathBuf,
     stat: Stat,
     rotated: Rotated,
 }
 
-/// An older file that was not read to its end.
+/// A rotated file that was not read to its end.
 struct Unread<D: Disk> {
     part: Part<D>,
-    /// Whether it has the text that was read last.
+    /// Whether it continues the contents that were read last.
     goes_on: bool,
 }
 
 impl Older {
-    /// Grows with the age at which files were finished.
+    /// A sort key that puts the oldest file first.
     fn order(&self) -> (u64, i64) {
         (self.stat.modified, self.rotated.rank)
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens what is to be read first. Whether there was something.
+    /// Opens the first file to read and returns whether there is one.
     pub(crate) fn open(&mut self, now: u64) -> bool {
         let is_archive = self.archive.is_some();
         if is_archive && self.archive == sight(self.disk.stat(&self.path).ok()) {
@@ -67,7 +67,8 @@ impl<D: Disk> Log<D> {
         let (text, stat) = match self.open_file(&self.path, self.options.format) {
             Ok(opened) => opened,
             Err(error) => {
-                // It is there under another name, perhaps, which does not change while nobody looks.
+                // The file may have been renamed. Searching once is enough while the path stays
+                // missing.
                 let is_known = self.looked_for.replace(None) == Some(None);
                 let part = match self.start {
                     Start::At(place) if !is_known => self.renamed(&place, now),
@@ -101,7 +102,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The first file of a new log that has been rotated since it is there.
+    /// Returns the first file of a new log that was rotated after it appeared.
     fn begun_before(&self, current: &Stat, now: u64) -> Option<Part<D>> {
         let Start::New { since } = self.start else {
             return None;
@@ -111,12 +112,12 @@ impl<D: Disk> Log<D> {
         is_new.then_some(older.part)
     }
 
-    /// Goes on where the log was read last.
+    /// Resumes at a saved position.
     fn open_at(&mut self, place: Place, mut text: Text<D>, stat: Stat, now: u64) -> bool {
         let around = recognise(&mut text, &stat, &place);
         let is_same = around.is_some() && is_file_of(&stat, &place);
         let old = match is_same {
-            // Its old text may be in a copy.
+            // The file may have been truncated, with its old contents in a copy.
             true if place.is_weak() && stat.modified != place.time => {
                 let times = place.time + 1..=stat.modified;
                 self.copy_of_old(&place, times, &mut text, now)
@@ -124,7 +125,8 @@ impl<D: Disk> Log<D> {
             true => None,
             false => {
                 let renamed = self.renamed(&place, now).map(|mut part| {
-                    // It may have been cut off before, and its old text is in a copy then, too.
+                    // It may also have been truncated before the rename, with its old contents in a
+                    // copy.
                     let times = place.time + 1..=part.stat.modified;
                     let copy = match place.is_weak() {
                         true => self.copy_of_old(&place, times, &mut part.text, now),
@@ -146,15 +148,16 @@ impl<D: Disk> Log<D> {
         }
         let usual = self.usual_encoding();
         let is_older = self.newer().next().is_some();
-        // If the file is another one, it was written anew as a whole, or its disk has another number. Where older files
-        // move from name to name, a short text does not tell that.
+        // Matching contents under another ID mean that the file was rewritten or its device number
+        // changed. For rotated files, which move from name to name, a short match is not enough
+        // evidence.
         let may_be_same = is_same || !is_older || !place.is_weak();
         if let Some(around) = around.filter(|_| may_be_same) {
             let start = Some((place.offset, around));
             self.enter(Part::new(text, stat, usual, start, now), true);
             return true;
         }
-        // Its last line was written anew, as that of a list in JSON is.
+        // The last line was rewritten, as happens to the end of a JSON array.
         if let Some(mark) = place.before_line().filter(|_| !is_older)
             && let Some(around) = recognise(&mut text, &stat, &mark)
         {
@@ -166,7 +169,7 @@ impl<D: Disk> Log<D> {
             let (path, offset) = (self.path.to_path_buf(), place.offset);
             self.notices.push(Notice::Gone { path, offset });
         }
-        // What was finished since then has not been read.
+        // Files rotated since then have not been read.
         let after = (place.time, i64::MAX);
         let unread = self.between(after, None, stat.id, now);
         if let Some(unread) = unread.filter(|_| place.time > 0) {
@@ -178,7 +181,8 @@ impl<D: Disk> Log<D> {
         first.map(|part| self.enter(part, true)).is_some()
     }
 
-    /// A file at the path that was not read under it before; nothing if it is to be left alone for now.
+    /// Starts on a file that was not read under this path before. Returns `None` if it should be
+    /// ignored for now.
     fn first(&mut self, mut text: Text<D>, stat: Stat, now: u64) -> Option<Part<D>> {
         if self.is_anothers(&stat) || self.is_early(&stat, now) {
             return None;
@@ -205,20 +209,22 @@ impl<D: Disk> Log<D> {
             let around = text.around(offset).ok()??;
             Some((offset, around))
         });
-        // The next file is a new one.
+        // Later files are new and are read from the start.
         self.start = Start::Beginning;
         Some(Part::new(text, stat, usual, start, now))
     }
 
-    /// How far a file was read under another name. Its id alone does not tell: a new file may have it.
+    /// Returns how far the file was read under another name. The contents must match too, because
+    /// IDs are reused.
     fn read_before(&self, text: &mut Text<D>, stat: &Stat) -> Option<(u64, Around)> {
         let place = self.known.place(stat.id)?;
         Some((place.offset, recognise(text, stat, &place)?))
     }
 
-    /// How far the text of an older file of a log was read: in the file itself, or in one of which it is a copy or an
-    /// archive. A file that is none may have the text of another, and is read for itself. Short texts may be alike by
-    /// chance: they tell something only if the whole is, and unless copies are expected, if it is as old.
+    /// Returns how far a rotated file's contents were read, either in the file itself or in the one
+    /// it is a copy or compressed version of. Other files are read in full even if their contents
+    /// match. Short contents can match by chance, so they must match entirely and, unless
+    /// `may_be_copied`, have the same modification time.
     fn read_in_any_file(
         &self,
         text: &mut Text<D>,
@@ -241,8 +247,8 @@ impl<D: Disk> Log<D> {
             .max_by_key(|(offset, _)| *offset)
     }
 
-    /// Whether another log reads the file, because it had that log's name before. Two paths may lead to one
-    /// file at the same time, too, and then each of them is read.
+    /// Whether another tailer reads the file because it was renamed from that tailer's path. If two
+    /// paths name the same file at once, both are read.
     fn is_anothers(&self, stat: &Stat) -> bool {
         let reader = self.known.reader(stat.id);
         reader.is_some_and(|path| {
@@ -252,8 +258,9 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Whether a file is an archive, as its name and its first bytes say, and is not to be unpacked. Its bytes are no
-    /// text, and its lines were read before it was packed if it is of a log that is followed.
+    /// Whether the file is compressed, by name and magic bytes, while decompression is disabled.
+    /// Its bytes are not text, and if it belongs to a tailed log, its lines were read before
+    /// compression.
     fn is_archive(&mut self, text: &mut Text<D>, stat: Stat) -> bool {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
         let (_, format) = names::unpacked(&name);
@@ -263,8 +270,8 @@ impl<D: Disk> Log<D> {
             self.archive = sight(Some(stat));
             if self.newer().next().is_none() {
                 let why = match format {
-                    Some(Format::Other) => "it is an archive of a kind that cannot be unpacked",
-                    _ => "it is an archive, which is read only where decompression is enabled",
+                    Some(Format::Other) => "the file is compressed in an unsupported format",
+                    _ => "the file is compressed, but decompression is not enabled",
                 };
                 self.complain(&io::Error::new(ErrorKind::InvalidData, why));
             }
@@ -272,7 +279,7 @@ impl<D: Disk> Log<D> {
         is_archive
     }
 
-    /// The logs of which the file at the path can be an older one.
+    /// Returns the tailed logs of which this path could be a rotated file.
     pub(crate) fn newer(&self) -> impl Iterator<Item = PathBuf> {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
         let logs = names::logs(&name).into_iter();
@@ -287,8 +294,8 @@ impl<D: Disk> Log<D> {
         logs.filter(|log| *log != self.real && self.known.is_log(log))
     }
 
-    /// Whether a new file is to be left alone for now: it may be a copy of a log that is cut off in a moment, or what a
-    /// log goes on with that was rotated more than once since it was looked at.
+    /// Whether to ignore a new file for now. It may be the copy of a log that is about to be
+    /// truncated, or the next file of a log that was rotated several times since its last poll.
     fn is_early(&self, stat: &Stat, now: u64) -> bool {
         let since = self.known.seen(stat.id, now);
         let delay = u64::try_from(self.options.initial_delay.as_nanos()).unwrap_or(u64::MAX);
@@ -300,13 +307,13 @@ impl<D: Disk> Log<D> {
         self.newer().any(|log| self.known.settled(&log) < until) || is_young && self.is_copy(stat)
     }
 
-    /// Whether a file has the text of a log so far of which it can be an older file.
+    /// Whether the file has the current contents of a log of which it could be a rotated file.
     fn is_copy(&self, stat: &Stat) -> bool {
         let mut logs = self.newer();
         logs.any(|log| self.has_text_of(&log, stat) || self.begins_alike(&log, stat))
     }
 
-    /// Whether the file has what was read of another log, which may have been cut off since.
+    /// Whether the file contains what was read from `log`, which may have been truncated since.
     fn has_text_of(&self, log: &Path, stat: &Stat) -> bool {
         let progress = self.disk.stat(log).ok();
         let progress = progress.and_then(|about| self.known.progress(about.id));
@@ -328,7 +335,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The names in the log's folder, and in those beside the log that are there for older files.
+    /// Lists the entries of the log's directory and of its subdirectories for rotated files.
     fn names(&self) -> Vec<PathBuf> {
         let Some(folder) = self.real.parent() else {
             return Vec::new();
@@ -345,7 +352,8 @@ impl<D: Disk> Log<D> {
         found
     }
 
-    /// The older files of the log. A path may be a link to the file of the day, which has a date behind the link's name.
+    /// Lists the log's rotated files. The path may be a symlink to today's file, named after the
+    /// link plus a date.
     fn older(&self) -> Vec<Older> {
         let (Some(folder), Some(log)) = (self.real.parent(), self.real.file_name()) else {
             return Vec::new();
@@ -372,12 +380,12 @@ impl<D: Disk> Log<D> {
         self.open_file(&path, format).ok()
     }
 
-    /// The file that a place is in, under the name that it has now.
+    /// Finds the file of a position under its current name.
     fn renamed(&self, place: &Place, now: u64) -> Option<Part<D>> {
         let mut older = self.older().into_iter();
         let (name, format) = match older.find(|older| is_file_of(&older.stat, place)) {
             Some(older) => (older.name, older.rotated.format),
-            // What was read of an empty text tells nothing about a file with any name.
+            // With nothing read, the contents cannot identify a file of arbitrary name.
             None if place.offset == 0 => return None,
             None => {
                 let folder = self.real.parent()?;
@@ -393,7 +401,8 @@ impl<D: Disk> Log<D> {
         Some(Part::new(text, stat, self.usual_encoding(), start, now))
     }
 
-    /// A copy of the text that a place is in, packed or not, that was written to last at one of these times.
+    /// Finds a plain or compressed copy of the position's contents that was last modified within
+    /// `times`.
     pub(crate) fn copy(
         &self,
         place: &Place,
@@ -429,7 +438,8 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// A copy of what a file had that has another text behind the place now: it was cut off, and both begin alike.
+    /// Finds a copy of the old contents of a file that was truncated and rewritten with the same
+    /// beginning.
     pub(crate) fn copy_of_old(
         &self,
         place: &Place,
@@ -446,7 +456,7 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// The file that follows the one that was read.
+    /// Returns the file to read after the current one.
     pub(crate) fn next(&mut self, found: Option<Stat>, now: u64) -> Next<D> {
         let Some(part) = &self.part else {
             return Next::Nothing;
@@ -456,13 +466,14 @@ impl<D: Disk> Log<D> {
         let older = self.older();
         let itself = older.iter().find(|older| older.stat.id == end.file);
         let rank = itself.map_or(i64::MIN, |older| older.rotated.rank);
-        // Files may begin with equal headers; so one with a name of its own is taken for another.
+        // Files can start with identical headers, so a short match with a separately named file
+        // counts as a different file.
         let may_be_copied = itself.is_none() || !end.is_weak();
         let read = Some((end, place)).filter(|_| may_be_copied && end.offset > 0);
         let after = (part.stat.modified, rank);
         let current = found.map_or(0, |stat| stat.id);
         let mut between = self.between(after, read, current, now);
-        // Those that have names are found by them.
+        // Held files that have rotated names are found by name.
         self.held
             .retain(|(_, stat)| older.iter().all(|older| older.stat.id != stat.id));
         let held = self.next_held(current, read, &mut between, now);
@@ -488,7 +499,7 @@ impl<D: Disk> Log<D> {
                 return Next::Wait;
             }
         };
-        // A short log was written anew as a whole.
+        // A short log was rewritten entirely.
         if is_removed
             && end.offset > 0
             && recognise(&mut text, &stat, &end).is_some()
@@ -511,7 +522,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The next file that was seen at the path and is not there any more, if it is older than one that is.
+    /// Returns the next held file that is no longer at the path, unless the rotated file in
+    /// `between` is older.
     fn next_held(
         &mut self,
         current: u64,
@@ -525,12 +537,13 @@ impl<D: Disk> Log<D> {
         {
             let (mut text, stat) = self.held.pop_front()?;
             let stat = self.disk.stat_open(text.file()).unwrap_or(stat);
-            // Another log may have read it, or does: the path has led to its older files, too.
+            // Another tailer may have read it or be reading it, since the path can also have named
+            // that log's rotated files.
             let is_anothers = self.known.reader(stat.id).is_some();
             if stat.size == 0 || is_anothers || self.read_before(&mut text, &stat).is_some() {
                 continue;
             }
-            // It was written anew as a whole, and that was read or will be.
+            // Skip a file whose contents were rewritten into one that was or will be read.
             let last = self.part.as_mut().map(|part| &mut part.text);
             let next = between.as_mut().map(|unread| &mut unread.part.text);
             let mut others = last.into_iter().chain(next);
@@ -553,7 +566,7 @@ impl<D: Disk> Log<D> {
         None
     }
 
-    /// The oldest file of the log that was finished after another one and was not read yet.
+    /// Returns the oldest rotated file that is newer than `after` and has unread data.
     fn between(
         &self,
         after: (u64, i64),
@@ -561,7 +574,7 @@ impl<D: Disk> Log<D> {
         current: u64,
         now: u64,
     ) -> Option<Unread<D>> {
-        // An older file has none: those with such names belong to the log that it is of.
+        // A rotated file has no rotated files of its own. Such names belong to its log.
         if self.newer().next().is_some() {
             return None;
         }
@@ -581,8 +594,9 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// An older file from where on it was not read. If it has the text that was read up to an end, it goes on with the
-    /// line behind that at the place.
+    /// Opens a rotated file at its first unread line. `read` holds the end of the data read last
+    /// and the start of the next line; if the file contains that data, reading resumes at that
+    /// line.
     fn unread(&self, older: &Older, read: Option<(Place, Place)>, now: u64) -> Option<Unread<D>> {
         let format = older.rotated.format.or(self.options.format);
         let (mut text, stat) = self.open_older(&older.name, format)?;
@@ -596,7 +610,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Where the line behind a place begins in a text that has all that was read up to an end.
+/// Returns the offset of `place` if the file contains everything that was read up to `end`.
 fn after<D: Disk>(
     text: &mut Text<D>,
     stat: &Stat,
@@ -607,20 +621,20 @@ fn after<D: Disk>(
     Some((place.offset, text.around(place.offset).ok()??))
 }
 
-/// Whether a folder may be there for older files of the logs beside it.
+/// Whether a directory's name suggests that it holds rotated files.
 fn keeps_older(folder: &Path) -> bool {
     let name = folder.file_name().and_then(OsStr::to_str);
     name.is_some_and(names::keeps_older)
 }
 
-/// Whether a file can be the one that a place is in. An inode that was used again belongs to a younger one.
+/// Whether the file can be that of the position. A file created later only reuses the inode.
 fn is_file_of(stat: &Stat, place: &Place) -> bool {
     let is_younger = stat.born.is_some_and(|born| born > place.time);
     stat.id == place.file && (place.time == 0 || !is_younger)
 }
 
-/// The place in an archive that another program has left. Most count lines there: a place that is not behind one is
-/// how many were read.
+/// Converts another agent's position in a compressed file to an offset. Most agents count lines
+/// there, so a number that does not fall after a newline is taken as a line count.
 fn unpacked_offset<D: Disk>(text: &mut Text<D>, number: u64) -> u64 {
     let before = number.checked_sub(1).map(|at| text.read(at, 1));
     if before.is_none_or(|byte| byte.is_ok_and(|byte| byte == b"\n")) {
@@ -641,7 +655,7 @@ fn unpacked_offset<D: Disk>(text: &mut Text<D>, number: u64) -> u64 {
     offset
 }
 
-/// Where the last line ends that has an end: reading does not begin in the middle of one.
+/// Returns the end of the last complete line, so that reading does not start mid-line.
 fn last_line<D: Disk>(text: &mut Text<D>, stat: &Stat, usual: &'static Encoding) -> u64 {
     let Ok(head) = text.read(0, lengths(stat.size).0.min(HEAD_BYTES)) else {
         return stat.size;
@@ -649,7 +663,7 @@ fn last_line<D: Disk>(text: &mut Text<D>, stat: &Stat, usual: &'static Encoding)
     let (encoding, mark) = encoding_of(usual, &head);
     let mut end = stat.size;
     while end > 0 {
-        // Letters of two bytes begin at even places.
+        // UTF-16 code units start at even offsets.
         let start = end
             .saturating_sub(CHUNK_BYTES)
             .next_multiple_of(2)

@@ -1,5 +1,5 @@
-//! What logs that are followed together know of each other's files: a file that is rotated may have a
-//! name that belongs to another log, and is not read twice.
+//! State shared by a group of tailers, so that a rotated file whose new name matches another tailed
+//! path is not read twice.
 
 use std::{
     collections::HashMap,
@@ -9,49 +9,51 @@ use std::{
 
 use crate::Place;
 
-/// Files that nobody reads any more and whose places are remembered.
+/// Maximum number of positions remembered for files that are no longer read.
 pub const LEFT_MAX: usize = 10_000;
 
-/// How long a file is remembered that was seen and that nobody has read.
+/// How long to remember a file that was seen but never read.
 const SEEN_NANOSECONDS: u64 = 3_600_000_000_000;
 
-/// The files of some logs.
+/// The registry of files shared by a group of tailers.
 #[derive(Debug, Default)]
 pub struct Known(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Logs by their paths.
+    /// The tailed paths.
     logs: HashMap<PathBuf, AtPath>,
-    /// When files were first seen that nobody has read yet.
+    /// When each unread file was first seen.
     seen: HashMap<u64, u64>,
     /// By [`crate::Stat::id`].
     files: HashMap<u64, File>,
-    /// How far texts were read, by [`Place::text_key`]: a copy or an archive of one has another id.
+    /// Positions by [`Place::text_key`], for recognizing copies and compressed versions, which have
+    /// other IDs.
     texts: HashMap<u64, Vec<Place>>,
     texts_count: usize,
-    /// Places that were remembered since some were last forgotten.
+    /// Number of positions added since the last eviction.
     remembered: usize,
 }
 
-/// The logs with a path.
+/// The tailers of one path.
 #[derive(Debug, Default)]
 struct AtPath {
     count: usize,
-    /// When it was last certain that there is nothing between what is read and the file at the path.
+    /// The last time at which no unread file lay between the file being read and the file at the
+    /// path.
     settled: u64,
 }
 
 #[derive(Debug, Default)]
 struct File {
-    /// How far it was read.
+    /// How far the file was read.
     place: Option<Place>,
-    /// The path of the log that reads it.
+    /// The path of the tailer that reads it.
     reader: Option<Arc<Path>>,
 }
 
 impl Known {
-    /// Nothing but how far some files were read before.
+    /// Creates a registry with the saved positions of earlier files.
     #[must_use]
     pub fn new(places: impl IntoIterator<Item = Place>) -> Self {
         let known = Self::default();
@@ -80,25 +82,25 @@ impl Known {
         }
     }
 
-    /// Whether there is a log at a path without links.
+    /// Whether this canonical path is being tailed.
     pub(crate) fn is_log(&self, path: &Path) -> bool {
         self.lock().logs.contains_key(path)
     }
 
-    /// The log at a path has come to the file that is there.
+    /// Records that the tailer of `path` has caught up with the file at that path.
     pub(crate) fn settle(&self, path: &Path, now: u64) {
         if let Some(log) = self.lock().logs.get_mut(path) {
             log.settled = log.settled.max(now);
         }
     }
 
-    /// When the log at a path had last come to the file that is there.
+    /// Returns when the tailer of `path` was last caught up.
     pub(crate) fn settled(&self, path: &Path) -> u64 {
         let state = self.lock();
         state.logs.get(path).map_or(u64::MAX, |log| log.settled)
     }
 
-    /// When a file was first seen that nobody has read yet.
+    /// Returns when an unread file was first seen.
     pub(crate) fn seen(&self, id: u64, now: u64) -> u64 {
         let seen = &mut self.lock().seen;
         if let Some(since) = seen.get_mut(&id) {
@@ -113,7 +115,7 @@ impl Known {
         now
     }
 
-    /// A log reads a file from now on.
+    /// Records that a tailer starts reading a file.
     pub(crate) fn enter(&self, id: u64, log: &Arc<Path>) {
         let file = File {
             place: None,
@@ -124,45 +126,45 @@ impl Known {
         state.files.insert(id, file);
     }
 
-    /// The path of the log that reads a file.
+    /// Returns the path of the tailer that reads a file.
     pub(crate) fn reader(&self, id: u64) -> Option<Arc<Path>> {
         self.lock().files.get(&id)?.reader.clone()
     }
 
-    /// How far a file was read that nobody reads any more.
+    /// Returns the position in a file that is no longer being read.
     pub(crate) fn place(&self, id: u64) -> Option<Place> {
         let state = self.lock();
         let file = state.files.get(&id).filter(|file| file.reader.is_none());
         file?.place
     }
 
-    /// How far texts with a [`Place::text_key`] were read.
+    /// Returns the positions with this [`Place::text_key`].
     pub(crate) fn texts(&self, key: u64) -> Vec<Place> {
         let state = self.lock();
         state.texts.get(&key).cloned().unwrap_or_default()
     }
 
-    /// How far a file has been read by the log that reads it.
+    /// Returns the position in a file that is being read.
     pub(crate) fn progress(&self, id: u64) -> Option<Place> {
         let state = self.lock();
         let file = state.files.get(&id).filter(|file| file.reader.is_some());
         file?.place
     }
 
-    /// A log has read a file up to a place.
+    /// Updates the position in a file that is being read.
     pub(crate) fn read(&self, place: Place) {
         if let Some(file) = self.lock().files.get_mut(&place.file) {
             file.place = Some(place);
         }
     }
 
-    /// A file was read up to a place by a log that has gone on from it.
+    /// Records the position in a file that its tailer has moved on from.
     pub(crate) fn remember(&self, place: Place) {
         self.lock().remember(place);
     }
 
-    /// A log does not read a file any more. Its place is of use only while the file is there. Whether it is
-    /// remembered.
+    /// Records that a tailer stops reading a file. Returns whether the position is kept, which is
+    /// useful only while the file exists.
     pub(crate) fn leave(&self, place: Place, log: &Arc<Path>, is_there: bool) -> bool {
         let mut state = self.lock();
         let file = state.files.get(&place.file);
@@ -179,7 +181,7 @@ impl Known {
 }
 
 impl State {
-    /// Remembers a text by itself.
+    /// Indexes a position by its contents.
     fn remember_text(&mut self, place: Place) {
         if place.offset == 0 || place.text == 0 {
             return;
@@ -220,7 +222,7 @@ impl State {
         }
     }
 
-    /// Forgets files that were written to longest ago, if there are too many that nobody reads.
+    /// Evicts the least recently modified files if too many finished ones are remembered.
     fn forget(&mut self) {
         let left = self.files.values().filter(|file| file.reader.is_none());
         let mut times: Vec<u64> = left.filter_map(|file| Some(file.place?.time)).collect();

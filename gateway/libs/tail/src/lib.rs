@@ -1,4 +1,16 @@
-//! Follows files to which text is appended, whatever is done to them.
+//! Tails log files across rotation, truncation, compression and rewrites.
+//!
+//! A poll of an idle log costs one `stat`. A read returns the next lines, each with the position
+//! after it. At the end of a rotated file, reading continues with the next rotated file and finally
+//! with the current one.
+//!
+//! A file is identified by its first bytes, the bytes before the position, and its device and
+//! inode. None of these is enough alone: files start with identical headers, inodes are reused, and
+//! device numbers change. Together they let a log resume after it was renamed, compressed, copied
+//! and truncated, or rewritten, without mistaking another file for it.
+//!
+//! Nothing here sleeps, and all filesystem access goes through [`Disk`], so that `tests/simulation`
+//! can replay years of rotations.
 //!
 //! ```text
 //! look: one question to the disk for a quiet log

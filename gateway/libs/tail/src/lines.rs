@@ -1,4 +1,4 @@
-//! From the bytes of a text to its lines.
+//! Splits and decodes a byte stream into lines.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use memchr::memchr;
@@ -8,46 +8,46 @@ use crate::{
     place::{self, HEAD_BYTES, TAIL_BYTES},
 };
 
-/// Bytes of a line above which it is cut in two where nothing else is said.
+/// The default length in bytes above which a line is split.
 pub const LINE_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of a letter in any encoding: a line is not cut in one.
+/// The longest character in any encoding. Lines are never split inside a character.
 const LETTER_BYTES_MAX: usize = 4;
 
-/// Letters at the beginning of a text that tell UTF-16 without a mark.
+/// Number of leading characters inspected to detect UTF-16 without a byte order mark.
 const LETTERS_LOOKED_AT: usize = 8;
 
-/// Bytes that were read and are no whole line yet.
+/// Buffers bytes until they form complete lines.
 pub(crate) struct Lines {
-    /// The encoding where no mark says another.
+    /// The encoding to use without a byte order mark.
     usual: &'static Encoding,
-    /// Nothing until the first bytes have come.
+    /// `None` until the first bytes arrive.
     encoding: Option<&'static Encoding>,
-    /// The first bytes of the text; none once their sum is known.
+    /// The first bytes of the file. Cleared once their hash is known.
     head: Vec<u8>,
     head_sum: Option<u64>,
-    /// Some bytes before the next line, then the line.
+    /// Some bytes before the next line, followed by that line.
     buffer: Vec<u8>,
-    /// Where in the buffer the next line begins.
+    /// The start of the next line in the buffer.
     start: usize,
-    /// How far the buffer was looked through.
+    /// How far the buffer was scanned for a newline.
     looked: usize,
-    /// Where in the text the next line begins.
+    /// The start of the next line in the file.
     offset: u64,
-    /// Where the last line has ended.
+    /// The end of the last line.
     last: Spot,
-    /// Bytes above which a line is cut in two.
+    /// The length above which a line is split.
     bytes_max: usize,
 }
 
-/// The numbers of a [`crate::Place`] that a text tells: `offset`, `text` and `line`.
+/// The fields of a [`crate::Place`] that depend only on the contents: `offset`, `text` and `line`.
 pub(crate) type Spot = (u64, u64, u64);
 
-/// A line, and the place behind it.
+/// A line and the position after it.
 pub(crate) type Found = (String, Spot);
 
 impl Lines {
-    /// The lines of a text from its beginning on.
+    /// Starts at the beginning of a file.
     pub(crate) fn new(usual: &'static Encoding) -> Self {
         Self {
             usual,
@@ -63,9 +63,9 @@ impl Lines {
         }
     }
 
-    /// Cuts lines that have more bytes.
+    /// Sets the length above which lines are split.
     pub(crate) fn cut_at(&mut self, bytes_max: usize) {
-        // Letters of UTF-16 have two.
+        // Round down to whole UTF-16 code units.
         self.bytes_max = bytes_max.max(LETTER_BYTES_MAX) & !1;
     }
 
@@ -73,7 +73,7 @@ impl Lines {
         self.bytes_max
     }
 
-    /// The lines of a text from an offset on.
+    /// Starts at `offset`.
     pub(crate) fn from(usual: &'static Encoding, offset: u64, around: Around) -> Self {
         let mut lines = Self::new(usual);
         if offset == 0 {
@@ -89,7 +89,7 @@ impl Lines {
         lines
     }
 
-    /// Where in the text the next line begins.
+    /// Returns the start of the next line.
     pub(crate) fn place(&self) -> Spot {
         match self.last {
             (offset, ..) if offset == self.offset && offset > 0 => self.last,
@@ -97,23 +97,23 @@ impl Lines {
         }
     }
 
-    /// How far the text was read.
+    /// Returns the end of the data read so far.
     pub(crate) fn end(&self) -> Spot {
         let end = self.offset + self.waiting() as u64;
         (end, self.sum(self.buffer.len(), end), 0)
     }
 
-    /// The last bytes that were read.
+    /// Returns the last bytes read.
     pub(crate) fn tail(&self) -> &[u8] {
         &self.buffer[self.buffer.len().saturating_sub(TAIL_BYTES)..]
     }
 
-    /// Bytes that are no whole line yet.
+    /// Returns the length of the incomplete line.
     pub(crate) fn waiting(&self) -> usize {
         self.buffer.len() - self.start
     }
 
-    /// The encoding of the text, if it is known by now.
+    /// Returns the encoding, if it has been detected.
     pub(crate) fn encoding(&self) -> Option<&'static Encoding> {
         self.encoding
     }
@@ -134,7 +134,7 @@ impl Lines {
         }
     }
 
-    /// Adds bytes that were read.
+    /// Appends bytes to the buffer.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.see_head(bytes);
         if self.head_sum.is_none() && self.offset >= HEAD_BYTES as u64 {
@@ -148,13 +148,13 @@ impl Lines {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Gives memory back that is not needed until more comes.
+    /// Releases unused buffer memory.
     pub(crate) fn shrink(&mut self) {
         self.push(&[]);
         self.buffer.shrink_to_fit();
     }
 
-    /// Finds out what the first bytes say about the encoding. Whether that is known now.
+    /// Detects the encoding from the first bytes and returns whether it is known.
     fn find_encoding(&mut self, is_all: bool) -> bool {
         if self.encoding.is_some() {
             return true;
@@ -162,7 +162,7 @@ impl Lines {
         let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
         let may_be_mark =
             |mark: &&[u8]| mark.len() > self.head.len() && mark.starts_with(&self.head);
-        // Half a letter tells nothing, unless it is a whole line.
+        // One byte cannot reveal the encoding, unless it is a complete line.
         let is_half = self.head.len() == 1 && self.head != b"\n";
         if !is_all && (is_half || marks.iter().any(may_be_mark)) {
             return false;
@@ -181,8 +181,8 @@ impl Lines {
         self.looked = self.looked.max(self.start);
     }
 
-    /// Passes zero bytes by where a line begins. A program that does not append leaves them when its file is cut
-    /// off, and there can be gigabytes of them.
+    /// Skips NUL bytes at the start of a line. A writer without `O_APPEND` leaves them after its
+    /// file is truncated, sometimes gigabytes of them.
     fn skip_zeros(&mut self) {
         let unit = self.unit();
         let line = &self.buffer[self.start..];
@@ -190,7 +190,7 @@ impl Lines {
         self.skip(zeros - zeros % unit);
     }
 
-    /// Passes zero bytes by that need not be read: they go on up to an offset.
+    /// Skips a run of NUL bytes up to `end` without reading it.
     pub(crate) fn pass_zeros(&mut self, end: u64) {
         let end = end - end % self.unit() as u64;
         let is_known = self.offset >= HEAD_BYTES as u64 && self.waiting() == 0;
@@ -201,7 +201,7 @@ impl Lines {
         }
     }
 
-    /// The next whole line.
+    /// Returns the next complete line.
     pub(crate) fn next(&mut self) -> Option<Found> {
         if !self.find_encoding(false) {
             return None;
@@ -215,7 +215,7 @@ impl Lines {
             };
             match end {
                 Some((end, next)) if next <= self.buffer.len() => return Some(self.cut(end, next)),
-                // The second byte of the line feed has not come yet.
+                // The second byte of the newline has not arrived yet.
                 Some(_) => return None,
                 None => self.looked = at + 1,
             }
@@ -227,7 +227,7 @@ impl Lines {
         })
     }
 
-    /// What is left, when no more will come.
+    /// Returns the incomplete last line, once no more data will arrive.
     pub(crate) fn rest(&mut self) -> Option<Found> {
         self.find_encoding(true);
         self.skip_zeros();
@@ -235,12 +235,12 @@ impl Lines {
         (end > self.start).then(|| self.cut(end, end))
     }
 
-    /// Bytes of a letter.
+    /// Returns the size of a code unit.
     fn unit(&self) -> usize {
         self.encoding.map_or(1, unit)
     }
 
-    /// Bytes of a letter in text that goes on, or begins, with these.
+    /// Returns the size of a code unit, detecting the encoding from `more` if necessary.
     pub(crate) fn unit_of(&self, more: &[u8]) -> usize {
         unit(
             self.encoding
@@ -248,7 +248,8 @@ impl Lines {
         )
     }
 
-    /// Where a line ends and the next begins, if the byte is half of a line feed.
+    /// Returns the end of this line and the start of the next, if the byte at `at` is part of a
+    /// UTF-16 newline.
     fn wide_end(&self, at: usize) -> Option<(usize, usize)> {
         let is_first = (at - self.start).is_multiple_of(2);
         if self.encoding == Some(UTF_16LE) {
@@ -259,7 +260,7 @@ impl Lines {
         }
     }
 
-    /// The place at an index or a little before it that does not cut a letter in two.
+    /// Returns the closest character boundary at or before `end`.
     fn boundary(&self, end: usize) -> usize {
         match self.encoding {
             Some(encoding) if encoding == UTF_8 => {
@@ -269,7 +270,7 @@ impl Lines {
                 before.unwrap_or(end)
             }
             _ if self.unit() == 2 => {
-                // The first half of a pair ends with the second one.
+                // Keep a surrogate pair together.
                 let high = end - 2 + usize::from(self.encoding == Some(UTF_16LE));
                 end - if self.buffer[high] & 0xfc == 0xd8 {
                     2
@@ -310,13 +311,13 @@ fn unit(encoding: &Encoding) -> usize {
     }
 }
 
-/// The encoding of a text with these first bytes, and how many of them are a mark that says it.
+/// Detects the encoding from the first bytes and returns it with the length of the byte order mark.
 pub(crate) fn encoding_of(usual: &'static Encoding, head: &[u8]) -> (&'static Encoding, usize) {
     Encoding::for_bom(head).unwrap_or_else(|| (likely(usual, head), 0))
 }
 
-/// The encoding of a text without a mark. Programs that write UTF-16 leave the mark out where they go on in
-/// a new file, and others are made to write UTF-8 one day.
+/// Guesses the encoding of a file without a byte order mark. Some UTF-16 writers omit the mark
+/// after rotation, and others get reconfigured to write UTF-8.
 fn likely(usual: &'static Encoding, head: &[u8]) -> &'static Encoding {
     let (letters, _) = head.as_chunks::<2>();
     let mut first = letters.iter().take(LETTERS_LOOKED_AT).peekable();
@@ -337,16 +338,16 @@ fn likely(usual: &'static Encoding, head: &[u8]) -> &'static Encoding {
     }
 }
 
-/// Text that is UTF-8, with a mark in place of what is not: a line is not lost for a broken byte.
+/// Decodes UTF-8 with replacement characters, so that an invalid byte does not lose the line.
 fn utf8(bytes: &[u8]) -> String {
-    // Good text, which nearly all is, is looked through much faster this way.
+    // Strict validation is much faster, and almost all lines are valid.
     match str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => String::from_utf8_lossy(bytes).into_owned(),
     }
 }
 
-/// Where the last whole line of some bytes ends; nothing if there is none. They begin at a letter.
+/// Returns the end of the last complete line in `bytes`, which must start at a character boundary.
 pub(crate) fn last_end(encoding: &'static Encoding, bytes: &[u8]) -> Option<usize> {
     let ends = |feed: [u8; 2]| {
         let (letters, _) = bytes.as_chunks::<2>();
@@ -366,7 +367,7 @@ pub(crate) fn last_end(encoding: &'static Encoding, bytes: &[u8]) -> Option<usiz
 mod tests {
     use super::*;
 
-    /// The lines of bytes that come in pieces of some size, and where the last one ends.
+    /// Feeds `bytes` in chunks of `size` and returns the lines and the end of the last one.
     fn read(usual: &'static Encoding, bytes: &[u8], size: usize) -> (Vec<String>, u64) {
         let mut lines = Lines::new(usual);
         let mut found = Vec::new();
@@ -380,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_the_same_however_their_bytes_come() {
+    fn lines_do_not_depend_on_chunk_size() {
         let text = "one\ntwo\r\n\nä\u{a0a}b\nrest";
         let expected = ["one", "two", "", "ä\u{a0a}b", "rest"];
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -403,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_are_known_by_the_first_bytes() {
+    fn detects_encoding_from_first_bytes() {
         let wide: Vec<u8> = "log\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(read(UTF_8, &wide, 99).0, ["log"]);
         assert_eq!(read(UTF_16LE, b"plain\ntext\n", 99).0, ["plain", "text"]);
@@ -414,14 +415,14 @@ mod tests {
     }
 
     #[test]
-    fn zero_bytes_before_a_line_are_passed_by() {
+    fn skips_nul_bytes_before_a_line() {
         let mut bytes = vec![0; 100_000];
         bytes.extend(b"one\n\0\0two\n");
         assert_eq!(read(UTF_8, &bytes, 999).0, ["one", "two"]);
     }
 
     #[test]
-    fn a_hole_need_not_be_read() {
+    fn skips_holes_without_reading() {
         let mut lines = Lines::new(UTF_8);
         lines.push(&[b"one\n".as_slice(), &[0; 2000]].concat());
         assert_eq!(lines.next().unwrap().0, "one");
@@ -436,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_does_not_end_is_cut_between_letters() {
+    fn splits_long_lines_at_character_boundaries() {
         let long = "a\u{1f600}".repeat(LINE_BYTES_MAX / 4);
         let wide: Vec<u8> = long.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (usual, bytes) in [(UTF_8, long.as_bytes()), (UTF_16LE, &wide)] {

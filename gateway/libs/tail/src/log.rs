@@ -1,4 +1,4 @@
-//! A log: the text that is written to a path, in however many files it lies.
+//! Tails one log: the data written to a path, across all of its rotated files.
 
 use std::{
     collections::VecDeque,
@@ -17,43 +17,46 @@ use crate::{
     part::{Part, Progress},
 };
 
-/// Files through which one call goes: others have their turn, too.
+/// Maximum number of files that one call advances through, so that other logs get their turn.
 const FILES_AT_ONCE: usize = 16;
 
-/// Files of one log that are held open because they follow the one that is read.
+/// Maximum number of files held open per log while they wait to be read.
 const HELD_MAX: usize = 16;
 
-/// Files of one log that are looked at although it has gone on from them.
+/// Maximum number of finished files per log that are still watched for late writes.
 const LATE_MAX: usize = 2;
 
-/// How logs are read.
+/// Options for reading logs.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The encoding of text that has no mark.
+    /// The encoding of files without a byte order mark.
     pub encoding: &'static Encoding,
-    /// How the files at the paths of logs are packed, if they are archives.
+    /// The compression format of the tailed files, if any.
     pub format: Option<Format>,
-    /// How long to wait before a new file is read.
+    /// How long to wait before reading a new file.
     pub initial_delay: Duration,
-    /// How long after the last change a line without an end is one; nothing if it has to have one.
+    /// How long after the last write to emit an unterminated line. `None` waits for the newline.
     pub rest_after: Option<Duration>,
-    /// Bytes of a line above which it is cut in two: a file without line ends must not fill the memory.
+    /// The length in bytes above which a line is split, so that a file without newlines cannot
+    /// exhaust memory.
     pub line_bytes_max: usize,
 }
 
-/// Where a log begins.
+/// Where to start reading a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// Where it was read up to.
+    /// At a saved position.
     At(Place),
-    /// At an offset that some other program has left, if the file was made before a time; at its first line otherwise.
-    /// Of an archive it may be a number of lines.
+    /// At another agent's offset if the file was created before `before`, otherwise at the
+    /// beginning. For a compressed file the offset may be a line count.
     Offset { offset: u64, before: u64 },
-    /// At its first line.
+    /// At the beginning.
     Beginning,
-    /// At its first line, which may be in an older file by now: it was not there at a time.
+    /// At the beginning of a log that did not exist at `since`, even if that is in a rotated file
+    /// by now.
     New { since: u64 },
-    /// Behind its last whole line, if the file was made before a time; at its first line otherwise.
+    /// After the last complete line if the file was created before `before`, otherwise at the
+    /// beginning.
     End { before: u64 },
 }
 
@@ -61,65 +64,65 @@ pub enum Start {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     pub text: String,
-    /// The place behind it.
+    /// The position after the line.
     pub end: Place,
-    /// Whether its file begins with it.
+    /// Whether it is the first line of its file.
     pub is_first: bool,
 }
 
-/// What an operator should know of a log.
+/// A problem to report to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// A file cannot be opened or read; said once until it can.
+    /// A file cannot be opened or read. Reported once until it becomes readable.
     Unreadable { path: PathBuf, why: String },
-    /// A file was cut off before all of it was read, and there is no copy.
+    /// A file was truncated before it was fully read, and there is no copy.
     CutOff { path: PathBuf, offset: u64 },
-    /// The file that was read last is gone, and with it what was written behind the offset.
+    /// The file that was last read is gone, along with anything written after the offset.
     Gone { path: PathBuf, offset: u64 },
 }
 
-/// What there is at a path: the id of a file, and when it was written to last.
+/// The ID and modification time of the file at a path, if there is one.
 type Sight = Option<(u64, u64)>;
 
-/// What a log goes on with at the end of a file.
+/// What follows the end of a file.
 pub(crate) enum Next<D: Disk> {
     /// Another file.
     Part {
         part: Box<Part<D>>,
-        /// Whether the path leads to it.
+        /// Whether it is the file at the path.
         is_current: bool,
-        /// Whether it has the text of the one before.
+        /// Whether it continues the contents of the previous file.
         goes_on: bool,
     },
-    /// It is not to be read yet.
+    /// There is a file, but it should not be read yet.
     Wait,
     Nothing,
 }
 
-/// The text that is written to a path.
+/// Tails the log at one path.
 pub struct Log<D: Disk> {
     pub(crate) disk: Arc<D>,
     pub(crate) known: Arc<Known>,
     pub(crate) options: Options,
     pub(crate) path: Arc<Path>,
-    /// The folder and the name of the path without links.
+    /// The path with symlinks resolved.
     pub(crate) real: PathBuf,
     pub(crate) start: Start,
-    /// The file that is being read.
+    /// The file being read.
     pub(crate) part: Option<Part<D>>,
-    /// Files to which the path led meanwhile, the oldest first.
+    /// Files that have appeared at the path in the meantime, oldest first.
     pub(crate) held: VecDeque<(Text<D>, Stat)>,
-    /// Files that it has gone on from and to which somebody may still write, the oldest first.
+    /// Finished files that may still receive late writes, oldest first.
     late: VecDeque<Part<D>>,
-    /// What was at the path when there was nothing to go on with.
+    /// The file at the path when the last search for a successor found nothing.
     pub(crate) looked_for: Option<Sight>,
-    /// What is at the path, if that is an archive which is not to be read.
+    /// The file at the path, if it is compressed and must be skipped.
     pub(crate) archive: Sight,
-    /// When names in its folder were last seen to change.
+    /// The last seen modification time of the directory.
     folder: Option<u64>,
-    /// Whether nobody will read it any more.
+    /// Whether tailing is ending for good.
     is_over: bool,
-    /// When it was last looked at.
+    /// The time of the last poll.
     looked: u64,
     left: Vec<Place>,
     trouble: Option<ErrorKind>,
@@ -127,7 +130,7 @@ pub struct Log<D: Disk> {
 }
 
 impl<D: Disk> Log<D> {
-    /// The log at a path.
+    /// Creates a tailer for `path`.
     #[must_use]
     pub fn new(
         disk: Arc<D>,
@@ -160,7 +163,7 @@ impl<D: Disk> Log<D> {
         log
     }
 
-    /// Finds out where the path leads now.
+    /// Resolves the path's symlinks again.
     pub(crate) fn resolve(&mut self) {
         let real = self.disk.resolve(&self.path).or_else(|_| {
             let (folder, name) = (self.path.parent(), self.path.file_name());
@@ -176,36 +179,36 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// What an operator should know since this was last asked.
+    /// Returns the notices since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices)
     }
 
-    /// How far files were read that it has gone on from since this was last asked. It is to be remembered when
-    /// all lines have arrived that were read until now.
+    /// Returns the final positions of the files finished since the last call. Save them once all
+    /// lines read so far have been delivered.
     pub fn take_left(&mut self) -> Vec<Place> {
         std::mem::take(&mut self.left)
     }
 
-    /// Where the next line begins; nothing if no file was opened yet.
+    /// Returns the start of the next line, or `None` if no file has been opened.
     #[must_use]
     pub fn place(&self) -> Option<Place> {
         self.part.as_ref().map(Part::place)
     }
 
-    /// How many bytes the file has that is being read.
+    /// Returns the size of the file being read.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.part.as_ref().map_or(0, |part| part.stat.size)
     }
 
-    /// Whether there may be something to read. For a quiet log it asks the disk once.
+    /// Returns whether there may be data to read. For an idle log this costs one `stat`.
     pub fn look(&mut self, now: u64) -> bool {
         let has_late = self.look_at_late(now);
         self.look_at_path(now) || has_late
     }
 
-    /// Whether something was written to a file that the log has gone on from, or it can be let go.
+    /// Whether a finished file has new data or can be closed.
     fn look_at_late(&mut self, now: u64) -> bool {
         let mut late = self.late.iter_mut();
         late.any(|part| {
@@ -248,7 +251,7 @@ impl<D: Disk> Log<D> {
         if let Ok(stat) = self.disk.stat_open(part.text.file()) {
             part.see(stat, now);
         }
-        // One that was removed is let go: until then it takes room on the disk.
+        // Close a deleted file promptly, because it occupies disk space until then.
         let has_more = !part.is_done() || !part.is_quiet(now) || part.stat.links == 0;
         if has_more || self.looked_for != Some(sight(found)) {
             return true;
@@ -257,7 +260,8 @@ impl<D: Disk> Log<D> {
         false
     }
 
-    /// Opens the file at the path while the one before is being read: it may be gone when its turn comes.
+    /// Opens the new file at the path while the previous one is still being read, because it may be
+    /// gone by its turn.
     fn hold(&mut self, found: Stat) {
         let is_held = self
             .held
@@ -280,7 +284,7 @@ impl<D: Disk> Log<D> {
         Ok((Text::new(self.disk.clone(), file, format), stat))
     }
 
-    /// The next lines; none if there are none at the moment.
+    /// Returns the next lines, which may be none.
     pub fn read(&mut self, now: u64) -> Vec<Line> {
         let lines = self.read_next(now);
         match lines.is_empty() {
@@ -289,13 +293,13 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Lines that were written to a file after the log had gone on from it. They leave the log where it is.
+    /// Returns lines written to an already finished file. They do not advance the position.
     fn read_late(&mut self, now: u64) -> Vec<Line> {
         for _ in 0..self.late.len() {
             let Some(mut part) = self.late.pop_front() else {
                 break;
             };
-            // If it has the log's name again, or that of another log, it is read there.
+            // If the file is back at this or another tailed path, it is read there.
             if self.known.reader(part.stat.id).is_some() {
                 continue;
             }
@@ -343,7 +347,7 @@ impl<D: Disk> Log<D> {
                 Ok(Progress::CutOff) => (self.begin_anew(now), true),
                 Ok(Progress::End) => self.go_on(now),
                 Err(error) => {
-                    // If it cannot be opened anew, that is said.
+                    // Report the error unless reopening may fix it.
                     if !self.reopen(&error) {
                         self.complain(&error);
                     }
@@ -357,8 +361,8 @@ impl<D: Disk> Log<D> {
         Vec::new()
     }
 
-    /// Lets go of a file that is not known by its handle any more, as on a network file system. It is opened anew with the
-    /// next look, and read on. Whether that is so.
+    /// Drops a stale handle, as on a network filesystem, so that the next poll reopens the file and
+    /// resumes. Returns whether the handle was stale.
     fn reopen(&mut self, error: &io::Error) -> bool {
         let is_lost = matches!(
             error.kind(),
@@ -372,8 +376,8 @@ impl<D: Disk> Log<D> {
         place.is_some()
     }
 
-    /// Goes on in a copy if the log was cut off since little of it was read, and has grown again: the beginning does
-    /// not tell then.
+    /// Switches to a copy if the log was truncated and has grown again while little had been read.
+    /// The first bytes cannot reveal the truncation in that case.
     fn look_for_copy(&mut self, now: u64) {
         let is_due = |part: &Part<D>| part.is_weak() && !part.is_done();
         if !self.part.as_ref().is_some_and(is_due) {
@@ -389,7 +393,7 @@ impl<D: Disk> Log<D> {
         let place = part.place();
         let times = place.time + 1..=part.stat.modified;
         let mut copy = self.copy_of_old(&place, times, &mut part.text, now);
-        // A file that was renamed had its turn, and an older one that begins like it is no copy of it.
+        // For a renamed file, an older file with the same beginning is not its copy.
         if !part.is_current() {
             copy = copy.filter(|copy| copy.stat.size > place.offset || copy.text.is_packed());
         }
@@ -399,22 +403,22 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// When names in the folder changed last.
+    /// Returns the modification time of the directory.
     fn folder_time(&self) -> Option<u64> {
         self.disk.renamed(self.real.parent()?).ok()
     }
 
-    /// Goes on in a copy of what the file had that was read.
+    /// Continues in a copy of the old contents of the current file.
     fn enter_copy(&mut self, mut copy: Part<D>) {
         copy.is_finished = true;
-        // The file is there, and its old text is not.
+        // The file still exists, but its old contents are gone.
         if let Some(part) = self.part.take() {
             self.known.leave(part.place(), &self.path, false);
         }
         self.enter(copy, false);
     }
 
-    /// Takes all that is there for all that there will be, for nobody will read the log any more.
+    /// Treats the current contents as final, because the log will not be read again.
     pub fn finish(&mut self) {
         self.is_over = true;
         if let Some(part) = &mut self.part {
@@ -422,7 +426,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Leaves the log. What was a line without an end, if nobody goes on with it.
+    /// Stops tailing. If `is_over`, returns the unterminated last line.
     pub fn leave(&mut self, is_over: bool) -> Vec<Line> {
         self.known.remove_log(&self.real);
         let rest = match &mut self.part {
@@ -442,7 +446,7 @@ impl<D: Disk> Log<D> {
         Some(part)
     }
 
-    /// Goes on with another file.
+    /// Switches to another file.
     pub(crate) fn enter(&mut self, mut part: Part<D>, is_current: bool) {
         self.leave_part();
         part.set_current(is_current, self.looked);
@@ -459,14 +463,14 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The encoding that a further file of the log has if it does not say another.
+    /// Returns the default encoding for the log's next file.
     pub(crate) fn usual_encoding(&self) -> &'static Encoding {
         let encoding = self.part.as_ref().and_then(|part| part.lines.encoding());
         let is_wide = |encoding: &&Encoding| *encoding == UTF_16LE || *encoding == UTF_16BE;
         encoding.filter(is_wide).unwrap_or(self.options.encoding)
     }
 
-    /// What to do at the end of a file: the lines that are left of it, and whether there is more to read.
+    /// Handles the end of a file. Returns its remaining lines and whether there is more to read.
     fn go_on(&mut self, now: u64) -> (Vec<Line>, bool) {
         let found = self.disk.stat(&self.path).ok();
         let Some(part) = &mut self.part else {
@@ -474,7 +478,7 @@ impl<D: Disk> Log<D> {
         };
         part.set_current(found.is_some_and(|stat| stat.id == part.stat.id), now);
         if part.is_current() {
-            // The last line of an archive needs no end.
+            // The last line of a compressed file needs no newline.
             let is_whole = part.text.is_whole() || part.has_late_rest(self.options.rest_after, now);
             return (if is_whole { part.rest() } else { Vec::new() }, false);
         }
@@ -493,7 +497,7 @@ impl<D: Disk> Log<D> {
             } => (Some((part, is_current)), goes_on),
             Next::Wait => return (Vec::new(), false),
             Next::Nothing if is_removed => (None, false),
-            // Whoever writes to it does not know of its new name yet.
+            // The writer may not have noticed the rename yet.
             Next::Nothing => {
                 self.looked_for = Some(sight(found));
                 return (Vec::new(), false);
@@ -512,15 +516,15 @@ impl<D: Disk> Log<D> {
             None => {
                 self.leave_part();
                 self.start = Start::Beginning;
-                // That it was removed is no trouble.
+                // Do not report the deleted file as an error.
                 self.trouble = Some(ErrorKind::NotFound);
             }
         }
         (rest.unwrap_or_default(), self.part.is_some())
     }
 
-    /// Goes on in the file at the path if that has what was read, but for its end: `rsync`, `sed -i` and editors write a log
-    /// anew as a whole.
+    /// Continues in the file at the path if it contains what was read, except possibly the end.
+    /// `rsync`, `sed -i` and editors replace whole files.
     fn is_rewritten(&mut self, now: u64) -> bool {
         if self.part.as_ref().is_none_or(|part| part.end().is_weak()) {
             return false;
@@ -537,13 +541,14 @@ impl<D: Disk> Log<D> {
         true
     }
 
-    /// Reads a file from its beginning that was cut off; before that what a copy has of its old text. If only its end was
-    /// written anew, as that of a list in JSON, it goes on from there. The lines that are left of the old text.
+    /// Handles truncation: finishes a copy of the old contents if there is one, then restarts from
+    /// the beginning. If only the end was rewritten, as with a JSON array, resumes there. Returns
+    /// the remaining lines of the old contents.
     fn begin_anew(&mut self, now: u64) -> Vec<Line> {
         let Some(place) = self.place() else {
             return Vec::new();
         };
-        // One from the same moment may be another text, if little was read.
+        // If little was read, a file with the same modification time may be unrelated.
         let times = place.time + u64::from(place.is_weak())..=u64::MAX;
         if let Some(copy) = self.copy(&place, times, now) {
             self.enter_copy(copy);
@@ -567,7 +572,7 @@ impl<D: Disk> Log<D> {
         rest
     }
 
-    /// Says what is wrong with a file, once.
+    /// Reports an error, unless it repeats the previous one.
     pub(crate) fn complain(&mut self, error: &io::Error) {
         if self.trouble.replace(error.kind()) != Some(error.kind()) {
             let (path, why) = (self.path.to_path_buf(), error.to_string());
@@ -576,7 +581,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// What is of interest to who waits for a new file at a path.
+/// Reduces metadata to the fields that reveal a new file at a path.
 pub(crate) fn sight(found: Option<Stat>) -> Sight {
     found.map(|stat| (stat.id, stat.modified))
 }
@@ -584,19 +589,21 @@ pub(crate) fn sight(found: Option<Stat>) -> Sight {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreadable { path, why } => write!(f, "cannot read {}: {why}", path.display()),
+            Self::Unreadable { path, why } => write!(f, "failed to read {}: {why}", path.display()),
             Self::CutOff { path, offset } => {
                 let path = path.display();
                 write!(
                     f,
-                    "{path} was truncated before it was read to its end; what was written behind byte {offset} is lost"
+                    "{path} was truncated before it was fully read; data after byte {offset} \
+                     is lost"
                 )
             }
             Self::Gone { path, offset } => {
                 let path = path.display();
                 write!(
                     f,
-                    "the file that was read last as {path} is gone; if more was written to it behind byte {offset}, it is lost"
+                    "the file last read as {path} is gone; any data written to it after byte \
+                     {offset} is lost"
                 )
             }
         }

@@ -1,38 +1,39 @@
-//! Which names a log gets when it is rotated: `app.log.1`, `app.log-20260107.gz`, `app-2026-01-07T10-00-00.log`.
+//! Recognizes the names of rotated files: `app.log.1`, `app.log-20260107.gz`,
+//! `app-2026-01-07T10-00-00.log`.
 
 use crate::archive::Format;
 
-/// Digits of a number that counts files; a date has more.
+/// Maximum number of digits of a sequence number. Dates have more.
 const COUNT_DIGITS_MAX: usize = 4;
 
-/// Digits that a date has at least.
+/// Minimum number of digits of a date.
 const DATE_DIGITS_MIN: usize = 6;
 
-/// Names that only one older file has.
+/// Suffixes of schemes that keep a single rotated file.
 const ONLY_ONE: [&str; 4] = [".old", ".prev", ".last", ".bak"];
 
-/// The log of a program that runit, s6 or daemontools watches over. Its older files have the time at which they were
-/// finished for a name: `@400000006895b3c72a3b1c4c.s`.
+/// The log name used by runit, s6 and daemontools. Rotated files are named after their rotation
+/// time: `@400000006895b3c72a3b1c4c.s`.
 const WATCHED: &str = "current";
 
-/// Folders into which older files are moved.
+/// Names of directories that hold rotated files.
 const FOLDERS: [&str; 8] = [
     "archive", "archived", "archives", "backup", "history", "old", "olddir", "rotated",
 ];
 
-/// Digits that the name of such a folder has at least if it is a date.
+/// Minimum number of digits of a directory named after a date.
 const FOLDER_DIGITS_MIN: usize = 4;
 
-/// A name that a log's older file has.
+/// What the name of a rotated file reveals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rotated {
-    /// Greater for younger files, as far as names tell.
+    /// Higher for newer files.
     pub(crate) rank: i64,
-    /// How it is packed.
+    /// The compression format.
     pub(crate) format: Option<Format>,
 }
 
-/// What a name says about a file, if it is one that an older file of a log gets.
+/// Parses `name` as a rotated file of `log`.
 pub(crate) fn rotated(log: &str, name: &str) -> Option<Rotated> {
     let (plain, format) = unpacked(name);
     if plain == log {
@@ -48,7 +49,8 @@ pub(crate) fn rotated(log: &str, name: &str) -> Option<Rotated> {
         Some(ending) => rank_of(ending, 1),
         None => None,
     };
-    // The date may stand before the extension. A short number there can be that of another program.
+    // The date may precede the extension. A short number there could belong to another program's
+    // log.
     let inside = || {
         let (stem, extension) = log.rsplit_once('.').filter(|(stem, _)| !stem.is_empty())?;
         let rest = plain.strip_prefix(stem)?;
@@ -63,7 +65,8 @@ pub(crate) fn rotated(log: &str, name: &str) -> Option<Rotated> {
     Some(Rotated { rank, format })
 }
 
-/// The names of logs of which this can be an older file, and others.
+/// Returns candidate names for the log of which `name` is a rotated file. The list includes false
+/// positives.
 pub(crate) fn logs(name: &str) -> Vec<String> {
     let (name, _) = unpacked(name);
     if tai64n(name).is_some() {
@@ -81,7 +84,7 @@ pub(crate) fn logs(name: &str) -> Vec<String> {
     cuts.flat_map(join).collect()
 }
 
-/// Whether a folder beside a log may be there for its older files: `old`, `archive`, or a month such as `2026-01`.
+/// Whether a subdirectory may hold rotated files: `old`, `archive`, or a date such as `2026-01`.
 pub(crate) fn keeps_older(folder: &str) -> bool {
     let is_date = |letter: char| letter.is_ascii_digit() || is_separator(letter);
     let digits = folder.bytes().filter(u8::is_ascii_digit).count();
@@ -89,14 +92,14 @@ pub(crate) fn keeps_older(folder: &str) -> bool {
     FOLDERS.contains(&&*folder) || digits >= FOLDER_DIGITS_MIN && folder.chars().all(is_date)
 }
 
-/// The name that a file had before it was packed, and how it is.
+/// Splits off the compression extension and returns its format.
 pub(crate) fn unpacked(name: &str) -> (&str, Option<Format>) {
     let parts = name.rsplit_once('.');
     let found = parts.and_then(|(plain, end)| Some((plain, Format::of_extension(end)?)));
     found.map_or((name, None), |(plain, format)| (plain, Some(format)))
 }
 
-/// The time in a name, in nanoseconds: 16 digits are seconds, the others nanoseconds.
+/// Parses a TAI64N name to nanoseconds: 16 hex digits of seconds and 8 of nanoseconds.
 fn tai64n(name: &str) -> Option<i64> {
     const EPOCH: u64 = 1 << 62;
     let digits = name.strip_prefix('@')?;
@@ -115,7 +118,7 @@ fn is_separator(letter: char) -> bool {
     matches!(letter, '.' | '-' | '_' | '@' | '~')
 }
 
-/// The age that a number or date tells which is all that a text has.
+/// Returns the rank of `text` if it consists only of a sequence number or date.
 fn rank_of(text: &str, digits_min: usize) -> Option<i64> {
     let is_known = |letter: char| {
         letter.is_ascii_digit() || is_separator(letter) || matches!(letter, ':' | '+' | 'T' | 'Z')
@@ -127,7 +130,7 @@ fn rank_of(text: &str, digits_min: usize) -> Option<i64> {
     if digits.len() < digits_min {
         return None;
     }
-    // The first 18 digits of a date reach down to nanoseconds or a counter.
+    // The first 18 digits fit an `i64` and include fractional seconds or a counter.
     let number: i64 = digits.get(..digits.len().min(18))?.parse().ok()?;
     Some(match digits.len() <= COUNT_DIGITS_MAX {
         true => -number - 1,
@@ -140,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_files_of_a_log_are_known_by_their_names() {
+    fn recognizes_rotated_names() {
         for (log, name) in [
             ("app.log", "app.log.1"),
             ("app.log", "app.log.12.gz"),
@@ -160,7 +163,7 @@ mod tests {
             ("current", "@400000006895b3c72a3b1c4c.u"),
         ] {
             assert!(rotated(log, name).is_some(), "{log} {name}");
-            // A log that was packed as it was has no name of its own among these.
+            // A log that was only compressed is not among the candidates.
             let found = logs(name).iter().any(|found| found == log);
             assert!(found || name == "app.log.gz", "{log} {name}");
         }
@@ -182,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_for_older_files_are_known_by_their_names() {
+    fn recognizes_directories_of_rotated_files() {
         for (folder, expected) in [
             ("old", true),
             ("Archive", true),
@@ -197,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn names_tell_which_file_is_older() {
+    fn ranks_rotated_files_by_age() {
         let rank = |name| rotated("app.log", name).unwrap().rank;
         assert!(rank("app.log.2") < rank("app.log.1"));
         assert!(rank("app.log.10.gz") < rank("app.log.9.gz"));

@@ -1,4 +1,4 @@
-//! One of the files that a log consists of, while it is read.
+//! Reads one file of a log.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -11,74 +11,74 @@ use crate::{
     place,
 };
 
-/// Bytes that are read at once.
+/// Number of bytes read at once.
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// How long after the last change a file is taken for finished: a program may go on writing to one that was
-/// renamed, and half an archive cannot be unpacked.
+/// How long after the last write a file counts as finished. A writer may continue after a rename,
+/// and a partly written compressed file cannot be decompressed.
 const QUIET_NANOSECONDS: u64 = 1_000_000_000;
 
-/// How long after the last change a file is still looked at that its log has gone on from: processes of a web server
-/// that end gracefully write to it until their clients have gone.
+/// How long after the last write a finished file is still watched. Web server workers that shut
+/// down gracefully write to it until their clients disconnect.
 const LATE_NANOSECONDS: u64 = 300_000_000_000;
 
-/// Bytes among which the end of a run of zero bytes is looked for at once.
+/// Chunk size for finding the end of a run of NUL bytes.
 const SCANNED_BYTES: usize = 1 << 20;
 
-/// How long after the last change a file with room behind its text is read again all the same: what is written through
-/// a mapping changes the time of the last change only when it goes to the disk.
+/// How long after the last change a preallocated file is reread anyway. Writes through `mmap`
+/// update the modification time only on writeback.
 const MAPPED_NANOSECONDS: u64 = 60_000_000_000;
 
-/// Ends of lines that are remembered of a file.
+/// Maximum number of line ends remembered per file.
 const MARKS_MAX: usize = 32;
 
-/// Those of them that are taken from lines that were read at once.
+/// Number of line ends remembered from each batch of lines.
 const MARKS_AT_ONCE: usize = 8;
 
-/// A file, and how far it was read.
+/// A file and its read progress.
 pub(crate) struct Part<D: Disk> {
     pub(crate) text: Text<D>,
     pub(crate) lines: Lines,
-    /// What it was when it was last looked at.
+    /// The metadata at the last poll.
     pub(crate) stat: Stat,
-    /// When it was first seen to be so.
+    /// When that metadata was first seen.
     changed: u64,
-    /// The time of its last change when its text was last known to be the same.
+    /// The modification time at which the contents were last verified.
     modified: u64,
-    /// The size that it had before that.
+    /// The size before the last change.
     before: u64,
-    /// Whether it was seen to get shorter.
+    /// Whether the file was seen to shrink.
     is_cut: bool,
-    /// Size and time of the last change when its end was reached.
+    /// The size and modification time when the end was reached.
     done: Option<(u64, u64)>,
-    /// Where a hole ends behind which the text goes on.
+    /// The end of a hole that is followed by more data.
     hole_end: u64,
-    /// The size that it had when there was room up to its end.
+    /// The file size at which the rest was found to be preallocated space.
     roomy: Option<u64>,
-    /// Whether the text ended before such room when it was last read.
+    /// Whether the last read ended at preallocated space.
     has_room: bool,
-    /// Ends of some of its lines, the last ones and fewer of those before: its end may be written anew.
+    /// Remembered line ends, densest near the end, for resuming after the end is rewritten.
     marks: Vec<Place>,
-    /// Whether its first line was read.
+    /// Whether the first line was read.
     has_begun: bool,
-    /// Whether the log's path leads to it, as far as is known.
+    /// Whether it was the file at the log's path when last checked.
     is_current: bool,
-    /// When it was first seen that the path does not lead to it any more.
+    /// When it was first seen to have left the path.
     moved: u64,
-    /// Whether nobody writes to it any more.
+    /// Whether no more writes are expected.
     pub(crate) is_finished: bool,
 }
 
-/// What reading came upon.
+/// The result of a read.
 pub(crate) enum Progress {
     Lines(Vec<Line>),
     End,
-    /// The text up to the place is not there any more.
+    /// The contents up to the position are gone.
     CutOff,
 }
 
 impl<D: Disk> Part<D> {
-    /// A file that is to be read from an offset on.
+    /// Starts reading at `start`, or at the beginning.
     pub(crate) fn new(
         text: Text<D>,
         stat: Stat,
@@ -109,7 +109,7 @@ impl<D: Disk> Part<D> {
         }
     }
 
-    /// Takes notice of what the file is now.
+    /// Updates the file's metadata.
     pub(crate) fn see(&mut self, stat: Stat, now: u64) {
         if (stat.size, stat.modified) != (self.stat.size, self.stat.modified) {
             self.changed = now;
@@ -130,12 +130,12 @@ impl<D: Disk> Part<D> {
         self.stat = stat;
     }
 
-    /// Whether the log's path leads to it, as far as is known.
+    /// Whether it was the file at the log's path when last checked.
     pub(crate) fn is_current(&self) -> bool {
         self.is_current
     }
 
-    /// Takes notice of whether the log's path leads to it.
+    /// Records whether it is the file at the log's path.
     pub(crate) fn set_current(&mut self, is_current: bool, now: u64) {
         if self.is_current && !is_current {
             self.moved = now;
@@ -143,48 +143,48 @@ impl<D: Disk> Part<D> {
         self.is_current = is_current;
     }
 
-    /// Whether there was more in it than was read, before it was cut off.
+    /// Whether the file had unread data when it was truncated.
     pub(crate) fn has_lost(&self) -> bool {
         !self.text.is_packed() && self.before > self.lines.end().0
     }
 
-    /// Whether so little was read that another text may begin like it.
+    /// Whether so little was read that another file may have the same beginning.
     pub(crate) fn is_weak(&self) -> bool {
         !self.text.is_packed() && self.end().is_weak()
     }
 
-    /// Whether all was read that there was when it was last looked at.
+    /// Whether everything present at the last poll was read.
     pub(crate) fn is_done(&self) -> bool {
         self.done == Some((self.stat.size, self.stat.modified))
     }
 
-    /// Whether it ends with a line without an end, and was not changed for so long.
+    /// Whether the file ends with an unterminated line and has been unchanged for `after`.
     pub(crate) fn has_late_rest(&self, after: Option<Duration>, now: u64) -> bool {
         let after = after.and_then(|after| u64::try_from(after.as_nanos()).ok());
         let is_late = after.is_some_and(|after| self.changed.saturating_add(after) <= now);
         is_late && self.is_done() && self.lines.waiting() > 0
     }
 
-    /// Whether nothing was written to it for a while, and whoever writes to it has had time to hear of its new name. The
-    /// clock of the disk may be another one.
+    /// Whether the file has been idle for a while and its writer has had time to notice a rename.
+    /// The filesystem's clock may differ from ours.
     pub(crate) fn is_quiet(&self, now: u64) -> bool {
         let is_past = |time: u64| time.saturating_add(QUIET_NANOSECONDS) <= now;
         let is_quiet = is_past(self.stat.modified) || is_past(self.changed);
         self.is_finished || is_quiet && is_past(self.moved)
     }
 
-    /// Whether somebody may still write to it although its log has gone on with another file.
+    /// Whether the file may still receive writes after the tailer has moved on.
     pub(crate) fn may_be_late(&self, now: u64) -> bool {
         let is_there = self.stat.links > 0 && !self.is_finished && !self.text.is_packed();
         is_there && self.changed.saturating_add(LATE_NANOSECONDS) > now
     }
 
-    /// Where the next line begins.
+    /// Returns the start of the next line.
     pub(crate) fn place(&self) -> Place {
         self.place_at(self.lines.place())
     }
 
-    /// How far it was read.
+    /// Returns the end of the data read so far.
     pub(crate) fn end(&self) -> Place {
         self.place_at(self.lines.end())
     }
@@ -199,7 +199,7 @@ impl<D: Disk> Part<D> {
         }
     }
 
-    /// Makes lines of what was found.
+    /// Converts split lines to [`Line`]s and remembers some of their ends.
     fn take(&mut self, found: Vec<Found>) -> Vec<Line> {
         let mut is_first = !found.is_empty() && !std::mem::replace(&mut self.has_begun, true);
         let lines = found.into_iter().map(|(text, end)| Line {
@@ -220,8 +220,9 @@ impl<D: Disk> Part<D> {
         lines
     }
 
-    /// Where to go on in a text that has all but the end of this one. A short text may begin alike by chance: then no more
-    /// than a line without an end may be another, or the text has to end there.
+    /// Finds where to resume in contents that match this file except for the end. Short contents
+    /// can match by chance, so then only an unterminated line may differ, or the contents must end
+    /// at the match.
     pub(crate) fn kept(&mut self, other: Option<(&mut Text<D>, &Stat)>) -> Option<(u64, Around)> {
         let (end, place, is_cut) = (self.end(), self.place(), self.is_cut);
         let (text, stat) = other.unwrap_or((&mut self.text, &self.stat));
@@ -241,7 +242,7 @@ impl<D: Disk> Part<D> {
         })
     }
 
-    /// Reads the file, which has another text now, from its beginning or from an offset on.
+    /// Restarts at `start`, or at the beginning, after the contents were replaced.
     pub(crate) fn begin_anew(&mut self, usual: &'static Encoding, start: Option<(u64, Around)>) {
         self.text.rest();
         let bytes_max = self.lines.bytes_max();
@@ -262,15 +263,15 @@ impl<D: Disk> Part<D> {
         self.has_room = false;
     }
 
-    /// What is left when no more will come.
+    /// Returns the incomplete last line, once no more data will arrive.
     pub(crate) fn rest(&mut self) -> Vec<Line> {
         let found = self.lines.rest().into_iter().collect();
         self.take(found)
     }
 
-    /// How many of the bytes at an offset are text. Some programs make a file as large as it is to be, and write to it
-    /// from its beginning on: zero bytes up to its end are room for what comes. Others are a hole, behind which the
-    /// text goes on.
+    /// Returns how many of `bytes` are data. Some programs preallocate a file and fill it from the
+    /// start, so NUL bytes up to the end of the file are unwritten space. Other NUL runs are holes
+    /// followed by more data.
     fn written(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         self.has_room = false;
         let zeros = bytes.iter().rev().take_while(|byte| **byte == 0).count();
@@ -286,14 +287,14 @@ impl<D: Disk> Part<D> {
                 return Ok(bytes.len());
             }
         }
-        // The last letter may end with a zero byte.
+        // The last character may end with a NUL byte.
         let unit = self.lines.unit_of(bytes) as u64;
         let text = (end - zeros as u64).next_multiple_of(unit).min(end);
         self.has_room = text < end;
         Ok(usize::try_from(text - offset).unwrap_or(bytes.len()))
     }
 
-    /// Reads on to the next lines.
+    /// Reads the next lines.
     pub(crate) fn read(&mut self, disk: &Arc<D>, now: u64) -> io::Result<Progress> {
         self.see(disk.stat_open(self.text.file())?, now);
         let is_packed = self.text.is_packed();
@@ -306,7 +307,7 @@ impl<D: Disk> Part<D> {
         loop {
             self.lines.pass_zeros(self.hole_end);
             let (end, ..) = self.lines.end();
-            // What was read last is read again: so it shows at once if it is another text by now.
+            // Reread the last bytes to detect replaced contents immediately.
             let tail = self.lines.tail();
             let again = match self.text.is_under_way(end) {
                 true => &[],
@@ -341,7 +342,7 @@ impl<D: Disk> Part<D> {
     }
 }
 
-/// Where a run of zero bytes ends that goes on at an offset, and whether that is the end of the text.
+/// Returns the end of the NUL run at `offset` and whether it is the end of the file.
 fn zeros_end<D: Disk>(text: &mut Text<D>, mut offset: u64) -> io::Result<(u64, bool)> {
     loop {
         let bytes = text.read(offset, SCANNED_BYTES)?;
@@ -354,7 +355,7 @@ fn zeros_end<D: Disk>(text: &mut Text<D>, mut offset: u64) -> io::Result<(u64, b
     }
 }
 
-/// Whether a text begins with all of another one.
+/// Whether `text` starts with the first `size` bytes of `other`.
 pub(crate) fn begins_with<D: Disk>(text: &mut Text<D>, other: &mut Text<D>, size: u64) -> bool {
     let around = [text.around(size), other.around(size)];
     match around {
@@ -363,7 +364,7 @@ pub(crate) fn begins_with<D: Disk>(text: &mut Text<D>, other: &mut Text<D>, size
     }
 }
 
-/// What a text is known by at a place, if it is the text that the place is in.
+/// Returns the bytes that identify `place` if the file's contents match it.
 pub(crate) fn recognise<D: Disk>(text: &mut Text<D>, stat: &Stat, place: &Place) -> Option<Around> {
     let is_too_short = !text.is_packed() && stat.size < place.offset;
     if is_too_short || place.text == 0 && place.file != stat.id {

@@ -1,4 +1,4 @@
-//! A file system in memory, whose clock the simulation moves.
+//! An in-memory filesystem with a simulated clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use std::{
 
 use tail::{Disk, Stat};
 
-/// How exact the times of files are: kernels tell them by their ticks.
+/// The resolution of file times, which kernels take from their tick.
 const TICK: u64 = 4_000_000;
 
 #[derive(Default)]
@@ -19,22 +19,22 @@ pub(crate) struct Memory(Mutex<State>);
 #[derive(Default)]
 struct State {
     now: u64,
-    /// When a name was last changed.
+    /// When a directory entry last changed.
     renamed: u64,
     names: BTreeMap<PathBuf, File>,
-    /// Inodes that were given out, and those that nobody has any more.
+    /// The number of inodes allocated, and the freed ones.
     inodes: u64,
     free: BTreeSet<u64>,
     all: Vec<(u64, std::sync::Weak<Mutex<Node>>)>,
-    /// Which number the disk has.
+    /// The device number.
     device: u64,
-    /// How often it was lost sight of, as a share is that comes back.
+    /// Number of remounts, as when a network share reconnects.
     mounts: u64,
-    /// Whether files are opened only while they are read.
+    /// Whether files are reopened for each read.
     holds_none: bool,
 }
 
-/// A file that is open for reading.
+/// A file opened for reading.
 pub(crate) struct Handle {
     file: File,
     path: PathBuf,
@@ -64,27 +64,27 @@ impl Memory {
         self.lock().now += nanoseconds;
     }
 
-    /// Somebody corrects the clock.
+    /// Sets the clock back.
     pub(crate) fn set_back(&self, nanoseconds: u64) {
         self.lock().now -= nanoseconds;
     }
 
-    /// The machine starts again, and finds its disks in another order.
+    /// Simulates a reboot that renumbers the devices.
     pub(crate) fn change_device(&self) {
         self.lock().device += 1;
     }
 
-    /// Files that are open cannot be read any more.
+    /// Makes all open handles stale.
     pub(crate) fn mount_again(&self) {
         self.lock().mounts += 1;
     }
 
-    /// The process has no descriptors left for files.
+    /// Simulates running out of file descriptors.
     pub(crate) fn hold_none(&self) {
         self.lock().holds_none = true;
     }
 
-    /// The file of a handle that is still good.
+    /// Returns the file of a handle that is not stale.
     fn file<'h>(&self, handle: &'h Handle) -> io::Result<&'h File> {
         let state = self.lock();
         let found = state.names.get(&handle.path);
@@ -95,7 +95,7 @@ impl Memory {
         }
     }
 
-    /// Makes a file, in place of one of that name. As most file systems do it uses the lowest free inode.
+    /// Creates or replaces a file. Like most filesystems, this uses the lowest free inode.
     pub(crate) fn create(&self, path: &str) -> File {
         let mut state = self.lock();
         let state = &mut *state;
@@ -132,12 +132,12 @@ impl Memory {
         node.modified = now / TICK * TICK;
     }
 
-    /// Makes a file as large as it is to be.
+    /// Preallocates a file.
     pub(crate) fn allocate(&self, file: &File, bytes: usize) {
         self.append(file, &vec![0; bytes]);
     }
 
-    /// Writes over what is there.
+    /// Overwrites existing bytes.
     pub(crate) fn write_at(&self, file: &File, offset: usize, text: &[u8]) {
         file.lock().unwrap().text[offset..offset + text.len()].copy_from_slice(text);
         self.append(file, b"");
@@ -156,7 +156,7 @@ impl Memory {
         self.append(file, b"");
     }
 
-    /// Gives a file the time of another one, as `gzip` does.
+    /// Copies the modification time, as `gzip` does.
     pub(crate) fn copy_time(&self, from: &File, to: &File) {
         let modified = from.lock().unwrap().modified;
         to.lock().unwrap().modified = modified;
@@ -184,7 +184,7 @@ impl Memory {
             .collect()
     }
 
-    /// All files in a line: name, id, size and time of the last change.
+    /// Describes all files in one line: name, ID, size and modification time.
     pub(crate) fn picture(&self) -> String {
         let paths = self.paths().into_iter().map(|path| {
             let about = self.about(&self.get(&path).unwrap());
@@ -248,7 +248,7 @@ impl Disk for Memory {
 
     fn names(&self, folder: &Path) -> io::Result<Vec<OsString>> {
         let state = self.lock();
-        // A folder is there for as long as it has a file.
+        // A directory exists as long as it contains a file.
         let inside = state.names.keys().flat_map(|path| path.ancestors());
         let inside = inside.filter(|path| path.parent() == Some(folder));
         let names = inside.filter_map(|path| Some(path.file_name()?.to_owned()));

@@ -1,4 +1,4 @@
-//! Who follows logs: what it has taken outlives it, and what was under way does not.
+//! A simulated agent. Delivered lines survive its restarts, and pending lines do not.
 
 use std::{
     collections::BTreeMap,
@@ -16,10 +16,10 @@ pub(crate) struct Follower {
     disk: Arc<Memory>,
     known: Arc<Known>,
     logs: BTreeMap<PathBuf, Following>,
-    /// What is on disk: how far each log was taken, and files that were left.
+    /// The persisted state: positions by path, and the positions of finished files.
     places: BTreeMap<PathBuf, Place>,
     left: BTreeMap<u64, Place>,
-    /// All lines that were taken, and by which log.
+    /// All delivered lines and their paths.
     pub(crate) taken: Vec<(PathBuf, String)>,
     pub(crate) notices: Vec<Notice>,
 }
@@ -42,14 +42,14 @@ impl Follower {
         }
     }
 
-    /// It is killed, and starts again.
+    /// Simulates a crash and restart.
     pub(crate) fn restart(&mut self) {
         self.logs.clear();
         let places = self.places.values().chain(self.left.values());
         self.known = Arc::new(Known::new(places.copied()));
     }
 
-    /// Follows these logs and no others.
+    /// Tails exactly these paths.
     pub(crate) fn follow(&mut self, paths: &[String]) {
         let is_wanted = |path: &Path| paths.iter().any(|wanted| Path::new(wanted) == path);
         let gone: Vec<PathBuf> = self
@@ -72,7 +72,7 @@ impl Follower {
                 .extend(rest.into_iter().map(|line| (path.clone(), line.text)));
         }
         let mut paths: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
-        // Those that were read before know which files are theirs.
+        // Start with the paths that have positions, so that they claim their files first.
         paths.sort_by_key(|path| !self.places.contains_key(path));
         for path in paths {
             if self.logs.contains_key(&path) {
@@ -96,7 +96,7 @@ impl Follower {
         }
     }
 
-    /// Looks at all logs, reads some of what there is, and takes some of that.
+    /// Polls all logs, then reads and delivers a random amount.
     pub(crate) fn work(&mut self, random: &mut StdRng) {
         let paths: Vec<PathBuf> = self.logs.keys().cloned().collect();
         for path in paths {

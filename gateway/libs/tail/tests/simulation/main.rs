@@ -1,7 +1,8 @@
-//! Years of a log within a second: it is written, rotated in all ways, packed, written anew, and whoever
-//! follows it is slow, away or killed. Each line comes once and in order.
+//! Simulates years of a log in a second. The log is written, rotated in every way, compressed and
+//! rewritten, while the reader is slow, stopped or killed. Every line must arrive once and in
+//! order.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod disk;
 mod follower;
@@ -16,18 +17,18 @@ use tail::Notice;
 const LOG: &str = "/var/log/app.log";
 const MILLISECOND: u64 = 1_000_000;
 
-/// Seeds that are tried where the environment names no other number. One that fails says so, and fails again.
+/// The default number of seeds. A failure prints its seed and is reproducible.
 const SEEDS: u64 = 50;
 
-/// What writes a log, and what rotates it.
+/// Writes and rotates a log.
 struct Program {
     disk: Arc<Memory>,
     file: File,
     lines: usize,
-    /// The end of a line of which the beginning was written.
+    /// The rest of a partly written line.
     rest: Option<String>,
     header: &'static str,
-    /// What the names of older files begin with.
+    /// The path prefix of rotated files.
     older: &'static str,
 }
 
@@ -68,7 +69,7 @@ impl Program {
         }
     }
 
-    /// Gives all older files the next number.
+    /// Increments the number of every rotated file.
     fn shift(&self) {
         for number in (1..60).rev() {
             for ending in ["", ".gz"] {
@@ -84,7 +85,7 @@ impl Program {
         if random.random_bool(0.5) {
             self.disk.create(LOG);
         }
-        // The program hears of it a little later.
+        // The writer notices the rotation a little later.
         if random.random_bool(0.5) {
             self.disk.wait(random.random_range(0..300) * MILLISECOND);
             self.write(2, random);
@@ -119,7 +120,7 @@ impl Program {
         self.disk.remove(&path);
     }
 
-    /// As `rsync` and editors do it.
+    /// Replaces the file, as `rsync` and editors do.
     fn write_anew(&mut self) {
         let new = self.disk.create("/var/log/.app.log.x1y2");
         self.disk.append(&new, &self.disk.text(&self.file));
@@ -132,12 +133,12 @@ fn line(number: usize) -> String {
     format!("{number:06} {}", "x".repeat(number % 97))
 }
 
-/// The numbers of lines that were taken, without headers.
+/// Returns the numbers of the delivered lines, without headers.
 fn numbers(follower: &Follower) -> Vec<usize> {
     let lines = follower.taken.iter();
     let numbers = lines.filter_map(|(_, text)| {
         let number = text.split(' ').next()?.parse().ok();
-        // Headers have no number, and what is half a line has a wrong one.
+        // Headers have no number, and a partial line gets an invalid one.
         number
             .filter(|number| *text == line(*number))
             .or(match text.starts_with('#') {
@@ -148,18 +149,18 @@ fn numbers(follower: &Follower) -> Vec<usize> {
     numbers.collect()
 }
 
-/// How fast things happen to a log.
+/// How quickly events happen.
 #[derive(Clone, Copy, PartialEq)]
 enum Pace {
-    /// All within a second.
+    /// Everything happens within a second.
     Hectic,
-    /// Mostly with ten seconds between them, in which the log is looked at.
+    /// Events are mostly ten seconds apart, with polls in between.
     Usual,
-    /// The same where files are not held open.
+    /// Like `Usual`, with files not held open.
     Unheld,
 }
 
-/// What went wrong, and how it came to that.
+/// Runs one simulation. An error includes the event history.
 fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
     let mut random = StdRng::seed_from_u64(seed);
     let disk = Arc::new(Memory::default());
@@ -205,7 +206,7 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
                 follower.follow(&targets(&disk));
             }
             11 => follower.follow(&targets(&disk)),
-            // Nobody looks for a while.
+            // The reader pauses.
             12 => disk.wait(random.random_range(0..20_000) * MILLISECOND),
             _ => {
                 disk.wait(random.random_range(0..400) * MILLISECOND);
@@ -230,7 +231,7 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
         found.sort_unstable();
     }
     let all: Vec<usize> = (0..program.lines).collect();
-    // A file may have got another name before it was opened.
+    // A file may be renamed before it is opened.
     let notices = follower.notices.iter();
     let mut notices = notices.filter(|notice| !matches!(notice, Notice::Unreadable { .. }));
     if found == all && notices.next().is_none() {
@@ -248,7 +249,7 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
     ))
 }
 
-/// Tries `SEEDS` seeds, or the one that is `SEED`.
+/// Runs `SEEDS` seeds, or only `SEED` if that is set.
 fn run_all(every_name: bool, pace: Pace) {
     let named = |name| std::env::var(name).ok()?.parse::<u64>().ok();
     let seeds = match named("SEED") {
@@ -273,27 +274,27 @@ fn run_all(every_name: bool, pace: Pace) {
 }
 
 #[test]
-fn each_line_comes_once_and_in_order_whatever_happens_to_the_file() {
+fn delivers_each_line_once_in_order() {
     run_all(false, Pace::Usual);
 }
 
 #[test]
-fn each_line_comes_once_also_if_all_happens_within_a_second() {
+fn delivers_each_line_once_with_rapid_rotation() {
     run_all(false, Pace::Hectic);
 }
 
 #[test]
-fn each_line_comes_once_where_no_file_can_be_held_open() {
+fn delivers_each_line_once_without_open_handles() {
     run_all(false, Pace::Unheld);
 }
 
 #[test]
-fn each_line_comes_once_where_a_pattern_matches_older_files_too() {
+fn delivers_each_line_once_when_pattern_matches_rotated_files() {
     run_all(true, Pace::Usual);
 }
 
 #[test]
-fn a_log_on_a_share_that_was_away_is_read_on() {
+fn resumes_after_remount() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
@@ -314,7 +315,7 @@ fn a_log_on_a_share_that_was_away_is_read_on() {
 }
 
 #[test]
-fn a_log_that_is_as_large_as_it_will_be_is_read_as_it_is_written() {
+fn reads_preallocated_file_as_it_fills() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
@@ -336,7 +337,7 @@ fn a_log_that_is_as_large_as_it_will_be_is_read_as_it_is_written() {
             follower.follow(&[LOG.to_owned()]);
         }
     }
-    // At last it is cut off behind its text, and goes on.
+    // Finally the file is truncated to its contents and appended to.
     disk.shorten(&file, end);
     disk.append(&file, (line(2000) + "\n").as_bytes());
     for _ in 0..400 {
@@ -348,7 +349,7 @@ fn a_log_that_is_as_large_as_it_will_be_is_read_as_it_is_written() {
 }
 
 #[test]
-fn lines_come_once_from_a_text_whose_end_is_written_anew() {
+fn rewritten_end_does_not_duplicate_lines() {
     for (is_replaced, is_away, closing) in [
         (false, false, "]"),
         (false, false, "</log>\n"),
@@ -401,7 +402,7 @@ fn lines_come_once_from_a_text_whose_end_is_written_anew() {
 }
 
 #[test]
-fn what_is_written_to_a_file_after_its_log_has_gone_on_comes_too() {
+fn reads_late_writes_to_rotated_file() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
@@ -413,7 +414,7 @@ fn what_is_written_to_a_file_after_its_log_has_gone_on_comes_too() {
         let old = program.file.clone();
         program.write(10, &mut random);
         program.rename(&mut random);
-        // Web servers let the processes of before end in peace, while new ones write to the new file.
+        // Old web server workers shut down gracefully while new ones write to the new file.
         for _ in 0..20 {
             program.write(1, &mut random);
             program.end_line();
@@ -445,7 +446,7 @@ fn what_is_written_to_a_file_after_its_log_has_gone_on_comes_too() {
 }
 
 #[test]
-fn a_file_that_was_rotated_and_removed_takes_no_room() {
+fn closes_deleted_rotated_file() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
@@ -456,7 +457,7 @@ fn a_file_that_was_rotated_and_removed_takes_no_room() {
     program.end_line();
     let old = program.file.clone();
     disk.rename(LOG, "/var/log/app.log.1");
-    // Nothing is written to the new one.
+    // The new file stays empty.
     program.file = disk.create(LOG);
     let mut wait = |follower: &mut Follower| {
         for _ in 0..40 {
@@ -472,7 +473,7 @@ fn a_file_that_was_rotated_and_removed_takes_no_room() {
 }
 
 #[test]
-fn a_clock_that_is_set_back_holds_nothing_up() {
+fn clock_set_back_does_not_stall() {
     let disk = Arc::new(Memory::default());
     disk.wait(100_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
@@ -498,7 +499,7 @@ fn a_clock_that_is_set_back_holds_nothing_up() {
 }
 
 #[test]
-fn a_new_log_begins_with_its_first_file() {
+fn new_log_starts_at_its_first_file() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
@@ -520,7 +521,7 @@ fn a_new_log_begins_with_its_first_file() {
 }
 
 #[test]
-fn what_cannot_be_read_any_more_is_named() {
+fn reports_lost_data() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
