@@ -65,14 +65,14 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(self.show(batch))
+        Box::pin(self.print_batch(batch))
     }
 }
 
 impl Component {
     /// Prints a batch and records the outcome in the ledger. A failed write is not retried, so that
     /// a broken console does not hold up other destinations.
-    async fn show(&self, batch: Batch) -> Result<Staged, Refusal> {
+    async fn print_batch(&self, batch: Batch) -> Result<Staged, Refusal> {
         let requested = batch.payload.prometheus()?;
         let (body, items, format) = (requested.body().clone(), requested.items(), self.format);
         let shown = tokio::task::spawn_blocking(move || {

@@ -24,10 +24,10 @@ mod exchange;
 mod failures;
 mod families;
 mod job;
-mod legacy;
 mod limits;
-mod meters;
+mod metrics;
 mod protocol;
+mod staleness_handoff;
 mod starts;
 mod target;
 

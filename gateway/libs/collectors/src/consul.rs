@@ -15,13 +15,13 @@ use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use crate::{
+    log_once::LogOnce,
     page::{Labels, Page},
-    said::Said,
-    web::{Failure, PATH, Web},
+    web::{HttpTransport, PATH, RequestError},
 };
 
 /// Default limit on concurrent service requests. A cluster can have thousands of services.
-const QUESTIONS: usize = 50;
+const DEFAULT_CONCURRENCY: usize = 50;
 
 /// Options of the Consul collector.
 #[derive(Clone, Debug)]
@@ -45,11 +45,11 @@ pub struct Options {
 /// The Consul collector.
 #[derive(Debug)]
 pub struct Consul {
-    web: Web,
+    web: HttpTransport,
     /// The agent's address, for logging.
     place: String,
     options: Options,
-    said: Said,
+    said: LogOnce,
 }
 
 #[derive(Deserialize)]
@@ -116,12 +116,12 @@ fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// Deduplicates series. Consul can list both `web` and `Web`, and returns the instances of both for
+/// Deduplicates series. Consul can list both `web` and `HttpTransport`, and returns the instances of both for
 /// either.
 #[derive(Default)]
-struct Once(BTreeSet<Vec<String>>);
+struct UniqueSeries(BTreeSet<Vec<String>>);
 
-impl Once {
+impl UniqueSeries {
     fn gauge(&mut self, page: &mut Page, name: &str, help: &str, labels: Labels, value: f64) {
         let series = labels.iter().map(|(_, value)| (*value).to_owned());
         if self
@@ -135,23 +135,23 @@ impl Once {
 
 impl Consul {
     /// Creates the collector.
-    pub fn new(web: Web, place: String, options: Options) -> Self {
+    pub fn new(web: HttpTransport, place: String, options: Options) -> Self {
         Self {
             web,
             place,
             options,
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
     /// Sends all requests concurrently, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let (peers, leader, nodes, members, wan, services, checks, keys) = tokio::join!(
-            self.ask::<Vec<String>>("/v1/status/peers"),
-            self.ask::<String>("/v1/status/leader"),
+            self.fetch::<Vec<String>>("/v1/status/peers"),
+            self.fetch::<String>("/v1/status/leader"),
             self.query::<Vec<serde::de::IgnoredAny>>("/v1/catalog/nodes"),
-            self.ask::<Vec<Member>>("/v1/agent/members"),
-            self.ask::<Vec<Member>>("/v1/agent/members?wan=1"),
+            self.fetch::<Vec<Member>>("/v1/agent/members"),
+            self.fetch::<Vec<Member>>("/v1/agent/members?wan=1"),
             self.services(),
             self.query::<Vec<Check>>("/v1/health/state/any"),
             self.keys(),
@@ -181,7 +181,7 @@ impl Consul {
             let help = "Number of nodes in the cluster.";
             page.gauge("consul_serf_lan_members", help, &[], count(nodes.len()));
         }
-        let mut once = Once::default();
+        let mut once = UniqueSeries::default();
         let help = "Member status: 1 alive, 2 leaving, 3 left, 4 failed.";
         for member in members.into_iter().flatten() {
             let (name, labels) = ("consul_serf_lan_member_status", [("member", &*member.name)]);
@@ -206,19 +206,19 @@ impl Consul {
     }
 
     /// Go encodes an empty list or map as `null`, such as the WAN members of a client agent.
-    async fn decode<T: DeserializeOwned + Default>(&self, path: &str) -> Result<T, Failure> {
+    async fn decode<T: DeserializeOwned + Default>(&self, path: &str) -> Result<T, RequestError> {
         let response = self.web.json::<Option<T>>(path).await?;
         Ok(response.unwrap_or_default())
     }
 
     /// Requests `path` and logs a failure.
-    async fn ask<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
-        self.account(path, self.decode(path).await)
+    async fn fetch<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
+        self.log_failure(path, self.decode(path).await)
     }
 
-    /// Like [`Self::ask`], for endpoints that support consistency modes.
+    /// Like [`Self::fetch`], for endpoints that support consistency modes.
     async fn query<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
-        self.ask(&self.with_consistency(path)).await
+        self.fetch(&self.with_consistency(path)).await
     }
 
     fn with_consistency(&self, path: &str) -> String {
@@ -240,7 +240,7 @@ impl Consul {
     }
 
     /// Logs a failed request once.
-    fn account<T>(&self, path: &str, answer: Result<T, Failure>) -> Option<T> {
+    fn log_failure<T>(&self, path: &str, answer: Result<T, RequestError>) -> Option<T> {
         let part = format!("Consul at {} ({path})", self.place);
         self.said.failed(&part, answer.as_ref().err());
         answer.ok()
@@ -270,7 +270,7 @@ impl Consul {
                 }
             });
             let at_once = match self.options.concurrent_requests {
-                0 => QUESTIONS,
+                0 => DEFAULT_CONCURRENCY,
                 limit => limit,
             };
             let asked: Vec<_> = asked.collect();
@@ -303,10 +303,10 @@ impl Consul {
         let path = self.with_consistency(&format!("/v1/kv/{prefix}?recurse"));
         let answer = match self.decode::<Vec<Key>>(&path).await {
             // No key has this prefix.
-            Err(Failure::Unanswered(why)) if why.ends_with("404 Not Found") => Ok(Vec::new()),
+            Err(RequestError::Failed(why)) if why.ends_with("404 Not Found") => Ok(Vec::new()),
             answer => answer,
         };
-        let keys = self.account(&path, answer)?.into_iter();
+        let keys = self.log_failure(&path, answer)?.into_iter();
         let keys = keys.filter(|found| self.options.key_filter.is_match(&found.key));
         let keys = keys.filter_map(|found| {
             let value = STANDARD.decode(found.value?).ok()?;
@@ -325,7 +325,7 @@ struct Services {
 }
 
 impl Services {
-    fn write(&self, once: &mut Once, page: &mut Page) {
+    fn write(&self, once: &mut UniqueSeries, page: &mut Page) {
         let help = "Number of services in the catalog.";
         page.gauge("consul_catalog_services", help, &[], count(self.count));
         for instance in &self.instances {
@@ -355,7 +355,7 @@ impl Services {
 }
 
 impl Check {
-    fn write(&self, once: &mut Once, page: &mut Page) {
+    fn write(&self, once: &mut UniqueSeries, page: &mut Page) {
         let place = [("check", &*self.id), ("node", &self.node)];
         let service = [
             ("service_id", &*self.service_id),

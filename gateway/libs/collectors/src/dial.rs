@@ -43,15 +43,15 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 pub type Stream = Box<dyn ReadWrite>;
 
 /// A pending connection attempt.
-pub type Dialling = Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>;
+pub type DialFuture = Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>;
 
 /// Connects to `host:port` or to the path of a Unix socket.
 #[derive(Clone)]
-pub struct Dialer(Arc<dyn Fn(&str) -> Dialling + Send + Sync>);
+pub struct Dialer(Arc<dyn Fn(&str) -> DialFuture + Send + Sync>);
 
 impl Dialer {
     /// Wraps a function that opens a connection.
-    pub fn new(dial: impl Fn(&str) -> Dialling + Send + Sync + 'static) -> Self {
+    pub fn new(dial: impl Fn(&str) -> DialFuture + Send + Sync + 'static) -> Self {
         Self(Arc::new(dial))
     }
 

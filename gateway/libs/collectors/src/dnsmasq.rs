@@ -13,16 +13,16 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{page::Page, said::Said};
+use crate::{log_once::LogOnce, page::Page};
 
 /// Timeout for all queries together, shorter than the default scrape timeout.
 const LIMIT: Duration = Duration::from_secs(8);
 
 /// Time before a query is resent, because UDP packets can be lost.
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum size of a UDP packet.
-const ANSWER_BYTES: usize = 1 << 16;
+const MAX_RESPONSE_BYTES: usize = 1 << 16;
 
 /// Record names and their HELP texts.
 const STATISTICS: [(&str, &str); 6] = [
@@ -43,7 +43,7 @@ pub struct Dnsmasq {
     place: String,
     leases: PathBuf,
     shows_leases: bool,
-    said: Said,
+    said: LogOnce,
 }
 
 impl Dnsmasq {
@@ -53,7 +53,7 @@ impl Dnsmasq {
             place,
             leases,
             shows_leases,
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -72,7 +72,7 @@ impl Dnsmasq {
         let leases = self.leases(&mut page);
         for (part, result) in [("statistics", asked), ("leases", leases)] {
             let why = result.err();
-            if self.said.is_news(part, why.as_deref()) {
+            if self.said.should_log(part, why.as_deref()) {
                 let (place, why) = (&self.place, why.unwrap_or_default());
                 tracing::warn!("failed to collect {part} from dnsmasq at {place}: {why}");
             }
@@ -80,15 +80,15 @@ impl Dnsmasq {
     }
 
     async fn statistics(&self, page: &mut Page<'_>) -> Result<(), String> {
-        let socket = self.reach().await?;
+        let socket = self.connect_any().await?;
         for (name, help) in STATISTICS {
-            let texts = ask(&socket, name).await?;
+            let texts = query_txt(&socket, name).await?;
             if let Some(value) = texts.first().and_then(|text| text.parse().ok()) {
                 page.gauge(&format!("dnsmasq_{name}"), help, &[], value);
             }
         }
         // Each string has a server and two counts: "8.8.8.8#53 10 0".
-        for text in ask(&socket, "servers").await? {
+        for text in query_txt(&socket, "servers").await? {
             let [server, queries, failed] = text.split_whitespace().collect::<Vec<_>>()[..] else {
                 continue;
             };
@@ -114,7 +114,7 @@ impl Dnsmasq {
     }
 
     /// Connects to the first of the server's addresses that responds.
-    async fn reach(&self) -> Result<UdpSocket, String> {
+    async fn connect_any(&self) -> Result<UdpSocket, String> {
         let failed = |error: std::io::Error| format!("query failed: {error}");
         let mut addresses: Vec<_> = lookup_host(&self.place).await.map_err(failed)?.collect();
         addresses.sort_by_key(SocketAddr::is_ipv6);
@@ -126,7 +126,7 @@ impl Dnsmasq {
             };
             let socket = UdpSocket::bind(own).await.map_err(failed)?;
             socket.connect(address).await.map_err(failed)?;
-            match ask(&socket, "cachesize").await {
+            match query_txt(&socket, "cachesize").await {
                 Ok(_) => return Ok(socket),
                 Err(why) => last = why,
             }
@@ -168,7 +168,7 @@ impl Dnsmasq {
 }
 
 /// Queries the TXT record of a name under `bind`.
-async fn ask(socket: &UdpSocket, name: &str) -> Result<Vec<String>, String> {
+async fn query_txt(socket: &UdpSocket, name: &str) -> Result<Vec<String>, String> {
     let failed = |error: &dyn std::fmt::Display| format!("failed to query {name}: {error}");
     let full = Name::from_ascii(format!("{name}.bind.")).map_err(|error| failed(&error))?;
     let mut query = Query::query(full, RecordType::TXT);
@@ -177,13 +177,13 @@ async fn ask(socket: &UdpSocket, name: &str) -> Result<Vec<String>, String> {
     message.metadata.recursion_desired = true;
     message.add_query(query);
     let question = message.to_vec().map_err(|error| failed(&error))?;
-    let mut buffer = vec![0; ANSWER_BYTES];
+    let mut buffer = vec![0; MAX_RESPONSE_BYTES];
     loop {
         socket
             .send(&question)
             .await
             .map_err(|error| failed(&error))?;
-        let Ok(received) = timeout(PATIENCE, socket.recv(&mut buffer)).await else {
+        let Ok(received) = timeout(QUERY_TIMEOUT, socket.recv(&mut buffer)).await else {
             continue;
         };
         let length = received.map_err(|error| failed(&error))?;

@@ -40,21 +40,21 @@ impl Paths {
     }
 
     /// Lists the subdirectories of a directory under `/sys`.
-    pub(crate) fn sys(&self, name: &str) -> io::Result<Vec<Folder>> {
-        folders(&self.sys.join(name))
+    pub(crate) fn sys(&self, name: &str) -> io::Result<Vec<Directory>> {
+        subdirectories(&self.sys.join(name))
     }
 }
 
 /// A directory of attribute files that describes one kernel object.
 #[derive(Clone, Debug)]
-pub(crate) struct Folder {
+pub(crate) struct Directory {
     /// The last component of the path.
     pub(crate) name: String,
     /// The full path.
     pub(crate) path: PathBuf,
 }
 
-impl Folder {
+impl Directory {
     pub(crate) fn new(path: PathBuf) -> Self {
         let name = path.file_name().unwrap_or_default();
         Self {
@@ -76,12 +76,12 @@ impl Folder {
     }
 
     /// Lists the subdirectories of `name`. Empty if it does not exist.
-    pub(crate) fn folders(&self, name: &str) -> Vec<Self> {
-        folders(&self.path.join(name)).unwrap_or_default()
+    pub(crate) fn subdirectories(&self, name: &str) -> Vec<Self> {
+        subdirectories(&self.path.join(name)).unwrap_or_default()
     }
 
     /// Returns the directory name without `prefix`.
-    pub(crate) fn behind(&self, prefix: &str) -> Option<&str> {
+    pub(crate) fn strip_name_prefix(&self, prefix: &str) -> Option<&str> {
         self.name.strip_prefix(prefix)
     }
 }
@@ -102,14 +102,14 @@ pub(crate) fn text(path: &Path) -> io::Result<String> {
 }
 
 /// Lists subdirectories, including symlinks to directories, sorted by name.
-pub(crate) fn folders(path: &Path) -> io::Result<Vec<Folder>> {
+pub(crate) fn subdirectories(path: &Path) -> io::Result<Vec<Directory>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         let path = entry.path();
         if kind.is_dir() || kind.is_symlink() && path.is_dir() {
-            found.push(Folder::new(path));
+            found.push(Directory::new(path));
         }
     }
     found.sort_by(|a, b| a.name.cmp(&b.name));

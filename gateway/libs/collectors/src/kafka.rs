@@ -17,7 +17,7 @@ use futures::future::join_all;
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
-use crate::{page::Page, said::Said};
+use crate::{log_once::LogOnce, page::Page};
 
 /// A filter on names.
 pub type Matches = Box<dyn Fn(&str) -> bool + Send + Sync>;
@@ -52,14 +52,14 @@ pub struct Kafka {
     options: Options,
     known: Mutex<Option<(Instant, Arc<Metadata>)>>,
     history: Mutex<BTreeMap<Partition, History>>,
-    said: Said,
+    said: LogOnce,
 }
 
 /// A partition's end offsets over time, as Unix milliseconds and offset. Both increase.
 type History = VecDeque<(f64, i64)>;
 
 /// The committed offsets of a consumer group.
-struct Reading {
+struct GroupOffsets {
     group: Group,
     offsets: BTreeMap<Partition, i64>,
 }
@@ -72,7 +72,7 @@ impl Kafka {
             options,
             known: Mutex::default(),
             history: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -92,15 +92,15 @@ impl Kafka {
         });
         let partitions: Vec<Partition> = partitions.collect();
         // Fetch committed offsets first, so that they cannot exceed the end offsets.
-        let readings = self.readings(&metadata, &partitions).await;
+        let group_offsets = self.group_offsets(&metadata, &partitions).await;
         let ends = self.ends(&metadata, &partitions).await;
         let labels = self.options.labels.iter();
         let labels = labels.map(|(name, value)| (name.as_str(), value.as_str()));
-        let mut sheet = Sheet {
+        let mut metrics_group = MetricGroup {
             page: Page::new(exposition),
             common: labels.collect(),
         };
-        sheet.topics(&metadata, &self.options.topics, &ends);
+        metrics_group.topics(&metadata, &self.options.topics, &ends);
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs_f64() * 1000.0;
         let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
@@ -109,8 +109,8 @@ impl Kafka {
             let known = history.entry(partition.clone()).or_default();
             remember(known, now, *end, self.options.ends_max);
         }
-        for reading in &readings {
-            sheet.group(reading, &ends, &history, now);
+        for reading in &group_offsets {
+            metrics_group.group(reading, &ends, &history, now);
         }
         Ok(())
     }
@@ -135,42 +135,46 @@ impl Kafka {
         if why.is_some() {
             *self.known.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
-        if self.said.is_news(place, why.as_deref()) {
+        if self.said.should_log(place, why.as_deref()) {
             let why = why.unwrap_or_default();
             tracing::warn!("failed to collect metrics from broker {place}: {why}");
         }
     }
 
-    async fn readings(&self, metadata: &Metadata, partitions: &[Partition]) -> Vec<Reading> {
+    async fn group_offsets(
+        &self,
+        metadata: &Metadata,
+        partitions: &[Partition],
+    ) -> Vec<GroupOffsets> {
         let all: BTreeSet<&Partition> = partitions.iter().collect();
         let asked = metadata.brokers.values().map(async |place| {
-            let asked = self.readings_of(place, &all).await;
+            let asked = self.group_offsets_of(place, &all).await;
             self.missing(&format!("{place} (consumer groups)"), asked.as_ref().err());
             asked.unwrap_or_default()
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    async fn readings_of(
+    async fn group_offsets_of(
         &self,
         place: &str,
         all: &BTreeSet<&Partition>,
-    ) -> Result<Vec<Reading>, Error> {
+    ) -> Result<Vec<GroupOffsets>, Error> {
         let line = self.cluster.line(place);
         let groups = groups::kept_by(&line, &self.options.groups).await?;
-        let mut readings = Vec::new();
+        let mut group_offsets = Vec::new();
         for group in groups {
             let wanted = all.iter().copied();
             let wanted = wanted
                 .filter(|partition| self.options.all_offsets || group.reads.contains(*partition));
             let wanted: Vec<Partition> = wanted.cloned().collect();
             let offsets = groups::committed(&line, &group.name, &wanted).await?;
-            readings.push(Reading { group, offsets });
+            group_offsets.push(GroupOffsets { group, offsets });
         }
-        Ok(readings)
+        Ok(group_offsets)
     }
 
-    async fn ends(&self, metadata: &Metadata, partitions: &[Partition]) -> Ends {
+    async fn ends(&self, metadata: &Metadata, partitions: &[Partition]) -> PartitionOffsets {
         let leaders = metadata.by_leader(partitions).into_iter();
         let leaders = leaders.filter_map(|(place, partitions)| Some((place?, partitions)));
         let asked = leaders.map(async |(place, partitions)| {
@@ -180,7 +184,7 @@ impl Kafka {
             self.missing(&place, latest.as_ref().err().or(earliest.as_ref().err()));
             (latest.unwrap_or_default(), earliest.unwrap_or_default())
         });
-        let mut ends = Ends::default();
+        let mut ends = PartitionOffsets::default();
         for (latest, earliest) in join_all(asked).await {
             ends.latest.extend(latest);
             ends.earliest.extend(earliest);
@@ -191,25 +195,25 @@ impl Kafka {
 
 /// The oldest and newest offsets of partitions.
 #[derive(Default)]
-struct Ends {
+struct PartitionOffsets {
     latest: HashMap<Partition, i64>,
     earliest: HashMap<Partition, i64>,
 }
 
 /// Writes metrics with the common labels.
-struct Sheet<'s> {
+struct MetricGroup<'s> {
     page: Page<'s>,
     common: Vec<(&'s str, &'s str)>,
 }
 
-impl Sheet<'_> {
+impl MetricGroup<'_> {
     fn gauge(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: f64) {
         let labels = [labels, &self.common].concat();
         self.page
             .gauge(&format!("kafka_{name}"), help, &labels, value);
     }
 
-    fn topics(&mut self, metadata: &Metadata, is_wanted: &Matches, ends: &Ends) {
+    fn topics(&mut self, metadata: &Metadata, is_wanted: &Matches, ends: &PartitionOffsets) {
         let count = metadata.brokers.len() as f64;
         self.gauge("brokers", "Number of brokers in the cluster.", &[], count);
         for (id, place) in &metadata.brokers {
@@ -283,12 +287,12 @@ impl Sheet<'_> {
 
     fn group(
         &mut self,
-        reading: &Reading,
-        ends: &Ends,
+        reading: &GroupOffsets,
+        ends: &PartitionOffsets,
         history: &BTreeMap<Partition, History>,
         now: f64,
     ) {
-        let Reading { group, offsets } = reading;
+        let GroupOffsets { group, offsets } = reading;
         let name = ("consumergroup", group.name.as_str());
         let members = group.members as f64;
         self.gauge(

@@ -14,6 +14,7 @@ mod files;
 pub mod github;
 mod glob;
 pub mod kafka;
+mod log_once;
 pub mod memcached;
 pub mod mongodb;
 mod mounts;
@@ -30,7 +31,6 @@ pub mod postgres;
 pub mod processes;
 pub mod redis;
 mod rpc;
-mod said;
 pub mod snmp;
 #[cfg_attr(
     not(all(feature = "mysql", feature = "postgres")),

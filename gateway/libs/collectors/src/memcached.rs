@@ -11,12 +11,12 @@ use tokio::{
 
 use crate::{
     dial::{Dialer, Stream, limited},
+    log_once::LogOnce,
     page::{Labels, Page},
-    said::Said,
 };
 
 /// Maximum response size. There are about 60 lines for each of up to 63 slab classes.
-const ANSWER_BYTES: u64 = 4 << 20;
+const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 
 /// Statistics by name.
 type Stats = BTreeMap<String, String>;
@@ -144,7 +144,7 @@ pub struct Memcached {
     limit: Duration,
     /// The connection, reused across collections. Concurrent collections wait for it.
     kept: Mutex<Option<Connection>>,
-    said: Said,
+    said: LogOnce,
 }
 
 impl Memcached {
@@ -155,16 +155,16 @@ impl Memcached {
             place,
             limit: limited(limit),
             kept: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
     /// Collects and writes all metrics. If that fails, only `memcached_up` is written.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let mut page = Page::new(exposition);
-        let asked = self.ask().await;
+        let asked = self.fetch_stats().await;
         let why = asked.as_ref().err();
-        if self.said.is_news("server", why.map(String::as_str)) {
+        if self.said.should_log("server", why.map(String::as_str)) {
             let (place, why) = (&self.place, why.map_or("", String::as_str));
             tracing::warn!("failed to collect metrics from memcached at {place}: {why}");
         }
@@ -175,7 +175,7 @@ impl Memcached {
         }
     }
 
-    async fn ask(&self) -> Result<Report, String> {
+    async fn fetch_stats(&self) -> Result<Report, String> {
         let mut kept = self.kept.lock().await;
         if let Some(mut connection) = kept.take() {
             // The server may have closed the connection, so reconnect on an error, but not after a
@@ -227,7 +227,7 @@ impl Connection {
         self.0.write_all(request.as_bytes()).await.map_err(failed)?;
         self.0.flush().await.map_err(failed)?;
         let mut stats = Stats::new();
-        let mut answer = (&mut self.0).take(ANSWER_BYTES);
+        let mut answer = (&mut self.0).take(MAX_RESPONSE_BYTES);
         loop {
             let mut line = Vec::new();
             answer.read_until(b'\n', &mut line).await.map_err(failed)?;
@@ -239,7 +239,9 @@ impl Connection {
                     stats.insert(name.to_owned(), value.to_owned());
                 }
                 _ if answer.limit() == 0 => {
-                    return Err(format!("response is larger than {ANSWER_BYTES} bytes"));
+                    return Err(format!(
+                        "response is larger than {MAX_RESPONSE_BYTES} bytes"
+                    ));
                 }
                 _ if line.is_empty() => return Err("the server closed the connection".to_owned()),
                 _ => {
@@ -418,7 +420,7 @@ mod tests {
     use tokio::io::{DuplexStream, duplex};
 
     use super::*;
-    use crate::dial::{Dialling, LIMIT};
+    use crate::dial::{DialFuture, LIMIT};
 
     /// Shortened responses of memcached 1.6.18.
     fn answer(question: &str) -> &'static str {
@@ -463,7 +465,7 @@ mod tests {
     #[tokio::test]
     async fn metrics_match_memcached_exporter() {
         static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
-        let dialer = Dialer::new(|_| -> Dialling {
+        let dialer = Dialer::new(|_| -> DialFuture {
             let (server, client) = duplex(1 << 12);
             CONNECTIONS.fetch_add(1, Ordering::Relaxed);
             // The server closes the connection after two collections.

@@ -49,7 +49,7 @@ impl Mounts {
         let mut found: Vec<_> = stuck.into_iter().map(|mount| (mount, late())).collect();
         let mut left = free.into_iter();
         while !left.as_slice().is_empty() {
-            let answers = self.ask(left.as_slice());
+            let answers = self.spawn_statvfs(left.as_slice());
             for mount in left.by_ref() {
                 let answer = answers.recv_timeout(timeout);
                 let is_late = answer.is_err();
@@ -64,7 +64,7 @@ impl Mounts {
     }
 
     /// Queries the mounts in order on a new thread.
-    fn ask(&self, mounts: &[Mount]) -> mpsc::Receiver<Size> {
+    fn spawn_statvfs(&self, mounts: &[Mount]) -> mpsc::Receiver<Size> {
         let (sender, receiver) = mpsc::channel();
         let calls = self.clone();
         let places = mounts.iter();

@@ -11,23 +11,23 @@ use tonic::{Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 
 /// Maximum response size. Far more than a container runtime returns for a thousand containers.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Sends the request and returns the response. `origin` is a URL without a path.
-pub(crate) async fn ask<Question, Answer>(
+pub(crate) async fn call_unary<Req, Res>(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     origin: &str,
     method: &'static str,
-    question: Request<Question>,
-) -> Result<Answer, Status>
+    request: Request<Req>,
+) -> Result<Res, Status>
 where
-    Question: Message + 'static,
-    Answer: Message + Default + 'static,
+    Req: Message + 'static,
+    Res: Message + Default + 'static,
 {
     let unavailable = |error: String| Status::unavailable(error);
-    let speaking =
+    let handshake =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-    let (sender, connection) = speaking
+    let (sender, connection) = handshake
         .await
         .map_err(|error| unavailable(format!("HTTP/2 handshake failed: {error}")))?;
     // Dropping the set aborts the connection task.
@@ -39,13 +39,13 @@ where
     });
     let uri = origin.parse();
     let uri = uri.map_err(|_| unavailable(format!("invalid URL {origin:?}")))?;
-    let mut client = Grpc::with_origin(service, uri).max_decoding_message_size(ANSWER_BYTES_MAX);
+    let mut client = Grpc::with_origin(service, uri).max_decoding_message_size(MAX_RESPONSE_BYTES);
     client
         .ready()
         .await
         .map_err(|error| unavailable(error.to_string()))?;
-    let codec = ProstCodec::<Question, Answer>::default();
+    let codec = ProstCodec::<Req, Res>::default();
     let path = PathAndQuery::from_static(method);
-    let answer = client.unary(question, path, codec).await?;
+    let answer = client.unary(request, path, codec).await?;
     Ok(answer.into_inner())
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use crate::{
+    log_once::LogOnce,
     page::Page,
-    said::Said,
-    web::{Failure, Web},
+    web::{HttpTransport, RequestError},
 };
 
 /// One counter per line: its name in Squid, the metric name suffix, and the help text.
@@ -101,18 +101,18 @@ const TIMES: [&str; 5] = [
 /// Collects metrics from one Squid proxy.
 #[derive(Debug)]
 pub struct Squid {
-    web: Web,
+    web: HttpTransport,
     host: String,
-    said: Said,
+    said: LogOnce,
 }
 
 impl Squid {
     /// Creates the collector. `host` is the `host` label of `squid_up`.
-    pub fn new(web: Web, host: String) -> Self {
+    pub fn new(web: HttpTransport, host: String) -> Self {
         Self {
             web,
             host,
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -136,7 +136,7 @@ impl Squid {
         let answer = self.web.get(&format!("/squid-internal-mgr/{name}")).await;
         let part = format!("Squid at {} ({name})", self.host);
         let why = answer.as_ref().err().map(|why| match why {
-            Failure::Unanswered(why) if why.ends_with("403 Forbidden") => {
+            RequestError::Failed(why) if why.ends_with("403 Forbidden") => {
                 format!("{why}: grant this host access with `http_access allow manager`")
             }
             why => why.to_string(),
@@ -253,14 +253,14 @@ mod tests {
     use super::*;
     use crate::web::testing::serving;
 
-    const COUNTED: &str = "\
+    const COUNTERS_REPORT: &str = "\
 sample_time = 1700000000.123 (Tue, 14 Nov 2023 22:13:20 GMT)
 client_http.requests = 12
 client_http.hit_kbytes_out = 3
 server.http.kbytes_in = 7
 ";
 
-    const TIMED: &str = "\
+    const TIMES_REPORT: &str = "\
 Service Time Percentiles            5 min    60 min:
 \tHTTP Requests (All):   5%   0.00179  0.00286
 \tHTTP Requests (All): 100%   0.50000  0.60000
@@ -268,7 +268,7 @@ Service Time Percentiles            5 min    60 min:
 \tNot-Modified Replies: 50%   0.00000  0.00000
 ";
 
-    const TOLD: &str = "\
+    const INFO_REPORT: &str = "\
 Squid Object Cache: Version 5.7
 Build Info: Debian linux
 Service Name: squid
@@ -289,9 +289,9 @@ Internal Data Structures:
     #[tokio::test]
     async fn metrics_match_squid_exporter() {
         let web = serving(&[
-            ("/squid-internal-mgr/counters", 200, COUNTED),
-            ("/squid-internal-mgr/service_times", 200, TIMED),
-            ("/squid-internal-mgr/info", 200, TOLD),
+            ("/squid-internal-mgr/counters", 200, COUNTERS_REPORT),
+            ("/squid-internal-mgr/service_times", 200, TIMES_REPORT),
+            ("/squid-internal-mgr/info", 200, INFO_REPORT),
         ]);
         let mut page = Exposition::new();
         Squid::new(web, "proxy".to_owned()).collect(&mut page).await;

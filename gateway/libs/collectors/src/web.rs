@@ -20,30 +20,35 @@ pub(crate) const PATH: &AsciiSet = &CONTROLS
     .add(b'?');
 
 /// A pending response, or the message of the error that prevented it.
-pub type Asking = Pin<Box<dyn Future<Output = Result<Response<Bytes>, String>> + Send>>;
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Bytes>, String>> + Send>>;
 
 /// An HTTP client for one server. Request URIs consist of a path and query, such as
 /// `/_cluster/health?level=indices`.
 #[derive(Clone)]
-pub struct Web(Arc<dyn Fn(Request<Bytes>) -> Asking + Send + Sync>);
+pub struct HttpTransport(Arc<dyn Fn(Request<Bytes>) -> ResponseFuture + Send + Sync>);
 
 /// Runs at most `at_once` futures concurrently and returns their results in order.
-pub(crate) async fn some_at_a_time<F: Future>(at_once: usize, questions: Vec<F>) -> Vec<F::Output> {
+pub(crate) async fn run_concurrently<F: Future>(
+    at_once: usize,
+    questions: Vec<F>,
+) -> Vec<F::Output> {
     stream::iter(questions).buffered(at_once).collect().await
 }
 
 /// The reason a request yielded no data.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RequestError {
     /// The request failed or returned an error status.
-    Unanswered(String),
+    #[error("{0}")]
+    Failed(String),
     /// The response could not be decoded.
-    Unreadable(String),
+    #[error("{0}")]
+    Decode(String),
 }
 
-impl Web {
+impl HttpTransport {
     /// Wraps a function that sends a request. The function must apply its own timeout.
-    pub fn new(ask: impl Fn(Request<Bytes>) -> Asking + Send + Sync + 'static) -> Self {
+    pub fn new(ask: impl Fn(Request<Bytes>) -> ResponseFuture + Send + Sync + 'static) -> Self {
         Self(Arc::new(ask))
     }
 
@@ -53,39 +58,31 @@ impl Web {
     }
 
     /// Returns the body of a 200 response.
-    pub(crate) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Bytes, RequestError> {
         let request = Request::get(path).body(Bytes::new());
-        let request = request.map_err(|error| Failure::Unanswered(format!("{path}: {error}")))?;
-        let answer = self.send(request).await.map_err(Failure::Unanswered)?;
+        let request = request.map_err(|error| RequestError::Failed(format!("{path}: {error}")))?;
+        let answer = self.send(request).await.map_err(RequestError::Failed)?;
         match answer.status() {
             StatusCode::OK => Ok(answer.into_body()),
             status => {
                 let why = format!("{path} returned HTTP status {status}");
-                Err(Failure::Unanswered(why))
+                Err(RequestError::Failed(why))
             }
         }
     }
 
     /// Decodes the JSON body of a 200 response.
-    pub(crate) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+    pub(crate) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, RequestError> {
         let body = self.get(path).await?;
         serde_json::from_slice(&body).map_err(|error| {
-            Failure::Unreadable(format!("failed to decode the response to {path}: {error}"))
+            RequestError::Decode(format!("failed to decode the response to {path}: {error}"))
         })
     }
 }
 
-impl fmt::Debug for Web {
+impl fmt::Debug for HttpTransport {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Web")
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unanswered(why) | Self::Unreadable(why) => formatter.write_str(why),
-        }
     }
 }
 
@@ -98,12 +95,12 @@ pub(crate) mod testing {
     use super::*;
 
     /// Serves each `(path, status, body)`, and 404 for other paths.
-    pub(crate) fn serving(answers: &[(&str, u16, &str)]) -> Web {
+    pub(crate) fn serving(answers: &[(&str, u16, &str)]) -> HttpTransport {
         let answers: Vec<_> = answers
             .iter()
             .map(|(path, status, body)| ((*path).to_owned(), *status, (*body).to_owned()))
             .collect();
-        Web::new(move |request| {
+        HttpTransport::new(move |request| {
             let path = request.uri().to_string();
             let found = answers.iter().find(|(known, ..)| *known == path);
             let (status, body) = match found {

@@ -39,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum response size. The status page has one character per worker and a few lines per balancer
 /// member.
-const ANSWER_BYTES: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// Arguments of `prometheus.exporter.apache`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -87,12 +87,12 @@ pub struct Server {
     url: Uri,
     headers: HeaderMap,
     client: HttpClient,
-    past: Mutex<Past>,
+    past: Mutex<FailureState>,
 }
 
 /// The number of failed requests, and the last error that was logged.
 #[derive(Debug, Default)]
-struct Past {
+struct FailureState {
     failures: f64,
     said: Option<String>,
 }
@@ -123,9 +123,9 @@ impl MetricsSource for Server {
     }
 
     async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
-        let status = self.ask().await;
+        let status = self.fetch_status().await;
         apache::write(status.as_deref().ok(), page);
-        let failures = self.account_for(status.err());
+        let failures = self.record_failure(status.err());
         let help = "Number of failed requests for the status page.";
         page.family(
             "apache_exporter_scrape_failures_total",
@@ -138,10 +138,10 @@ impl MetricsSource for Server {
 }
 
 impl Server {
-    async fn ask(&self) -> Result<String, String> {
+    async fn fetch_status(&self) -> Result<String, String> {
         let (client, url) = (&self.client, &self.url);
         let answer = client
-            .get_whole(url, &self.headers, TIMEOUT, ANSWER_BYTES)
+            .get_whole(url, &self.headers, TIMEOUT, MAX_RESPONSE_BYTES)
             .await?;
         match answer.status() {
             StatusCode::OK => Ok(String::from_utf8_lossy(answer.body()).into_owned()),
@@ -150,7 +150,7 @@ impl Server {
     }
 
     /// Counts a failure, and logs it unless it repeats the previous one. Returns the total.
-    fn account_for(&self, why: Option<String>) -> f64 {
+    fn record_failure(&self, why: Option<String>) -> f64 {
         let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(why) = &why {
             past.failures += 1.0;

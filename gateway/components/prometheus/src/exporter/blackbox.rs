@@ -68,12 +68,12 @@ pub struct Arguments {
     targets: Vec<Target>,
     /// A target to probe.
     #[block(name = "target")]
-    blocks: Vec<Probed>,
+    blocks: Vec<ProbeTarget>,
 }
 
 /// A target to probe.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Probed {
+pub struct ProbeTarget {
     /// URL, host or `host:port` to probe, depending on the module's prober.
     #[attr]
     address: String,
@@ -88,10 +88,10 @@ pub struct Probed {
     name: String,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let (config, file) = (self.config.expose(), &self.config_file);
         if !config.is_empty() && !file.is_empty() {
             let why = "and config_file are mutually exclusive";
@@ -131,7 +131,7 @@ impl Arguments {
     }
 
     /// Parses the modules in `config`.
-    fn inline(&self) -> Result<Modules, Wrong> {
+    fn inline(&self) -> Result<Modules, ArgumentError> {
         Modules::read(self.config.expose()).map_err(|wrong| {
             let why = match (self.config.is_secret, wrong.line) {
                 (true, Some(line)) => {
@@ -150,15 +150,15 @@ impl Arguments {
         })
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         match self.inline() {
-            Ok(modules) if self.config_file.is_empty() => self.doubts(&modules),
+            Ok(modules) if self.config_file.is_empty() => self.target_warnings(&modules),
             _ => Vec::new(),
         }
     }
 
     /// Returns warnings about individual targets. These do not prevent probing the others.
-    fn doubts(&self, modules: &Modules) -> Vec<Wrong> {
+    fn target_warnings(&self, modules: &Modules) -> Vec<ArgumentError> {
         let known: Vec<&str> = modules.names().collect();
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for probed in self.probed() {
@@ -201,12 +201,12 @@ impl Arguments {
         probed.collect()
     }
 
-    fn probed(&self) -> Vec<Probed> {
+    fn probed(&self) -> Vec<ProbeTarget> {
         if !self.blocks.is_empty() {
             return self.blocks.clone();
         }
         let text = |target: &Target, name| target.get(name).unwrap_or_default().to_owned();
-        let probed = self.targets.iter().map(|target| Probed {
+        let probed = self.targets.iter().map(|target| ProbeTarget {
             name: text(target, "name"),
             address: address(target).unwrap_or_default().to_owned(),
             module: text(target, "module"),
@@ -258,7 +258,7 @@ impl MetricsSource for Blackbox {
             }
             file => {
                 let loaded = load(file)?;
-                for (argument, doubt) in arguments.doubts(&loaded.modules) {
+                for (argument, doubt) in arguments.target_warnings(&loaded.modules) {
                     tracing::warn!(component = %ctx.id(), "{argument}: {doubt}");
                 }
                 loaded
@@ -292,7 +292,7 @@ impl MetricsSource for Blackbox {
         let offset = self.arguments.probe_timeout_offset;
         let modules = self.modules();
         let failure = modules.probe(request, offset, page).await?;
-        self.say(&request, failure);
+        self.log_transition(&request, failure);
         Ok(())
     }
 }
@@ -319,7 +319,7 @@ impl Blackbox {
     }
 
     /// Logs when a probe starts to fail and when it recovers.
-    fn say(&self, request: &Request, failure: Option<String>) {
+    fn log_transition(&self, request: &Request, failure: Option<String>) {
         let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (request.module.to_owned(), request.target.to_owned());
         let has_changed = match &failure {
@@ -327,7 +327,7 @@ impl Blackbox {
             None => failing.remove(&key),
         };
         let (component, module) = (&self.id, request.module);
-        let probed = without_account(request.target);
+        let probed = without_userinfo(request.target);
         match failure {
             Some(why) if has_changed => {
                 tracing::warn!(%component, module, probed, "probe failed: {why}");
@@ -342,7 +342,7 @@ impl Blackbox {
 }
 
 /// Removes the username and password from a URL.
-fn without_account(target: &str) -> String {
+fn without_userinfo(target: &str) -> String {
     let (scheme, rest) = target.split_once("://").unwrap_or(("", target));
     let end = rest.find('/').unwrap_or(rest.len());
     match rest[..end].rfind('@') {
@@ -450,9 +450,9 @@ mod tests {
 
     #[test]
     fn credentials_are_removed_from_urls() {
-        assert_eq!(without_account("http://a:p@b:1/c@d"), "http://b:1/c@d");
-        assert_eq!(without_account("https://b/c@d"), "https://b/c@d");
-        assert_eq!(without_account("b:22"), "b:22");
+        assert_eq!(without_userinfo("http://a:p@b:1/c@d"), "http://b:1/c@d");
+        assert_eq!(without_userinfo("https://b/c@d"), "https://b/c@d");
+        assert_eq!(without_userinfo("b:22"), "b:22");
     }
 
     #[test]

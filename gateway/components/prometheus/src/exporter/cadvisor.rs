@@ -237,9 +237,9 @@ impl MetricsSource for Cadvisor {
     }
 
     async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
-        let asked = tokio::time::timeout(ENGINE_TIMEOUT, self.ask()).await;
+        let asked = tokio::time::timeout(ENGINE_TIMEOUT, self.list_containers()).await;
         let known = asked.unwrap_or_else(|_| Err(format!("no response within {ENGINE_TIMEOUT:?}")));
-        let known = self.heard(known);
+        let known = self.metadata_or_cached(known);
         let containers = self.containers.clone();
         let look = tokio::task::spawn_blocking(move || {
             let mut page = Exposition::new();
@@ -259,7 +259,7 @@ impl Cadvisor {
 
     /// Returns the container metadata. On an error, logs it once and returns none, so containers
     /// are exposed by ID only.
-    fn heard(
+    fn metadata_or_cached(
         &self,
         known: Result<HashMap<String, Container>, String>,
     ) -> HashMap<String, Container> {
@@ -283,8 +283,8 @@ impl Cadvisor {
     }
 
     /// Lists containers from both Docker and containerd.
-    async fn ask(&self) -> Result<HashMap<String, Container>, String> {
-        let (docker, containerd) = tokio::join!(self.ask_docker(), self.ask_containerd());
+    async fn list_containers(&self) -> Result<HashMap<String, Container>, String> {
+        let (docker, containerd) = tokio::join!(self.list_docker(), self.list_containerd());
         match (docker, containerd) {
             // Docker runs its own containerd, which has no Kubernetes containers.
             (Err(why), Ok(known)) if known.is_empty() => Err(why),
@@ -297,7 +297,7 @@ impl Cadvisor {
         }
     }
 
-    async fn ask_containerd(&self) -> Result<HashMap<String, Container>, String> {
+    async fn list_containerd(&self) -> Result<HashMap<String, Container>, String> {
         let arguments = &self.arguments;
         let socket = arguments.containerd_host.trim_start_matches("unix://");
         let namespace = &arguments.containerd_namespace;
@@ -314,7 +314,7 @@ impl Cadvisor {
         Ok(known.collect())
     }
 
-    async fn ask_docker(&self) -> Result<HashMap<String, Container>, String> {
+    async fn list_docker(&self) -> Result<HashMap<String, Container>, String> {
         let engine = self.host.connect(&self.client, ENGINE_TIMEOUT)?;
         let is_due = |engine: &mut Engine| {
             let is_due = engine

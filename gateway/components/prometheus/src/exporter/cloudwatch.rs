@@ -225,7 +225,7 @@ pub struct CustomNamespace {
     common: Common,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Default for Decoupled {
     fn default() -> Self {
@@ -237,7 +237,7 @@ impl Default for Decoupled {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.decoupled_scraping.scrape_interval.is_zero() {
             let why = "needs a scrape_interval greater than 0".to_owned();
             return Err(("decoupled_scraping", why));
@@ -263,7 +263,7 @@ impl Arguments {
     }
 
     /// Warns about the short service aliases that older Alloy versions used.
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let jobs = self.discovery.iter().map(|job| ("discovery", &job.kind));
         let tags = self.discovery_exported_tags.keys();
         let names = jobs.chain(tags.map(|name| ("discovery_exported_tags", name)));
@@ -278,7 +278,7 @@ impl Arguments {
         old.collect()
     }
 
-    fn jobs(&self) -> Result<Vec<Job>, Wrong> {
+    fn jobs(&self) -> Result<Vec<Job>, ArgumentError> {
         let mut jobs = Vec::new();
         for job in &self.discovery {
             let wrong = |why| ("discovery", why);

@@ -42,7 +42,7 @@ const LIMIT: Duration = Duration::from_secs(8);
 
 /// Maximum response size. A check takes a few hundred bytes, and large clusters have 100,000
 /// checks.
-const ANSWER_BYTES: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Arguments of `prometheus.exporter.consul`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -148,7 +148,7 @@ impl MetricsSource for Cluster {
             }
         }
         let (url, client) = client.at(&arguments.url())?;
-        let web = web(&url, &client, arguments.timeout, ANSWER_BYTES)?;
+        let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
         let options = Options {
             allow_stale: arguments.allow_stale,
             require_consistent: arguments.require_consistent,

@@ -39,7 +39,7 @@ use super::{
 
 /// Maximum response size. An index with its shards takes about 10 kB, and large clusters have
 /// 10,000 indices.
-const ANSWER_BYTES: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// Arguments of `prometheus.exporter.elasticsearch`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -149,7 +149,7 @@ impl MetricsSource for Cluster {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let (url, client) = arguments.client().at(&arguments.address)?;
-        let web = web(&url, &client, arguments.timeout, ANSWER_BYTES)?;
+        let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
         let options = Options {
             node: Some(arguments.node).filter(|_| !arguments.all),
             indices: arguments.indices,

@@ -41,7 +41,7 @@ use super::{
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum response size, enough for 100 releases with their notes and assets.
-const ANSWER_BYTES: usize = 32 << 20;
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
 /// Arguments of `prometheus.exporter.github`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -79,10 +79,10 @@ pub struct Arguments {
     github_rate_limit: f64,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let has_token = !self.api_token.expose().is_empty() || !self.api_token_file.is_empty();
         if has_token && self.has_app() {
             let why = "and an API token are mutually exclusive".to_owned();
@@ -97,7 +97,7 @@ impl Arguments {
         at.map(drop).map_err(|why| ("api_url", why))
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let mut found = Vec::new();
         let of_app = [
             ("github_app_id", self.github_app_id != 0),
@@ -170,7 +170,7 @@ impl MetricsSource for Repositories {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let (url, client) = arguments.client().at(&arguments.api_url)?;
-        let web = web(&url, &client, TIMEOUT, ANSWER_BYTES)?;
+        let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
         let options = Options {
             app: arguments.app()?,
             repositories: arguments.repositories,

@@ -164,10 +164,10 @@ pub struct Arguments {
     zookeeper_uris: Vec<String>,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_brokers(&self.kafka_uris).map_err(|why| ("kafka_uris", why))?;
         if self.instance.is_empty() && self.kafka_uris.len() > 1 {
             let why = "must be set when kafka_uris has more than one broker";

@@ -107,15 +107,15 @@ pub struct Arguments {
     enable_pbm_metrics: bool,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let address = Address::parse(self.mongodb_uri.expose());
         address.map(drop).map_err(|why| ("mongodb_uri", why))
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let need_discovery = [
             ("enable_coll_stats", self.enable_coll_stats),
             ("enable_index_stats", self.enable_index_stats),

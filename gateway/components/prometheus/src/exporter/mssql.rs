@@ -85,10 +85,10 @@ pub struct Arguments {
     query_config: OptionalSecret,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.timeout.is_zero() {
             return Err(("timeout", "must be greater than 0".to_owned()));
         }
@@ -105,7 +105,7 @@ impl Arguments {
         source.map(drop).map_err(|why| ("connection_string", why))
     }
 
-    fn queries(&self) -> Result<Queries, Wrong> {
+    fn queries(&self) -> Result<Queries, ArgumentError> {
         match self.query_config.expose().trim() {
             "" => Ok(Queries::default()),
             text => Queries::parse(text).map_err(|why| ("query_config", why)),
@@ -126,7 +126,7 @@ impl MetricsSource for Server {
     const JOB: &'static str = "mssql";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
-        let said = |(name, why): Wrong| format!("{name} {why}");
+        let said = |(name, why): ArgumentError| format!("{name} {why}");
         let text = arguments.connection_string.expose();
         let source = Source::parse(text).map_err(|why| said(("connection_string", why)))?;
         let tls = TlsConfig {

@@ -171,14 +171,14 @@ pub struct MemoryEvents {
     remove_prefix: String,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.source().map(drop)
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let lists = [
             ("enable_collectors", &self.enable_collectors),
             ("disable_collectors", &self.disable_collectors),
@@ -196,7 +196,7 @@ impl Arguments {
         unknown.collect()
     }
 
-    fn source(&self) -> Result<Source, Wrong> {
+    fn source(&self) -> Result<Source, ArgumentError> {
         Source::parse(self.data_source_name.expose()).map_err(|why| ("data_source_name", why))
     }
 
@@ -284,7 +284,7 @@ impl MetricsSource for Server {
     const JOB: &'static str = "mysql";
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
-        let said = |(name, why): Wrong| format!("{name} {why}");
+        let said = |(name, why): ArgumentError| format!("{name} {why}");
         let mut source = arguments.source().map_err(said)?;
         // As in Alloy, the environment variable does not affect the `instance` label.
         let instance = source.instance();

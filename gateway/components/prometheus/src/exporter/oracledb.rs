@@ -68,7 +68,7 @@ use syntax::Secret;
 use super::MetricsSource;
 
 /// Scrape timeout to assume if the scraper does not send one.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fraction of the scrape timeout available to queries. The rest is for returning the response.
 const QUERIES_PART: f64 = 0.9;
@@ -128,17 +128,17 @@ pub struct DatabaseBlock {
     labels: BTreeMap<String, String>,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.query_timeout == 0 {
             return Err(("query_timeout", "must be at least 1".to_owned()));
         }
         self.databases().map(drop)
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let has_blocks = !self.databases.is_empty();
         let argument = match has_blocks {
             true => "database",
@@ -166,7 +166,7 @@ impl Arguments {
         warnings
     }
 
-    fn databases(&self) -> Result<Vec<Database>, Wrong> {
+    fn databases(&self) -> Result<Vec<Database>, ArgumentError> {
         let wrong = |why: &str| Err(("connection_string", why.to_owned()));
         match (self.connection_string.expose(), &*self.databases) {
             ("", []) => wrong("is required if there is no database block"),
@@ -252,7 +252,9 @@ impl MetricsSource for Databases {
 
     async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), String> {
         let patience = query.patience.filter(|patience| !patience.is_zero());
-        let patience = patience.unwrap_or(PATIENCE).min(Duration::from_secs(3600));
+        let patience = patience
+            .unwrap_or(SCRAPE_TIMEOUT)
+            .min(Duration::from_secs(3600));
         self.oracle
             .collect(patience.mul_f64(QUERIES_PART), page)
             .await;
@@ -274,7 +276,10 @@ mod tests {
     fn rejects_invalid_arguments() {
         for (text, words) in [
             (String::new(), "is required"),
-            (format!("connection_string = \"db/s\"\n{BLOCK}"), "mutually exclusive"),
+            (
+                format!("connection_string = \"db/s\"\n{BLOCK}"),
+                "mutually exclusive",
+            ),
             (BLOCK.repeat(2), "twice"),
             (BLOCK.replace("\"a\"", "\" \""), "needs a name"),
             (BLOCK.replace("/s", ":1"), "lacks the service"),

@@ -111,10 +111,10 @@ pub struct StatStatements {
     exclude_users: Vec<String>,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.disable_default_metrics && self.custom_queries_config_path.is_empty() {
             let why = "must be set when disable_default_metrics is true";
             return Err(("custom_queries_config_path", why.to_owned()));
@@ -127,7 +127,7 @@ impl Arguments {
         sources(self.data_source_names.iter().map(Secret::expose)).map(drop)
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let mut found = Vec::new();
         if self.autodiscovery.enabled && self.custom_queries_config_path.is_empty() {
             let why = "applies only to the queries of custom_queries_config_path, which is not set; \
@@ -147,7 +147,7 @@ impl Arguments {
         found
     }
 
-    fn collectors(&self) -> Result<BTreeSet<&'static str>, Wrong> {
+    fn collectors(&self) -> Result<BTreeSet<&'static str>, ArgumentError> {
         if self.enabled_collectors.is_empty() {
             return Ok(default_collectors().collect());
         }
@@ -160,7 +160,7 @@ impl Arguments {
         self.enabled_collectors.iter().map(known).collect()
     }
 
-    fn options(self) -> Result<Options, Wrong> {
+    fn options(self) -> Result<Options, ArgumentError> {
         let mut found = sources(self.data_source_names.iter().map(Secret::expose))?;
         if found.is_empty() {
             let names = env::var(VARIABLE).unwrap_or_default();
@@ -174,7 +174,7 @@ impl Arguments {
     }
 
     /// Builds the exporter options for `sources`.
-    fn about(self, sources: Vec<Source>) -> Result<Options, Wrong> {
+    fn about(self, sources: Vec<Source>) -> Result<Options, ArgumentError> {
         let usual = Statements::default();
         let or = |value, usual| if value == 0 { usual } else { value };
         Ok(Options {
@@ -231,7 +231,7 @@ pub fn usual(source: Source, excluded_databases: &[String]) -> Postgres {
     })
 }
 
-fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<Source>, Wrong> {
+fn sources<'a>(names: impl Iterator<Item = &'a str>) -> Result<Vec<Source>, ArgumentError> {
     let read = |(at, name)| {
         Source::parse(name).map_err(|why| ("data_source_names", format!("entry {} {why}", at + 1)))
     };

@@ -32,7 +32,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
-use collectors::processes::{About, Matcher, Name, Options, Processes};
+use collectors::processes::{Matcher, Name, Options, ProcessAttributes, Processes};
 use common::template::{Datum, Template};
 use engine::{graph::ComponentContext, relabel, telemetry::Query};
 use jiff::{Timestamp, tz::TimeZone};
@@ -90,17 +90,17 @@ pub struct Group {
     name: String,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.procfs_path.is_empty() {
             true => Err(("procfs_path", "must not be empty".to_owned())),
             false => Ok(()),
         }
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let why = "is missing, so no process is tracked: add a matcher block with comm, exe or \
              cmdline";
         match self.matcher.is_empty() {
@@ -111,11 +111,11 @@ impl Arguments {
 }
 
 impl Group {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.matcher().map(drop)
     }
 
-    fn matcher(&self) -> Result<Matcher, Wrong> {
+    fn matcher(&self) -> Result<Matcher, ArgumentError> {
         if self.comm.is_empty() && self.exe.is_empty() && self.cmdline.is_empty() {
             let why = "does not select any process: also set comm, exe or cmdline";
             return Err(("name", why.to_owned()));
@@ -140,14 +140,14 @@ fn namer(template: &str) -> Result<Name, String> {
     };
     let template = Template::new(template)?;
     Ok(Arc::new(
-        move |about: &About, captured: &BTreeMap<String, String>| {
+        move |about: &ProcessAttributes, captured: &BTreeMap<String, String>| {
             let name = fields(about, captured).and_then(|fields| template.run_on(&fields));
             name.unwrap_or_else(|_| about.program_name().to_owned())
         },
     ))
 }
 
-fn fields(about: &About, captured: &BTreeMap<String, String>) -> Result<Datum, String> {
+fn fields(about: &ProcessAttributes, captured: &BTreeMap<String, String>) -> Result<Datum, String> {
     let text = |text: &str| Datum::Text(text.to_owned());
     let captured = captured.iter();
     let captured = captured.map(|(name, value)| (name.clone(), text(value)));
@@ -171,11 +171,11 @@ fn fields(about: &About, captured: &BTreeMap<String, String>) -> Result<Datum, S
 
 /// Collects metrics of the processes on this host.
 #[derive(Debug)]
-pub struct Machine {
+pub struct ProcessSource {
     processes: Arc<Processes>,
 }
 
-impl MetricsSource for Machine {
+impl MetricsSource for ProcessSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "process";
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn groups_are_named_by_templates() {
-        let about = About {
+        let about = ProcessAttributes {
             comm: "java".to_owned(),
             arguments: vec!["/usr/bin/java".to_owned(), "-jar".to_owned()],
             control_groups: vec!["/a".to_owned(), "/b".to_owned()],

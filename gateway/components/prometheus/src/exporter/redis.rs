@@ -142,10 +142,10 @@ pub struct Arguments {
     tls_client_key_file: String,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         Address::parse(&self.redis_addr).map_err(|why| ("redis_addr", why))?;
         for (name, list) in self.keys() {
             keys(list).map_err(|why| (name, why))?;
@@ -160,7 +160,7 @@ impl Arguments {
         Ok(())
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let mut found = Vec::new();
         let (cert, key) = (&*self.tls_client_cert_file, &*self.tls_client_key_file);
         if cert.is_empty() != key.is_empty() {

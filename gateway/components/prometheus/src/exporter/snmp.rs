@@ -157,10 +157,10 @@ pub struct WalkParam {
     use_unconnected_udp_socket: bool,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let given = [
             ("config", self.config.is_some()),
             ("config_file", !self.config_file.is_empty()),
@@ -192,7 +192,7 @@ impl Arguments {
 
     /// Warns about devices with an unknown module, auth or walk settings. Configuration files are
     /// not checked here.
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let has_files = !self.config_file.is_empty() || !self.config_files.is_empty();
         let Some(snmp) = self.config().ok().filter(|_| !has_files) else {
             return Vec::new();

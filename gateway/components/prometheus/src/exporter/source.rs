@@ -74,22 +74,22 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
 /// The exporter component for a [`MetricsSource`].
 pub struct Exporter<S> {
     ctx: ComponentContext,
-    shared: Arc<Looks<S>>,
+    shared: Arc<Collections<S>>,
 }
 
-type Looking = BoxFuture<'static, Result<MetricsEndpoint, String>>;
-type Look = Shared<Looking>;
+type CollectionFuture = BoxFuture<'static, Result<MetricsEndpoint, String>>;
+type Collection = Shared<CollectionFuture>;
 
-struct Looks<S> {
+struct Collections<S> {
     source: S,
     /// Collections in progress, by query. Concurrent scrapes with the same query share the result.
-    under_way: Mutex<HashMap<Query, WeakShared<Looking>>>,
-    last: Mutex<Option<Last>>,
+    under_way: Mutex<HashMap<Query, WeakShared<CollectionFuture>>>,
+    last: Mutex<Option<LastCollection>>,
 }
 
 /// Outcome of the last collection.
 #[derive(Clone, Debug)]
-struct Last {
+struct LastCollection {
     at: SystemTime,
     seconds: f64,
     error: Option<String>,
@@ -100,7 +100,7 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
     type Exports = Exports;
 
     fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        let shared = Arc::new(Looks {
+        let shared = Arc::new(Collections {
             source: S::new(arguments, &ctx)?,
             under_way: Mutex::default(),
             last: Mutex::default(),
@@ -140,9 +140,9 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
     }
 }
 
-impl<S: MetricsSource> Looks<S> {
+impl<S: MetricsSource> Collections<S> {
     /// Joins the collection in progress for this query, or starts one.
-    fn look(self: &Arc<Self>, query: &Query, ctx: &ComponentContext) -> Look {
+    fn look(self: &Arc<Self>, query: &Query, ctx: &ComponentContext) -> Collection {
         let under_way = self.under_way.lock();
         let mut under_way = under_way.unwrap_or_else(PoisonError::into_inner);
         // Remove collections that have finished or were cancelled.
@@ -172,7 +172,7 @@ impl<S: MetricsSource> Looks<S> {
             Some(error) => Health::unhealthy(error.clone()),
             None => Health::healthy("serving metrics"),
         });
-        let last = Last {
+        let last = LastCollection {
             at,
             seconds: begun.elapsed().as_secs_f64(),
             error,

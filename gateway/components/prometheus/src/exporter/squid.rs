@@ -42,7 +42,7 @@ use super::{MetricsSource, web::web};
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum response size. The largest report has a few kilobytes.
-const ANSWER_BYTES: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Arguments of `prometheus.exporter.squid`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -103,7 +103,7 @@ impl MetricsSource for Proxy {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
         let client = arguments.client();
         let (url, client) = client.at(&format!("http://{}", arguments.address))?;
-        let web = web(&url, &client, TIMEOUT, ANSWER_BYTES)?;
+        let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
         let host = url.host().unwrap_or_default().to_owned();
         Ok(Self {
             address: arguments.address,

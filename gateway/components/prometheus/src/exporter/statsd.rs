@@ -92,10 +92,10 @@ pub struct Arguments {
     unix_socket_mode: String,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let places = [
             ("listen_udp", &self.listen_udp),
             ("listen_tcp", &self.listen_tcp),

@@ -415,18 +415,22 @@ pub struct Vmstat {
     fields: String,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
 /// The enabled collectors.
-struct Chosen<'w> {
+struct EnabledCollectors<'w> {
     collectors: BTreeSet<&'static str>,
-    warnings: &'w mut Vec<Wrong>,
+    warnings: &'w mut Vec<ArgumentError>,
 }
 
-impl Chosen<'_> {
+impl EnabledCollectors<'_> {
     /// Reads a collector's block if the collector is enabled. For backward compatibility, an
     /// invalid block disables the collector with a warning instead of failing the configuration.
-    fn usable<T>(&mut self, name: &str, read: impl FnOnce() -> Result<T, Wrong>) -> Option<T> {
+    fn usable<T>(
+        &mut self,
+        name: &str,
+        read: impl FnOnce() -> Result<T, ArgumentError>,
+    ) -> Option<T> {
         match self.collectors.contains(name).then(read)? {
             Ok(options) => Some(options),
             Err((block, why)) => {
@@ -441,14 +445,14 @@ impl Chosen<'_> {
 
 impl Ethtool {
     /// Returns the device filter and the statistics filter.
-    fn filters(&self) -> Result<(Filter, Filter), Wrong> {
+    fn filters(&self) -> Result<(Filter, Filter), ArgumentError> {
         let devices = filter("ethtool", &self.device_exclude, &self.device_include)?;
         Ok((devices, filter("ethtool", "", &self.metrics_include)?))
     }
 }
 
 impl Ntp {
-    fn options(&self) -> Result<NtpOptions, Wrong> {
+    fn options(&self) -> Result<NtpOptions, ArgumentError> {
         let wrong = |why: &str| ("ntp", why.to_owned());
         // Public NTP servers must not be queried on every scrape.
         let address = self.server.parse::<IpAddr>();
@@ -472,7 +476,7 @@ impl Ntp {
 }
 
 impl Perf {
-    fn options(&self) -> Result<PerfOptions, Wrong> {
+    fn options(&self) -> Result<PerfOptions, ArgumentError> {
         let Some(cpus) = PerfOptions::parse_cpus(&self.cpus) else {
             return Err((
                 "perf",
@@ -503,7 +507,7 @@ impl Perf {
 }
 
 impl Supervisord {
-    fn supervisor(&self) -> Result<Supervisor, Wrong> {
+    fn supervisor(&self) -> Result<Supervisor, ArgumentError> {
         let variable = env::var("SUPERVISORD_URL")
             .ok()
             .filter(|url| !url.is_empty());
@@ -514,11 +518,11 @@ impl Supervisord {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.options(&mut Vec::new()).map(drop)
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let mut found = Vec::new();
         for (list, names) in [
             ("enable_collectors", &self.enable_collectors),
@@ -553,7 +557,7 @@ impl Arguments {
 
     /// Builds the options. Adds a warning for each collector that is disabled because of an invalid
     /// block.
-    fn options(&self, warnings: &mut Vec<Wrong>) -> Result<Options, Wrong> {
+    fn options(&self, warnings: &mut Vec<ArgumentError>) -> Result<Options, ArgumentError> {
         // As in Alloy, `device_include` overrides `device_exclude`.
         let disks = match self.disk.device_include.is_empty() {
             true => filter("disk", &self.disk.device_exclude, "")?,
@@ -573,7 +577,7 @@ impl Arguments {
             );
             return Err(("ipvs", why));
         }
-        let mut chosen = Chosen {
+        let mut chosen = EnabledCollectors {
             collectors: self.collectors()?,
             warnings,
         };
@@ -643,7 +647,7 @@ impl Arguments {
     }
 
     /// Applies `set_collectors`, `enable_collectors` and `disable_collectors` to the defaults.
-    fn collectors(&self) -> Result<BTreeSet<&'static str>, Wrong> {
+    fn collectors(&self) -> Result<BTreeSet<&'static str>, ArgumentError> {
         let mut chosen: BTreeSet<&'static str> = match self.set_collectors.is_empty() {
             true => default_collectors().collect(),
             false => named("set_collectors", &self.set_collectors)?,
@@ -657,7 +661,7 @@ impl Arguments {
 }
 
 /// Resolves collector names, skipping those for other operating systems.
-fn named(list: &'static str, names: &[String]) -> Result<BTreeSet<&'static str>, Wrong> {
+fn named(list: &'static str, names: &[String]) -> Result<BTreeSet<&'static str>, ArgumentError> {
     let mut found = BTreeSet::new();
     for name in names {
         match collectors().find(|known| known == name) {
@@ -669,7 +673,7 @@ fn named(list: &'static str, names: &[String]) -> Result<BTreeSet<&'static str>,
     Ok(found)
 }
 
-fn pattern(block: &'static str, source: &str) -> Result<Option<Regex>, Wrong> {
+fn pattern(block: &'static str, source: &str) -> Result<Option<Regex>, ArgumentError> {
     if source.is_empty() {
         return Ok(None);
     }
@@ -677,7 +681,7 @@ fn pattern(block: &'static str, source: &str) -> Result<Option<Regex>, Wrong> {
     regex.map(Some).map_err(|error| (block, error.to_string()))
 }
 
-fn filter(block: &'static str, exclude: &str, include: &str) -> Result<Filter, Wrong> {
+fn filter(block: &'static str, exclude: &str, include: &str) -> Result<Filter, ArgumentError> {
     Ok(Filter {
         exclude: pattern(block, exclude)?,
         include: pattern(block, include)?,
@@ -685,7 +689,7 @@ fn filter(block: &'static str, exclude: &str, include: &str) -> Result<Filter, W
 }
 
 /// Builds a filter for a block where Alloy allows only one of exclude and include.
-fn exclusive(block: &'static str, exclude: &str, include: &str) -> Result<Filter, Wrong> {
+fn exclusive(block: &'static str, exclude: &str, include: &str) -> Result<Filter, ArgumentError> {
     if !exclude.is_empty() && !include.is_empty() {
         return Err((
             block,
@@ -696,7 +700,7 @@ fn exclusive(block: &'static str, exclude: &str, include: &str) -> Result<Filter
 }
 
 /// Builds a filter whose regular expressions are anchored.
-fn whole(block: &'static str, exclude: &str, include: &str) -> Result<Filter, Wrong> {
+fn whole(block: &'static str, exclude: &str, include: &str) -> Result<Filter, ArgumentError> {
     let anchored = |pattern: &str| match pattern {
         "" => String::new(),
         pattern => format!("^(?:{pattern})$"),
@@ -706,11 +710,11 @@ fn whole(block: &'static str, exclude: &str, include: &str) -> Result<Filter, Wr
 
 /// Collects metrics of this host.
 #[derive(Debug)]
-pub struct Machine {
+pub struct HostSource {
     unix: Arc<Unix>,
 }
 
-impl MetricsSource for Machine {
+impl MetricsSource for HostSource {
     type Arguments = Arguments;
 
     const JOB: &'static str = "unix";
@@ -742,7 +746,7 @@ impl MetricsSource for Machine {
 mod tests {
     use super::*;
 
-    fn collectors_and_warnings(text: &str) -> (Vec<&'static str>, Vec<Wrong>) {
+    fn collectors_and_warnings(text: &str) -> (Vec<&'static str>, Vec<ArgumentError>) {
         let arguments: Arguments = common::testing::decode(text).unwrap();
         let options = arguments.options(&mut Vec::new()).unwrap();
         (Vec::from_iter(options.collectors), arguments.warnings())

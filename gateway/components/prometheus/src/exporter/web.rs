@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use collectors::web::Web;
+use collectors::web::HttpTransport;
 use common::blocks::http_client::{HttpClient, HttpClientArguments};
 use http::{Request, Uri};
 
@@ -16,12 +16,12 @@ pub(super) fn web(
     client: &HttpClientArguments,
     limit: Duration,
     bytes_max: usize,
-) -> Result<Web, String> {
+) -> Result<HttpTransport, String> {
     let client = HttpClient::new(client)?;
     let scheme = url.scheme_str().unwrap_or("http");
     let (place, folder) = (instance(url), url.path().trim_end_matches('/'));
     let base = format!("{scheme}://{place}{folder}");
-    Ok(Web::new(move |mut request: Request<_>| {
+    Ok(HttpTransport::new(move |mut request: Request<_>| {
         let client = client.clone();
         let url = format!("{base}{}", request.uri());
         Box::pin(async move {

@@ -38,39 +38,39 @@ const NAMESPACES_MAX: usize = 30;
 
 /// The API server connection and the status shared by all watches.
 #[derive(Clone)]
-pub(super) struct Eyes {
+pub(super) struct WatchContext {
     pub(super) connection: Arc<Connection>,
     pub(super) board: Arc<WatchStatus>,
 }
 
 /// The watches for one kind of object, by namespace.
-pub(super) struct Hub<K: Kept> {
+pub(super) struct WatchSet<K: Kept> {
     selector: Selector,
-    places: BTreeMap<String, Place<K>>,
+    places: BTreeMap<String, NamespaceWatch<K>>,
     /// Whether a cluster-wide watch was forbidden.
     is_confined: bool,
 }
 
-struct Place<K: Kept> {
+struct NamespaceWatch<K: Kept> {
     seen: Seen<K>,
     /// Aborted on drop.
     _tasks: JoinSet<()>,
 }
 
-impl<K: Kept> Place<K> {
+impl<K: Kept> NamespaceWatch<K> {
     /// Whether the initial listing succeeded.
     fn is_known(&self) -> bool {
         self.seen.is_settled() && !self.seen.is_refused()
     }
 }
 
-impl<K: Kept> Default for Hub<K> {
+impl<K: Kept> Default for WatchSet<K> {
     fn default() -> Self {
         Self::new(Selector::default())
     }
 }
 
-impl<K: Kept> Hub<K> {
+impl<K: Kept> WatchSet<K> {
     pub(super) fn new(selector: Selector) -> Self {
         Self {
             selector,
@@ -93,42 +93,49 @@ impl<K: Kept> Hub<K> {
         objects
     }
 
-    fn start(&self, eyes: &Eyes, watch: impl FnOnce(&mut Watches<'_>) -> Seen<K>) -> Place<K> {
+    fn start(
+        &self,
+        watch_context: &WatchContext,
+        watch: impl FnOnce(&mut Watches<'_>) -> Seen<K>,
+    ) -> NamespaceWatch<K> {
         let mut tasks = JoinSet::new();
         let seen = watch(&mut Watches {
-            connection: &eyes.connection,
-            board: &eyes.board,
+            connection: &watch_context.connection,
+            board: &watch_context.board,
             tasks: &mut tasks,
         });
-        Place {
+        NamespaceWatch {
             seen,
             _tasks: tasks,
         }
     }
 
     /// Stops the watches that are no longer needed, and clears their errors.
-    fn retain(&mut self, eyes: &Eyes, is_wanted: impl Fn(&str) -> bool) {
+    fn retain(&mut self, watch_context: &WatchContext, is_wanted: impl Fn(&str) -> bool) {
         self.places.retain(|namespace, _| {
             let stays = is_wanted(namespace);
             if !stays {
                 let namespace = Some(&**namespace).filter(|name| *name != EVERYWHERE);
-                eyes.board.is_well(&K::Object::url_path(&(), namespace));
+                watch_context
+                    .board
+                    .is_well(&K::Object::url_path(&(), namespace));
             }
             stays
         });
     }
 }
 
-impl<K> Hub<K>
+impl<K> WatchSet<K>
 where
     K: Kept,
     K::Object: Resource<Scope = NamespaceResourceScope>,
 {
     /// Sets the namespaces to watch. Old watches stay until the new ones have synced, because a new
     /// one may cover the same objects.
-    pub(super) fn want(&mut self, eyes: &Eyes, namespaces: &BTreeSet<&str>) {
+    pub(super) fn want(&mut self, watch_context: &WatchContext, namespaces: &BTreeSet<&str>) {
         let all = self.places.get(EVERYWHERE);
-        let knows_all = all.is_some_and(Place::is_known) && namespaces.contains(EVERYWHERE);
+        let knows_all =
+            all.is_some_and(NamespaceWatch::is_known) && namespaces.contains(EVERYWHERE);
         let is_wanted = |namespace: &str| match knows_all {
             true => namespace == EVERYWHERE,
             false => namespaces.contains(namespace),
@@ -138,24 +145,24 @@ where
                 let names = Some((*namespace).to_owned()).filter(|name| name != EVERYWHERE);
                 let names: Vec<String> = names.into_iter().collect();
                 let events = Events::default();
-                let place = self.start(eyes, |watches| {
+                let place = self.start(watch_context, |watches| {
                     watches.namespaced(&names, &self.selector, &events)
                 });
                 self.places.insert((*namespace).to_owned(), place);
             }
         }
         if self.is_settled() {
-            self.retain(eyes, is_wanted);
+            self.retain(watch_context, is_wanted);
         }
     }
 
     /// Like [`Self::want`], but may watch all namespaces instead. The caller filters by namespace.
-    fn want_at_least(&mut self, eyes: &Eyes, namespaces: &BTreeSet<&str>) {
+    fn ensure_watches(&mut self, watch_context: &WatchContext, namespaces: &BTreeSet<&str>) {
         let all = self.places.get(EVERYWHERE);
         self.is_confined |= all.is_some_and(|all| all.seen.is_refused());
         match namespaces.len() > NAMESPACES_MAX && !self.is_confined {
-            true => self.want(eyes, &BTreeSet::from([EVERYWHERE])),
-            false => self.want(eyes, namespaces),
+            true => self.want(watch_context, &BTreeSet::from([EVERYWHERE])),
+            false => self.want(watch_context, namespaces),
         }
     }
 }
@@ -163,19 +170,19 @@ where
 /// The watches for all kinds of objects that can become targets.
 #[derive(Default)]
 pub(super) struct Cluster {
-    nodes: Hub<Node>,
-    pods: Hub<Pod>,
-    services: Hub<Service>,
-    endpoints: Hub<Endpoints>,
-    slices: Hub<EndpointSlice>,
-    ingresses: Hub<Ingress>,
+    nodes: WatchSet<Node>,
+    pods: WatchSet<Pod>,
+    services: WatchSet<Service>,
+    endpoints: WatchSet<Endpoints>,
+    slices: WatchSet<EndpointSlice>,
+    ingresses: WatchSet<Ingress>,
 }
 
 impl Cluster {
     /// Updates the watches to cover `sources`.
     pub(super) fn want<'a>(
         &mut self,
-        eyes: &Eyes,
+        watch_context: &WatchContext,
         sources: impl Iterator<Item = &'a Objects> + Clone,
     ) {
         let of = |kind: Role| -> BTreeSet<&str> {
@@ -187,21 +194,25 @@ impl Cluster {
             });
             names.collect()
         };
-        self.pods.want_at_least(eyes, &of(Role::Pod));
-        self.services.want_at_least(eyes, &of(Role::Service));
-        self.endpoints.want_at_least(eyes, &of(Role::Endpoints));
-        self.slices.want_at_least(eyes, &of(Role::EndpointSlice));
-        self.ingresses.want_at_least(eyes, &of(Role::Ingress));
+        self.pods.ensure_watches(watch_context, &of(Role::Pod));
+        self.services
+            .ensure_watches(watch_context, &of(Role::Service));
+        self.endpoints
+            .ensure_watches(watch_context, &of(Role::Endpoints));
+        self.slices
+            .ensure_watches(watch_context, &of(Role::EndpointSlice));
+        self.ingresses
+            .ensure_watches(watch_context, &of(Role::Ingress));
         match sources.clone().any(|source| source.has_nodes) {
             true if self.nodes.places.is_empty() => {
                 let (which, events) = (Selector::default(), Events::default());
                 let nodes = self
                     .nodes
-                    .start(eyes, |watches| watches.everywhere(&which, &events));
+                    .start(watch_context, |watches| watches.everywhere(&which, &events));
                 self.nodes.places.insert(EVERYWHERE.to_owned(), nodes);
             }
             true => {}
-            false => self.nodes.retain(eyes, |_| false),
+            false => self.nodes.retain(watch_context, |_| false),
         }
     }
 
@@ -218,7 +229,7 @@ impl Cluster {
     /// A snapshot of all watched objects.
     pub(super) fn world(&self) -> World {
         // If nodes cannot be listed, targets are built without node metadata.
-        let knows_nodes = self.nodes.places.values().any(Place::is_known);
+        let knows_nodes = self.nodes.places.values().any(NamespaceWatch::is_known);
         World {
             nodes: knows_nodes.then(|| self.nodes.objects()),
             namespaces: None,

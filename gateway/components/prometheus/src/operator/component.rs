@@ -33,12 +33,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    cluster::{Cluster, Eyes, Hub},
+    cluster::{Cluster, WatchContext, WatchSet},
     job::Source,
+    job_cache::{JobCache, Report},
     lists::Lists,
-    made::{Made, Report},
     monitor::{Custom, Monitor},
-    plan::{Askers, find, is_same},
+    plan::{Scrapers, find, is_same},
 };
 use crate::scrape::{Job, Kept};
 
@@ -106,7 +106,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
         let kept: Arc<Kept> = self.ctx.reload_state();
         let board = Arc::new(WatchStatus::default());
         let connection = Connection::to(&common.client.access()?).await?;
-        let mut follower = Follower::new(&self, &kept, Eyes { connection, board });
+        let mut follower = Reconciler::new(&self, &kept, WatchContext { connection, board });
         let first = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             first = follower.first() => first,
@@ -138,32 +138,35 @@ impl<M: Monitor> graph::Component for Operator<M> {
 }
 
 /// Watches resources and the objects they select or reference, and computes the scrape plan.
-struct Follower<'a, M: Monitor> {
+struct Reconciler<'a, M: Monitor> {
     operator: &'a Operator<M>,
     kept: &'a Kept,
-    eyes: Eyes,
-    resources: Hub<Custom<M>>,
+    watch_context: WatchContext,
+    resources: WatchSet<Custom<M>>,
     cluster: Cluster,
     references: References,
     refusals: Refusals,
     lists: Lists,
-    made: Made<M>,
-    askers: Askers,
+    made: JobCache<M>,
+    scrapers: Scrapers,
 }
 
-impl<'a, M: Monitor> Follower<'a, M> {
-    fn new(operator: &'a Operator<M>, kept: &'a Kept, eyes: Eyes) -> Self {
+impl<'a, M: Monitor> Reconciler<'a, M> {
+    fn new(operator: &'a Operator<M>, kept: &'a Kept, watch_context: WatchContext) -> Self {
         Self {
-            resources: Hub::new(operator.selector.clone()),
+            resources: WatchSet::new(operator.selector.clone()),
             cluster: Cluster::default(),
-            references: References::new(eyes.connection.client().clone(), eyes.board.clone()),
-            refusals: Refusals::new(eyes.connection.client(), operator.ctx.id()),
-            lists: Lists::new(eyes.board.clone()),
-            made: Made::default(),
-            askers: Askers::default(),
+            references: References::new(
+                watch_context.connection.client().clone(),
+                watch_context.board.clone(),
+            ),
+            refusals: Refusals::new(watch_context.connection.client(), operator.ctx.id()),
+            lists: Lists::new(watch_context.board.clone()),
+            made: JobCache::default(),
+            scrapers: Scrapers::default(),
             operator,
             kept,
-            eyes,
+            watch_context,
         }
     }
 
@@ -177,11 +180,11 @@ impl<'a, M: Monitor> Follower<'a, M> {
             if self.is_settled() || Instant::now() >= deadline {
                 return self.plan();
             }
-            if let Some(problem) = self.eyes.board.problem() {
+            if let Some(problem) = self.watch_context.board.problem() {
                 self.operator.ctx.report(Health::unhealthy(problem));
             }
             tokio::select! {
-                () = self.eyes.board.changed() => {}
+                () = self.watch_context.board.changed() => {}
                 () = sleep_until(deadline) => {}
             }
         }
@@ -192,7 +195,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
         let mut pause = PAUSES.0;
         loop {
             sleep(pause).await;
-            self.eyes.board.changed().await;
+            self.watch_context.board.changed().await;
             let began = Instant::now();
             self.look();
             let plan = self.plan();
@@ -215,7 +218,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             [] => [""].into(),
             names => names.iter().map(String::as_str).collect(),
         };
-        self.resources.want(&self.eyes, &namespaces);
+        self.resources.want(&self.watch_context, &namespaces);
         let resources = self.resources.objects();
         self.made.update(&resources, arguments, &self.references);
         let sources = self.made.jobs().map(|job| &job.source);
@@ -223,7 +226,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             Source::Objects(objects) => Some(objects),
             _ => None,
         });
-        self.cluster.want(&self.eyes, objects);
+        self.cluster.want(&self.watch_context, objects);
         let lists = sources.filter_map(|source| match source {
             Source::List(list) => Some(&**list),
             _ => None,
@@ -246,7 +249,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             (job.clone(), found)
         });
         let ctx = &self.operator.ctx;
-        let (plan, mut faults) = self.askers.plan(jobs, ctx, self.kept);
+        let (plan, mut faults) = self.scrapers.plan(jobs, ctx, self.kept);
         for job in self.made.jobs() {
             if let Source::List(list) = &job.source
                 && let Some(problem) = self.lists.last(list).problem
@@ -264,7 +267,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             share.other(key).is_none()
         });
         self.refusals.are(refused.collect());
-        let problem = self.eyes.board.problem();
+        let problem = self.watch_context.board.problem();
         let mut wrong = reports.iter().filter_map(|report| report.problem(M::KIND));
         ctx.report(match problem.or_else(|| wrong.next()) {
             Some(problem) => Health::unhealthy(problem),

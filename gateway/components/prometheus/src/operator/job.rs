@@ -139,7 +139,7 @@ pub(super) fn targets(addresses: &[String], labels: &BTreeMap<String, String>) -
 }
 
 /// Context for building the jobs of one resource.
-pub struct Maker<'a> {
+pub struct JobBuilder<'a> {
     pub(super) arguments: &'a Arguments,
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
@@ -149,7 +149,7 @@ pub struct Maker<'a> {
     class: Option<&'a ScrapeClass>,
 }
 
-impl<'a> Maker<'a> {
+impl<'a> JobBuilder<'a> {
     /// Creates the context for the resource with this namespace and name.
     pub(super) fn new<M: Monitor>(
         arguments: &'a M::Arguments,

@@ -33,19 +33,19 @@ pub(super) enum List {
 /// The running discovery tasks.
 pub(super) struct Lists {
     board: Arc<WatchStatus>,
-    followed: Vec<Followed>,
+    followed: Vec<RunningDiscovery>,
 }
 
-struct Followed {
+struct RunningDiscovery {
     list: List,
-    last: Arc<Mutex<Last>>,
+    last: Arc<Mutex<DiscoveryResult>>,
     /// Aborted on drop.
     _task: JoinSet<()>,
 }
 
 /// The latest discovery result. The last good targets are kept while refreshes fail.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Last {
+pub(super) struct DiscoveryResult {
     pub(super) targets: Option<Vec<Target>>,
     pub(super) problem: Option<String>,
 }
@@ -62,15 +62,15 @@ impl Lists {
             .retain(|followed| wanted.contains(&&followed.list));
         for list in wanted {
             if self.find(list).is_none() {
-                let last: Arc<Mutex<Last>> = Arc::default();
+                let last: Arc<Mutex<DiscoveryResult>> = Arc::default();
                 let mut task = JoinSet::new();
                 let list = (*list).clone();
-                let said = Said {
+                let said = DiscoverySink {
                     last: last.clone(),
                     board: self.board.clone(),
                 };
                 task.spawn(follow(list.clone(), said));
-                self.followed.push(Followed {
+                self.followed.push(RunningDiscovery {
                     list,
                     last,
                     _task: task,
@@ -88,41 +88,43 @@ impl Lists {
     }
 
     /// The latest result for `list`.
-    pub(super) fn last(&self, list: &List) -> Last {
-        self.find(list).map(Followed::last).unwrap_or_default()
+    pub(super) fn last(&self, list: &List) -> DiscoveryResult {
+        self.find(list)
+            .map(RunningDiscovery::last)
+            .unwrap_or_default()
     }
 
-    fn find(&self, list: &List) -> Option<&Followed> {
+    fn find(&self, list: &List) -> Option<&RunningDiscovery> {
         let mut followed = self.followed.iter();
         followed.find(|followed| followed.list == *list)
     }
 }
 
-impl Followed {
-    fn last(&self) -> Last {
+impl RunningDiscovery {
+    fn last(&self) -> DiscoveryResult {
         let last = self.last.lock();
         last.unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
 /// Stores discovery results and signals changes.
-struct Said {
-    last: Arc<Mutex<Last>>,
+struct DiscoverySink {
+    last: Arc<Mutex<DiscoveryResult>>,
     board: Arc<WatchStatus>,
 }
 
-impl Said {
+impl DiscoverySink {
     fn set(&self, targets: Option<Vec<Target>>, problem: Option<String>) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let targets = targets.or_else(|| last.targets.clone());
         if last.targets != targets || last.problem != problem {
-            *last = Last { targets, problem };
+            *last = DiscoveryResult { targets, problem };
             self.board.notice();
         }
     }
 }
 
-impl Taker for Said {
+impl Taker for DiscoverySink {
     fn take(&self, mut targets: Vec<Target>, problem: Option<String>) {
         targets.sort();
         self.set(Some(targets), problem);
@@ -133,7 +135,7 @@ impl Taker for Said {
     }
 }
 
-async fn follow(list: List, said: Said) {
+async fn follow(list: List, said: DiscoverySink) {
     let ended = match list {
         List::Http(arguments) => ask::<http::Http>(arguments, &said).await,
         List::Consul(arguments) => ask::<consul::Consul>(arguments, &said).await,
@@ -167,7 +169,7 @@ async fn follow(list: List, said: Said) {
 
 /// Polls a discovery source indefinitely. Returns only if the source cannot be created, with the
 /// reason.
-async fn ask<S: TargetSource>(arguments: S::Arguments, said: &Said) -> String {
+async fn ask<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> String {
     let source = match S::new(arguments) {
         Ok(source) => source,
         Err(why) => return why,

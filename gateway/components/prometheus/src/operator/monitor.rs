@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::{
     arguments::Arguments,
-    job::{Maker, ScrapeJob},
+    job::{JobBuilder, ScrapeJob},
 };
 
 /// A kind of resource that defines scrape jobs.
@@ -36,7 +36,7 @@ pub trait Monitor: Clone + fmt::Debug + Send + Sync + 'static {
     fn jobs(
         arguments: &Self::Arguments,
         spec: &serde_json::Value,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>);
 }
 

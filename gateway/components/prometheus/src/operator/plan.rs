@@ -41,20 +41,20 @@ pub(super) fn is_same(last: &Plan<Job>, next: &Plan<Job>) -> bool {
 
 /// The scraper of each job, reused while the job is unchanged.
 #[derive(Default)]
-pub(super) struct Askers {
-    known: HashMap<Arc<str>, Asker>,
+pub(super) struct Scrapers {
+    known: HashMap<Arc<str>, CachedScraper>,
     /// Clients are shared between jobs, because each has its own CA store and connection pool.
     clients: Vec<(HttpClientArguments, HttpClient)>,
 }
 
-struct Asker {
+struct CachedScraper {
     job: Arc<ScrapeJob>,
     is_over: bool,
     work: Arc<Job>,
 }
 
 /// Error messages by job name.
-pub(super) type Faults = BTreeMap<Arc<str>, String>;
+pub(super) type JobErrors = BTreeMap<Arc<str>, String>;
 
 /// Returns a job's targets before relabeling.
 pub(super) fn find(world: &mut World, job: &ScrapeJob, lists: &Lists) -> Vec<Target> {
@@ -126,15 +126,15 @@ pub(super) fn resolve(
     }))
 }
 
-impl Askers {
+impl Scrapers {
     /// Builds the plan from jobs and their discovered targets, and collects the errors of each job.
     pub(super) fn plan(
         &mut self,
         jobs: impl Iterator<Item = (Arc<ScrapeJob>, Vec<Target>)>,
         ctx: &ComponentContext,
         kept: &Kept,
-    ) -> (Plan<Job>, Faults) {
-        let (mut plan, mut faults) = (Vec::new(), Faults::new());
+    ) -> (Plan<Job>, JobErrors) {
+        let (mut plan, mut faults) = (Vec::new(), JobErrors::new());
         let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
         let mut seen: HashMap<u64, Vec<Arc<ScrapeJob>>> = HashMap::new();
         let mut names = HashSet::new();
@@ -211,7 +211,7 @@ impl Askers {
         };
         let work = Job::new(&job.scrape, client, job.series_rules.clone(), ctx, kept);
         let work = if is_over { work.with_too_many() } else { work };
-        let asker = Asker {
+        let asker = CachedScraper {
             job: job.clone(),
             is_over,
             work: Arc::new(work),

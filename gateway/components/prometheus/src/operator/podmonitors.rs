@@ -24,7 +24,9 @@ use serde::Deserialize;
 use super::{
     arguments::{Arguments, OneRole},
     component::Operator,
-    job::{AttachMetadata, Exchange, Limits, Maker, NamespaceSelector, Objects, ScrapeJob, Source},
+    job::{
+        AttachMetadata, Exchange, JobBuilder, Limits, NamespaceSelector, Objects, ScrapeJob, Source,
+    },
     monitor::{Monitor, Port, read, whole},
     selection::Selection,
 };
@@ -75,12 +77,12 @@ impl Monitor for PodMonitor {
     fn jobs(
         _: &OneRole,
         spec: &serde_json::Value,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         whole(read::<Spec>(spec).and_then(|spec| {
             let endpoints = spec.pod_metrics_endpoints.iter().enumerate();
             let jobs = endpoints.map(|(at, endpoint)| {
-                let job = spec.job(maker, at, endpoint);
+                let job = spec.job(builder, at, endpoint);
                 job.map_err(|why| format!("podMetricsEndpoints[{at}]: {why}"))
             });
             jobs.collect()
@@ -89,8 +91,13 @@ impl Monitor for PodMonitor {
 }
 
 impl Spec {
-    fn job(&self, maker: &Maker<'_>, at: usize, endpoint: &Endpoint) -> Result<ScrapeJob, String> {
-        let mut rules = maker.rules()?;
+    fn job(
+        &self,
+        builder: &JobBuilder<'_>,
+        at: usize,
+        endpoint: &Endpoint,
+    ) -> Result<ScrapeJob, String> {
+        let mut rules = builder.rules()?;
         if endpoint.filter_running.unwrap_or(true) {
             rules.drop_ended_pods()?;
         }
@@ -114,7 +121,7 @@ impl Spec {
             let label = sanitize(label);
             rules.copy_some(&format!("__meta_kubernetes_pod_label_{label}"), &label)?;
         }
-        rules.set("job", &format!("{}/{}", maker.namespace, maker.name))?;
+        rules.set("job", &format!("{}/{}", builder.namespace, builder.name))?;
         if !self.job_label.is_empty() {
             let label = sanitize(&self.job_label);
             rules.copy_some(&format!("__meta_kubernetes_pod_label_{label}"), "job")?;
@@ -123,18 +130,18 @@ impl Spec {
         if let Some(port) = named.map(Port::Name).as_ref().or(target_port) {
             rules.set("endpoint", &port.to_string())?;
         }
-        maker.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
+        builder.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
         Ok(ScrapeJob {
-            name: maker.job_name("podMonitor", &at.to_string()),
-            scrape: maker.scrape(&endpoint.exchange, &self.limits)?,
+            name: builder.job_name("podMonitor", &at.to_string()),
+            scrape: builder.scrape(&endpoint.exchange, &self.limits)?,
             source: Source::Objects(Objects {
                 role: Role::Pod,
-                namespaces: self.namespace_selector.namespaces(maker.namespace),
+                namespaces: self.namespace_selector.namespaces(builder.namespace),
                 selection,
-                has_nodes: maker.has_nodes(self.attach_metadata),
+                has_nodes: builder.has_nodes(self.attach_metadata),
             }),
             rules: rules.done(),
-            series_rules: maker.series_rules(&endpoint.metric_relabelings)?,
+            series_rules: builder.series_rules(&endpoint.metric_relabelings)?,
         })
     }
 }

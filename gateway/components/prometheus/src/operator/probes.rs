@@ -27,7 +27,7 @@ use serde::Deserialize;
 use super::{
     arguments::{Arguments, OneRole},
     component::Operator,
-    job::{Exchange, Limits, Maker, NamespaceSelector, Objects, ScrapeJob, Source, targets},
+    job::{Exchange, JobBuilder, Limits, NamespaceSelector, Objects, ScrapeJob, Source, targets},
     monitor::{Monitor, read, whole},
     rules::RuleList,
     selection::Selection,
@@ -105,7 +105,7 @@ impl Monitor for Probe {
     fn jobs(
         _: &OneRole,
         spec: &serde_json::Value,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         // Some HTTP settings are under `prober`, so merge them into the top level.
         let mut spec = spec.clone();
@@ -113,16 +113,16 @@ impl Monitor for Probe {
         if let (Some(all), Some(prober)) = (spec.as_object_mut(), prober) {
             all.extend(prober);
         }
-        whole(read::<Spec>(&spec).and_then(|spec| Ok(vec![spec.job(maker)?])))
+        whole(read::<Spec>(&spec).and_then(|spec| Ok(vec![spec.job(builder)?])))
     }
 }
 
 impl Spec {
-    fn job(&self, maker: &Maker<'_>) -> Result<ScrapeJob, String> {
+    fn job(&self, builder: &JobBuilder<'_>) -> Result<ScrapeJob, String> {
         if self.prober.url.is_empty() {
             return Err("prober.url is required".to_owned());
         }
-        let mut scrape = maker.scrape(&self.exchange, &self.limits)?;
+        let mut scrape = builder.scrape(&self.exchange, &self.limits)?;
         if !self.exchange.has_path() {
             scrape.metrics_path = "/probe".to_owned();
         }
@@ -133,36 +133,36 @@ impl Spec {
             let module = vec![self.module.clone()];
             scrape.params.insert("module".to_owned(), module);
         }
-        let mut rules = maker.rules()?;
+        let mut rules = builder.rules()?;
         if !self.job_name.is_empty() {
             rules.set("job", &self.job_name)?;
         }
         let source = match (&self.targets.static_config, &self.targets.ingress) {
-            (Some(listed), _) => self.listed(listed, maker, &mut rules)?,
-            (None, Some(ingress)) => self.ingresses(ingress, maker, &mut rules)?,
+            (Some(listed), _) => self.listed(listed, builder, &mut rules)?,
+            (None, Some(ingress)) => self.ingresses(ingress, builder, &mut rules)?,
             (None, None) => return Err("targets must have staticConfig or ingress".to_owned()),
         };
         Ok(ScrapeJob {
-            name: maker.job_name("probe", ""),
+            name: builder.job_name("probe", ""),
             scrape,
             source,
             rules: rules.done(),
-            series_rules: maker.series_rules(&self.metric_relabelings)?,
+            series_rules: builder.series_rules(&self.metric_relabelings)?,
         })
     }
 
     fn listed(
         &self,
         listed: &Static,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
         rules: &mut RuleList,
     ) -> Result<Source, String> {
         rules.copy("__address__", "__param_target")?;
         rules.copy("__param_target", "instance")?;
         rules.set("__address__", &self.prober.url)?;
-        maker.relabel(rules, "relabelingConfigs", &listed.relabeling_configs)?;
+        builder.relabel(rules, "relabelingConfigs", &listed.relabeling_configs)?;
         let mut labels = listed.labels.clone();
-        let namespace = || maker.namespace.to_owned();
+        let namespace = || builder.namespace.to_owned();
         labels
             .entry("namespace".to_owned())
             .or_insert_with(namespace);
@@ -172,7 +172,7 @@ impl Spec {
     fn ingresses(
         &self,
         ingress: &Ingress,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
         rules: &mut RuleList,
     ) -> Result<Source, String> {
         let selection = Selection::new(&ingress.selector, "ingress", rules)?;
@@ -194,10 +194,10 @@ impl Spec {
         rules.copy_some("__address__", "__tmp_ingress_address")?;
         rules.copy("__param_target", "instance")?;
         rules.set("__address__", &self.prober.url)?;
-        maker.relabel(rules, "relabelingConfigs", &ingress.relabeling_configs)?;
+        builder.relabel(rules, "relabelingConfigs", &ingress.relabeling_configs)?;
         Ok(Source::Objects(Objects {
             role: Role::Ingress,
-            namespaces: ingress.namespace_selector.namespaces(maker.namespace),
+            namespaces: ingress.namespace_selector.namespaces(builder.namespace),
             selection,
             has_nodes: false,
         }))

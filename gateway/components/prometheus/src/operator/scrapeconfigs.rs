@@ -34,7 +34,7 @@ use super::{
     arguments::{Arguments, OneRole},
     component::Operator,
     http::Http,
-    job::{Exchange, Limits, Maker, ScrapeJob, Source, targets},
+    job::{Exchange, JobBuilder, Limits, ScrapeJob, Source, targets},
     lists::List,
     monitor::{Monitor, read},
     searches::ClusterSearch,
@@ -118,7 +118,7 @@ impl Monitor for ScrapeConfig {
     fn jobs(
         _: &OneRole,
         json: &serde_json::Value,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         let spec: Spec = match read(json) {
             Ok(spec) => spec,
@@ -126,17 +126,17 @@ impl Monitor for ScrapeConfig {
         };
         let (mut jobs, mut problems) = (Vec::new(), unknown(json));
         let found = [
-            searches("static", "staticConfigs", &spec.static_configs, maker),
-            searches("http", "httpSDConfigs", &spec.servers, maker),
-            searches("file", "fileSDConfigs", &spec.files, maker),
-            searches("kubernetes", "kubernetesSDConfigs", &spec.clusters, maker),
-            searches("consul", "consulSDConfigs", &spec.consuls, maker),
-            searches("dns", "dnsSDConfigs", &spec.names, maker),
-            searches("ec2", "ec2SDConfigs", &spec.ec2, maker),
-            searches("lightsail", "lightSailSDConfigs", &spec.lightsail, maker),
+            searches("static", "staticConfigs", &spec.static_configs, builder),
+            searches("http", "httpSDConfigs", &spec.servers, builder),
+            searches("file", "fileSDConfigs", &spec.files, builder),
+            searches("kubernetes", "kubernetesSDConfigs", &spec.clusters, builder),
+            searches("consul", "consulSDConfigs", &spec.consuls, builder),
+            searches("dns", "dnsSDConfigs", &spec.names, builder),
+            searches("ec2", "ec2SDConfigs", &spec.ec2, builder),
+            searches("lightsail", "lightSailSDConfigs", &spec.lightsail, builder),
         ];
         for (kind, field, at, source) in found.into_iter().flatten() {
-            match source.and_then(|source| spec.job(maker, kind, at, source)) {
+            match source.and_then(|source| spec.job(builder, kind, at, source)) {
                 Ok(job) => jobs.push(job),
                 Err(why) => problems.push(format!("{field}[{at}]: {why}")),
             }
@@ -150,10 +150,10 @@ fn searches(
     kind: &'static str,
     field: &'static str,
     all: &[impl Search],
-    maker: &Maker<'_>,
+    builder: &JobBuilder<'_>,
 ) -> Vec<(&'static str, &'static str, usize, Result<Source, String>)> {
     let all = all.iter().enumerate();
-    let source = |(at, one): (usize, &_)| (kind, field, at, Search::source(one, maker));
+    let source = |(at, one): (usize, &_)| (kind, field, at, Search::source(one, builder));
     all.map(source).collect()
 }
 
@@ -183,13 +183,13 @@ fn unknown(spec: &serde_json::Value) -> Vec<String> {
 }
 
 impl Search for Static {
-    fn source(&self, _: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
         Ok(Source::Static(targets(&self.targets, &self.labels)))
     }
 }
 
 impl Search for Files {
-    fn source(&self, _: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
         let every = interval(&self.refresh_interval, READ_INTERVAL)?;
         let arguments = file::Arguments::new(self.files.clone(), every)?;
         Ok(Source::List(Box::new(List::Files(arguments))))
@@ -197,9 +197,9 @@ impl Search for Files {
 }
 
 impl Search for Server {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
         let every = interval(&self.refresh_interval, ASK_INTERVAL)?;
-        let client = self.http.client(&maker.reader, maker.files)?;
+        let client = self.http.client(&builder.reader, builder.files)?;
         let arguments = http::Arguments::new(self.url.clone(), every, client)?;
         Ok(Source::List(Box::new(List::Http(arguments))))
     }
@@ -208,24 +208,27 @@ impl Search for Server {
 impl Spec {
     fn job(
         &self,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
         kind: &str,
         at: usize,
         source: Source,
     ) -> Result<ScrapeJob, String> {
-        let mut rules = maker.rules()?;
+        let mut rules = builder.rules()?;
         if let Some(name) = self.job_name.as_ref().filter(|name| !name.is_empty()) {
             rules.set("job", name)?;
         }
-        rules.set("__meta_kubernetes_scrapeconfig_namespace", maker.namespace)?;
-        rules.set("__meta_kubernetes_scrapeconfig_name", maker.name)?;
-        maker.relabel(&mut rules, "relabelings", &self.relabelings)?;
+        rules.set(
+            "__meta_kubernetes_scrapeconfig_namespace",
+            builder.namespace,
+        )?;
+        rules.set("__meta_kubernetes_scrapeconfig_name", builder.name)?;
+        builder.relabel(&mut rules, "relabelings", &self.relabelings)?;
         Ok(ScrapeJob {
-            name: maker.job_name("scrapeConfig", &format!("{kind}/{at}")),
-            scrape: maker.scrape(&self.exchange, &self.limits)?,
+            name: builder.job_name("scrapeConfig", &format!("{kind}/{at}")),
+            scrape: builder.scrape(&self.exchange, &self.limits)?,
             source,
             rules: rules.done(),
-            series_rules: maker.series_rules(&self.metric_relabelings)?,
+            series_rules: builder.series_rules(&self.metric_relabelings)?,
         })
     }
 }

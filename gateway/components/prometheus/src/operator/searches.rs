@@ -9,7 +9,7 @@ use syntax::{FromValue, Value};
 
 use super::{
     http::Http,
-    job::{AttachMetadata, Maker, Objects, Source},
+    job::{AttachMetadata, JobBuilder, Objects, Source},
     lists::List,
     selection::Selection,
     services::Search,
@@ -46,16 +46,19 @@ struct Selector {
 }
 
 impl Search for ClusterSearch {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
         let role = role(&self.role)?;
         let has_nodes = self.attach_metadata.node && role.has_nodes();
         if self.attach_metadata.node && !has_nodes {
-            let (place, role) = (format!("{}/{}", maker.namespace, maker.name), role.as_str());
+            let (place, role) = (
+                format!("{}/{}", builder.namespace, builder.name),
+                role.as_str(),
+            );
             tracing::warn!(
                 "ScrapeConfig {place}: attachMetadata has no effect for the role {role:?}"
             );
         }
-        let server = self.server(maker)?;
+        let server = self.server(builder)?;
         let selectors = self.selectors.iter().map(|selector| selector.read(role));
         let selectors: Vec<_> = selectors.collect::<Result<_, String>>()?;
         let Namespaces {
@@ -73,7 +76,7 @@ impl Search for ClusterSearch {
         }
         let arguments = kubernetes::Arguments {
             role,
-            server: server.unwrap_or_else(|| maker.arguments.client.clone()),
+            server: server.unwrap_or_else(|| builder.arguments.client.clone()),
             namespaces: kubernetes::Namespaces {
                 own_namespace: *own_namespace,
                 names: names.clone(),
@@ -92,10 +95,10 @@ impl Search for ClusterSearch {
 
 impl ClusterSearch {
     /// Returns the API server settings if the entry targets another cluster.
-    fn server(&self, maker: &Maker<'_>) -> Result<Option<ServerArguments>, String> {
-        let client = self.http.client(&maker.reader, maker.files)?;
+    fn server(&self, builder: &JobBuilder<'_>) -> Result<Option<ServerArguments>, String> {
+        let client = self.http.client(&builder.reader, builder.files)?;
         match self.api_server.as_deref().unwrap_or_default() {
-            "" if client != Http::default().client(&maker.reader, maker.files)? => {
+            "" if client != Http::default().client(&builder.reader, builder.files)? => {
                 Err("HTTP client settings need apiServer".to_owned())
             }
             "" => Ok(None),

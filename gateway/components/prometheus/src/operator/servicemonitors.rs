@@ -25,7 +25,9 @@ use serde::Deserialize;
 use super::{
     arguments,
     component::Operator,
-    job::{AttachMetadata, Exchange, Limits, Maker, NamespaceSelector, Objects, ScrapeJob, Source},
+    job::{
+        AttachMetadata, Exchange, JobBuilder, Limits, NamespaceSelector, Objects, ScrapeJob, Source,
+    },
     monitor::{Monitor, Port, read, whole},
     selection::Selection,
 };
@@ -107,12 +109,12 @@ impl Monitor for ServiceMonitor {
     fn jobs(
         arguments: &Arguments,
         spec: &serde_json::Value,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         whole(read::<Spec>(spec).and_then(|spec| {
             let endpoints = spec.endpoints.iter().enumerate();
             let jobs = endpoints.map(|(at, endpoint)| {
-                let job = spec.job(maker, arguments.kubernetes_role, at, endpoint);
+                let job = spec.job(builder, arguments.kubernetes_role, at, endpoint);
                 job.map_err(|why| format!("endpoints[{at}]: {why}"))
             });
             jobs.collect()
@@ -123,12 +125,12 @@ impl Monitor for ServiceMonitor {
 impl Spec {
     fn job(
         &self,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
         role: Role,
         at: usize,
         endpoint: &Endpoint,
     ) -> Result<ScrapeJob, String> {
-        let mut rules = maker.rules()?;
+        let mut rules = builder.rules()?;
         let selection = Selection::new(&self.selector, "service", &mut rules)?;
         let kind = match role {
             Role::EndpointSlice => "endpointslice",
@@ -178,18 +180,18 @@ impl Spec {
             ("", Some(port)) => rules.set("endpoint", &port.to_string())?,
             (port, _) => rules.set("endpoint", port)?,
         }
-        maker.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
+        builder.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
         Ok(ScrapeJob {
-            name: maker.job_name("serviceMonitor", &at.to_string()),
-            scrape: maker.scrape(&endpoint.exchange, &self.limits)?,
+            name: builder.job_name("serviceMonitor", &at.to_string()),
+            scrape: builder.scrape(&endpoint.exchange, &self.limits)?,
             source: Source::Objects(Objects {
                 role,
-                namespaces: self.namespace_selector.namespaces(maker.namespace),
+                namespaces: self.namespace_selector.namespaces(builder.namespace),
                 selection,
-                has_nodes: maker.has_nodes(self.attach_metadata),
+                has_nodes: builder.has_nodes(self.attach_metadata),
             }),
             rules: rules.done(),
-            series_rules: maker.series_rules(&endpoint.metric_relabelings)?,
+            series_rules: builder.series_rules(&endpoint.metric_relabelings)?,
         })
     }
 }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::{
     http::Http,
-    job::{Maker, Source, time},
+    job::{JobBuilder, Source, time},
     lists::List,
 };
 
@@ -26,7 +26,7 @@ pub(super) trait Search {
     ///
     /// # Errors
     /// Fails if the entry is invalid.
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String>;
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String>;
 }
 
 /// Parses `refreshInterval`.
@@ -63,7 +63,7 @@ pub(super) struct Consul {
 }
 
 impl Search for Consul {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
         for (name, field, instead) in [
             (
                 "filter",
@@ -84,7 +84,7 @@ impl Search for Consul {
         let or = |text: &Option<String>, other: &str| text.clone().unwrap_or(other.to_owned());
         let arguments = consul::Arguments {
             server: self.server.clone(),
-            token: token.map(|key| maker.reader.secret(key)).transpose()?,
+            token: token.map(|key| builder.reader.secret(key)).transpose()?,
             datacenter: self.datacenter.clone(),
             namespace: self.namespace.clone(),
             partition: self.partition.clone(),
@@ -97,7 +97,7 @@ impl Search for Consul {
             tags: self.tags.clone(),
             node_meta: self.node_meta.clone(),
             refresh_interval: interval(&self.refresh_interval, CONSUL_INTERVAL)?,
-            client: self.http.client(&maker.reader, maker.files)?,
+            client: self.http.client(&builder.reader, builder.files)?,
         };
         let found = arguments.check();
         checked(List::Consul(arguments), found)
@@ -116,7 +116,7 @@ pub(super) struct Names {
 }
 
 impl Search for Names {
-    fn source(&self, _: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
         let arguments = dns::Arguments {
             names: self.names.clone(),
             port: self.port,
@@ -131,7 +131,7 @@ impl Search for Names {
 /// Fields common to EC2 and Lightsail.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Machines {
+struct AwsFields {
     access_key: Option<Key>,
     endpoint: String,
     port: Option<u16>,
@@ -144,9 +144,13 @@ struct Machines {
     http: Http,
 }
 
-impl Machines {
-    fn account(&self, maker: &Maker<'_>) -> Result<Account, String> {
-        let read = |key: &Option<Key>| key.as_ref().map(|key| maker.reader.secret(key)).transpose();
+impl AwsFields {
+    fn account(&self, builder: &JobBuilder<'_>) -> Result<Account, String> {
+        let read = |key: &Option<Key>| {
+            key.as_ref()
+                .map(|key| builder.reader.secret(key))
+                .transpose()
+        };
         let name = read(&self.access_key)?;
         let account = Account {
             access_key: name.map_or_else(String::new, |name| name.expose().to_owned()),
@@ -157,7 +161,7 @@ impl Machines {
             region: self.region.clone(),
             role_arn: self.role_arn.clone(),
             secret_key: read(&self.secret_key)?,
-            client: self.http.client(&maker.reader, maker.files)?,
+            client: self.http.client(&builder.reader, builder.files)?,
         };
         let checked = account.check();
         checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
@@ -171,7 +175,7 @@ impl Machines {
 pub(super) struct Ec2 {
     filters: Vec<Filter>,
     #[serde(flatten)]
-    machines: Machines,
+    machines: AwsFields,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -182,13 +186,13 @@ struct Filter {
 }
 
 impl Search for Ec2 {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
         let filters = self.filters.iter().map(|filter| ec2::Filter {
             name: filter.name.clone(),
             values: filter.values.clone(),
         });
         let arguments = ec2::Arguments {
-            account: self.machines.account(maker)?,
+            account: self.machines.account(builder)?,
             filter: filters.collect(),
         };
         Ok(Source::List(Box::new(List::Ec2(arguments))))
@@ -200,12 +204,12 @@ impl Search for Ec2 {
 #[serde(default)]
 pub(super) struct Lightsail {
     #[serde(flatten)]
-    machines: Machines,
+    machines: AwsFields,
 }
 
 impl Search for Lightsail {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
-        let account = self.machines.account(maker)?;
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+        let account = self.machines.account(builder)?;
         let arguments = lightsail::Arguments { account };
         Ok(Source::List(Box::new(List::Lightsail(arguments))))
     }

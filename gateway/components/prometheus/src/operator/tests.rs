@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 use syntax::Secret;
 
 use super::{
-    job::{Maker, Objects, ScrapeJob, Source},
+    job::{JobBuilder, Objects, ScrapeJob, Source},
     lists::List,
     monitor::Monitor,
     plan::resolve,
@@ -52,8 +52,8 @@ fn jobs<M: Monitor>(arguments: &str, spec: Json) -> (Vec<ScrapeJob>, Vec<String>
     let arguments = format!("forward_to = []\n{RULE}\n{arguments}");
     let arguments: M::Arguments = decode(&arguments).unwrap();
     let reader = Reader::new("shop", &find);
-    let mut maker = Maker::new::<M>(&arguments, ("shop", "web"), reader);
-    maker.jobs::<M>(&arguments, &spec)
+    let mut builder = JobBuilder::new::<M>(&arguments, ("shop", "web"), reader);
+    builder.jobs::<M>(&arguments, &spec)
 }
 
 fn job<M: Monitor>(spec: Json) -> ScrapeJob {

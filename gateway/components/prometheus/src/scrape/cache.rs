@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use hashbrown::HashTable;
 
-use super::legacy::Live;
+use super::staleness_handoff::ActiveSeries;
 
 /// Maximum size of the buffer, which has 32-bit offsets.
 const TEXT_BYTES_MAX: usize = u32::MAX as usize;
@@ -246,23 +246,23 @@ impl Cache {
     }
 
     /// The series that need a staleness marker when they disappear.
-    pub(super) fn live(&self) -> impl Iterator<Item = Live> {
+    pub(super) fn live(&self) -> impl Iterator<Item = ActiveSeries> {
         let live = self.entries.iter().filter(|entry| entry.live);
-        live.map(|entry| Live {
+        live.map(|entry| ActiveSeries {
             labels: Bytes::copy_from_slice(self.labels(entry)),
             histogram: entry.histogram,
         })
     }
 
     /// Marks `series` as active, and returns those that are not in the cache.
-    pub(super) fn revive(&mut self, series: Vec<Live>) -> Vec<Live> {
+    pub(super) fn revive(&mut self, series: Vec<ActiveSeries>) -> Vec<ActiveSeries> {
         let places: HashMap<&[u8], usize> = self
             .entries
             .iter()
             .enumerate()
             .map(|(place, entry)| (self.labels(entry), place))
             .collect();
-        let place = |series: &Live| places.get(&*series.labels).copied();
+        let place = |series: &ActiveSeries| places.get(&*series.labels).copied();
         let (there, gone): (Vec<_>, Vec<_>) = series
             .into_iter()
             .map(|series| (place(&series), series))

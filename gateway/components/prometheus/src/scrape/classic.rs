@@ -40,12 +40,12 @@ pub(super) struct Classic {
     /// For each series index, the index of its histogram and its role, or `None` if it belongs to
     /// none.
     parts: HashMap<u32, Option<(u32, Part)>>,
-    current: Option<Gathered>,
+    current: Option<PendingHistogram>,
 }
 
 /// A classic histogram that is being accumulated.
 #[derive(Debug)]
-pub(super) struct Gathered {
+pub(super) struct PendingHistogram {
     /// Its index in the series cache.
     pub(super) place: u32,
     /// The explicit timestamp of its series, if any.
@@ -56,7 +56,7 @@ pub(super) struct Gathered {
     pub(super) exemplars: Vec<Encoded>,
 }
 
-impl Gathered {
+impl PendingHistogram {
     fn new(place: u32, timestamp: Option<i64>) -> Self {
         Self {
             place,
@@ -96,10 +96,12 @@ impl Classic {
         value: f64,
         timestamp: Option<i64>,
         exemplar: Option<Encoded>,
-    ) -> Option<Gathered> {
+    ) -> Option<PendingHistogram> {
         let ended = match &self.current {
             Some(current) if current.place == place => None,
-            _ => self.current.replace(Gathered::new(place, timestamp)),
+            _ => self
+                .current
+                .replace(PendingHistogram::new(place, timestamp)),
         };
         if let Some(current) = &mut self.current {
             match part {
@@ -113,7 +115,7 @@ impl Classic {
     }
 
     /// Finishes the current histogram.
-    pub(super) fn end(&mut self) -> Option<Gathered> {
+    pub(super) fn end(&mut self) -> Option<PendingHistogram> {
         self.current.take()
     }
 

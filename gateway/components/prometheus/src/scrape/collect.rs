@@ -18,9 +18,9 @@ use super::{
     cache::{Cache, NEVER},
     classic::Classic,
     families::{Interner, Known},
-    legacy::Live,
-    limits::{Exceeded, Failure, Limits},
-    starts::{Starts, Waiting},
+    limits::{Exceeded, Limits, ScrapeError},
+    staleness_handoff::ActiveSeries,
+    starts::{StartTimestamps, Waiting},
 };
 
 /// Maximum number of samples buffered until their `_created` line arrives. A histogram needs one
@@ -86,10 +86,10 @@ pub(crate) struct Collector {
     classic: Classic,
     /// Cache index of the most recent native histogram.
     native: Option<u32>,
-    starts: Starts,
+    starts: StartTimestamps,
     /// Series handed off by the target's previous owner, kept until the next scrape shows which
     /// still exist.
-    inherited: Vec<Live>,
+    inherited: Vec<ActiveSeries>,
 }
 
 /// Statistics of one scrape.
@@ -117,12 +117,12 @@ pub(super) struct Report {
     pub(super) is_up: bool,
     pub(super) seconds: f64,
     /// Set if `extra_metrics` is enabled.
-    pub(super) extra: Option<Extra>,
+    pub(super) extra: Option<ExtraMetrics>,
 }
 
 /// Values for the `extra_metrics` series.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Extra {
+pub(super) struct ExtraMetrics {
     pub(super) timeout_seconds: f64,
     pub(super) sample_limit: u64,
     /// Size of the response, or -1 if it exceeded the limit.
@@ -149,18 +149,18 @@ impl Collector {
             origin: None,
             classic: Classic::default(),
             native: None,
-            starts: Starts::default(),
+            starts: StartTimestamps::default(),
             inherited: Vec::new(),
         }
     }
 
     /// Takes over the active series from the target's previous owner.
-    pub(super) fn inherit(&mut self, series: Vec<Live>) {
+    pub(super) fn inherit(&mut self, series: Vec<ActiveSeries>) {
         self.inherited.extend(series);
     }
 
     /// Returns the active series, for the target's next owner.
-    pub(super) fn hand_off(&mut self) -> Vec<Live> {
+    pub(super) fn hand_off(&mut self) -> Vec<ActiveSeries> {
         self.cache.wake();
         // Deduplicate inherited series against those scraped here.
         let mut left = self.cache.revive(std::mem::take(&mut self.inherited));
@@ -236,7 +236,7 @@ impl Collector {
     ///
     /// # Errors
     /// Fails if a limit is exceeded or a series has duplicate label names.
-    pub(super) fn take(&mut self, entry: &Entry<'_>) -> Result<(), Failure> {
+    pub(super) fn take(&mut self, entry: &Entry<'_>) -> Result<(), ScrapeError> {
         match entry {
             Entry::Sample(sample) => self.sample(sample),
             Entry::Histogram(histogram) => self.histogram(histogram),
@@ -251,7 +251,7 @@ impl Collector {
         }
     }
 
-    fn sample(&mut self, sample: &Sample<'_>) -> Result<(), Failure> {
+    fn sample(&mut self, sample: &Sample<'_>) -> Result<(), ScrapeError> {
         if sample.is_created && self.settings.zeros_since.is_some() {
             self.release(Some((sample.value * 1000.0) as i64));
             return Ok(());
@@ -337,7 +337,7 @@ impl Collector {
     }
 
     /// Returns the cache index of a series, inserting it if it is new.
-    fn locate(&mut self, series: Series<'_>) -> Result<u32, Failure> {
+    fn locate(&mut self, series: Series<'_>) -> Result<u32, ScrapeError> {
         match self.cache.find(series.raw()) {
             Some(place) => Ok(place),
             None => self.add(series),
@@ -345,7 +345,7 @@ impl Collector {
     }
 
     /// Returns the timestamp to write a sample with, or `None` to drop it.
-    fn admit(&mut self, place: u32, timestamp: Option<i64>) -> Result<Option<i64>, Failure> {
+    fn admit(&mut self, place: u32, timestamp: Option<i64>) -> Result<Option<i64>, ScrapeError> {
         let entry = self.cache.entry(place);
         if entry.is_dropped() {
             entry.seen = self.scrape;
@@ -379,7 +379,7 @@ impl Collector {
         } = self.counts;
         let limit = self.settings.limits.samples;
         if limit > 0 && relabelled - duplicate - ahead > limit {
-            return Err(Failure::over(
+            return Err(ScrapeError::over(
                 Exceeded::Samples,
                 format!("sample limit exceeded: sample_limit = {limit}"),
             ));
@@ -388,23 +388,23 @@ impl Collector {
     }
 
     /// Encodes the labels of a new series and caches them.
-    fn add(&mut self, series: Series<'_>) -> Result<u32, Failure> {
+    fn add(&mut self, series: Series<'_>) -> Result<u32, ScrapeError> {
         self.read_labels(series)?;
         self.encode_labels()?;
         Ok(self.cache.insert(series.raw(), &self.scratch)?)
     }
 
     /// Parses the labels of a series into `self.set`.
-    fn read_labels(&mut self, series: Series<'_>) -> Result<(), Failure> {
+    fn read_labels(&mut self, series: Series<'_>) -> Result<(), ScrapeError> {
         series.labels(&mut self.set).map_err(|problem| {
             let raw = String::from_utf8_lossy(series.raw());
-            Failure::from(format!("{problem} in {:.100}", raw))
+            ScrapeError::from(format!("{problem} in {:.100}", raw))
         })
     }
 
     /// Adds target and metadata labels to `self.set`, relabels it, and encodes it to
     /// `self.scratch`, which stays empty if the series is dropped.
-    fn encode_labels(&mut self) -> Result<(), Failure> {
+    fn encode_labels(&mut self) -> Result<(), ScrapeError> {
         if self.settings.type_labels {
             self.known.label(&mut self.set);
         }
@@ -421,7 +421,7 @@ impl Collector {
         }
         self.settings.limits.check(&self.set)?;
         let encoded = self.set.encode(&mut self.scratch);
-        encoded.map_err(|duplicate| Failure::from(duplicate.to_string()))
+        encoded.map_err(|duplicate| ScrapeError::from(duplicate.to_string()))
     }
 
     fn encode(&mut self, exemplar: Exemplar<'_>, time: i64) -> Option<Encoded> {
@@ -462,7 +462,7 @@ impl Collector {
     ///
     /// # Errors
     /// Fails if the final entries exceed a limit, which fails the scrape.
-    pub(super) fn succeed(&mut self) -> Result<Counts, Failure> {
+    pub(super) fn succeed(&mut self) -> Result<Counts, ScrapeError> {
         self.end_classic()?;
         self.release(None);
         let scrape = self.scrape;

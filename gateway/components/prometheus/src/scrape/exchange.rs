@@ -12,7 +12,7 @@ use protos::prometheus::exposition::{Options, Parser};
 
 use super::{
     collect::Collector,
-    limits::{Exceeded, Failure},
+    limits::{Exceeded, ScrapeError},
     protocol::{Protocol, format, is_gzip},
 };
 
@@ -47,7 +47,7 @@ impl Exchange {
         &self,
         target: &Resolved,
         collector: &mut Collector,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ScrapeError> {
         let mut headers = self.headers.clone();
         // Lets multi-target exporters time out before the scrape does.
         let seconds = target.timeout.as_secs_f64().to_string();
@@ -101,7 +101,7 @@ impl Exchange {
         target: &Resolved,
         headers: &HeaderMap,
         collector: &mut Collector,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ScrapeError> {
         let shown = self.metrics_endpoints.look(&target.url, headers);
         let exhibit = shown
             .ok_or_else(|| "no component serves metrics at this path".to_owned())?
@@ -118,7 +118,7 @@ impl Exchange {
     }
 }
 
-fn broken(error: std::io::Error) -> Failure {
+fn broken(error: std::io::Error) -> ScrapeError {
     format!("invalid gzip in the response: {error}").into()
 }
 
@@ -127,7 +127,7 @@ fn inflate(
     data: &Bytes,
     reader: &mut Reader,
     collector: &mut Collector,
-) -> Result<(), Failure> {
+) -> Result<(), ScrapeError> {
     for piece in data.chunks(INFLATE_BYTES) {
         inflater.write_all(piece).map_err(broken)?;
         inflater.flush().map_err(broken)?;
@@ -144,11 +144,11 @@ struct Reader {
 }
 
 impl Reader {
-    fn take(&mut self, plain: &[u8], collector: &mut Collector) -> Result<(), Failure> {
+    fn take(&mut self, plain: &[u8], collector: &mut Collector) -> Result<(), ScrapeError> {
         let bytes = collector.count_bytes(plain.len());
         if self.bytes_max > 0 && bytes > self.bytes_max {
             let limit = self.bytes_max;
-            return Err(Failure::over(
+            return Err(ScrapeError::over(
                 Exceeded::Body,
                 format!("response is larger than body_size_limit = {limit}"),
             ));
@@ -157,7 +157,7 @@ impl Reader {
         self.drain(collector)
     }
 
-    fn drain(&mut self, collector: &mut Collector) -> Result<(), Failure> {
+    fn drain(&mut self, collector: &mut Collector) -> Result<(), ScrapeError> {
         loop {
             let next = self.parser.next_expecting(collector.expected());
             let Some(entry) = next.map_err(|error| error.to_string())? else {
@@ -166,7 +166,7 @@ impl Reader {
             collector.take(&entry)?;
         }
         if collector.written_bytes() > WRITTEN_BYTES_MAX {
-            return Err(Failure::over(
+            return Err(ScrapeError::over(
                 Exceeded::Body,
                 format!(
                     "scraped series exceed {WRITTEN_BYTES_MAX} bytes: set sample_limit or \

@@ -75,21 +75,21 @@ impl Known {
     pub(super) fn take(&mut self, entry: &Entry<'_>) -> bool {
         match entry {
             Entry::Kind { family, kind } => {
-                self.turn_to(*family);
+                self.switch_family(*family);
                 self.kind = *kind;
                 let known = self.all.get(&self.name);
                 known.is_none_or(|known| known.kind != *kind)
                     && Arc::make_mut(&mut self.all).set_kind(&self.name, *kind)
             }
             Entry::Help { family, help } => {
-                self.turn_to(*family);
+                self.switch_family(*family);
                 let help = help.plain();
                 let known = self.all.get(&self.name);
                 known.is_none_or(|known| *known.help != *help)
                     && Arc::make_mut(&mut self.all).set_help(&self.name, &help)
             }
             Entry::Unit { family, unit } => {
-                self.turn_to(*family);
+                self.switch_family(*family);
                 self.unit.clear();
                 self.unit.push_str(&unit.plain());
                 let known = self.all.get(&self.name);
@@ -101,7 +101,7 @@ impl Known {
     }
 
     /// Makes `family` the current family.
-    fn turn_to(&mut self, family: Text<'_>) {
+    fn switch_family(&mut self, family: Text<'_>) {
         let family = family.plain();
         if *self.name != *family {
             self.name.clear();

@@ -25,13 +25,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Arguments,
-    collect::{Collector, Extra, Report, Settings},
+    collect::{Collector, ExtraMetrics, Report, Settings},
     exchange::Exchange,
     failures::FailureLog,
-    legacy,
-    limits::{Exceeded, Failure},
-    meters::Meters,
-    protocol,
+    limits::{Exceeded, ScrapeError},
+    metrics::ScrapeMetrics,
+    protocol, staleness_handoff,
 };
 use crate::fanout;
 
@@ -57,7 +56,7 @@ pub(crate) struct Job {
     extra: bool,
     outlet: Outlet,
     ctx: ComponentContext,
-    meters: Meters,
+    meters: ScrapeMetrics,
     failures: Option<FailureLog>,
     letters: Arc<Handoffs>,
     /// Whether the target limit is exceeded, in which case no target is scraped.
@@ -115,7 +114,7 @@ impl Job {
             extra: arguments.extra_metrics,
             outlet: Outlet::new(ctx, fanout(&arguments.forward_to).of(ctx)),
             ctx: ctx.clone(),
-            meters: Meters::new(ctx),
+            meters: ScrapeMetrics::new(ctx),
             failures: None,
             letters: kept.letters.clone(),
             is_over: false,
@@ -171,7 +170,7 @@ impl Job {
         target: &Resolved,
         collector: &mut Collector,
         time: i64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ScrapeError> {
         let started = Instant::now();
         collector.begin(time);
         let asked = async {
@@ -191,7 +190,7 @@ impl Job {
             Err(_) => collector.fail(),
         };
         self.meters.count(&counts, result.as_ref().err());
-        let extra = Extra {
+        let extra = ExtraMetrics {
             timeout_seconds: limit.as_secs_f64(),
             sample_limit: self.settings.limits.samples,
             body_bytes: match &result {
@@ -248,11 +247,11 @@ impl Work for Job {
     }
 
     async fn inherit(&self, target: u64, collector: &mut Collector) {
-        collector.inherit(legacy::take(&self.letters, target).await);
+        collector.inherit(staleness_handoff::take(&self.letters, target).await);
     }
 
     async fn hand_off(&self, target: u64, mut collector: Collector) -> Option<PeerRequest> {
-        legacy::pack(self.ctx.id(), target, collector.hand_off()).await
+        staleness_handoff::pack(self.ctx.id(), target, collector.hand_off()).await
     }
 
     /// Marks all series of removed targets stale.

@@ -18,7 +18,7 @@ pub(crate) enum Validation {
 
 /// The reason a scrape failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Failure {
+pub(super) struct ScrapeError {
     /// The error message.
     pub(super) message: String,
     /// The limit that was exceeded, if any.
@@ -34,7 +34,7 @@ pub(super) enum Exceeded {
     Buckets,
 }
 
-impl Failure {
+impl ScrapeError {
     /// Creates the error for an exceeded limit.
     pub(super) fn over(exceeded: Exceeded, message: String) -> Self {
         Self {
@@ -44,7 +44,7 @@ impl Failure {
     }
 }
 
-impl From<String> for Failure {
+impl From<String> for ScrapeError {
     fn from(message: String) -> Self {
         Self {
             message,
@@ -88,7 +88,7 @@ impl Limits {
     ///
     /// # Errors
     /// Fails the scrape if it has too many buckets even at the lowest resolution.
-    pub(super) fn fit(&self, histogram: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+    pub(super) fn fit(&self, histogram: &[u8]) -> Result<Option<Vec<u8>>, ScrapeError> {
         let mut fit = coarser(histogram, self.schema);
         loop {
             let histogram = fit.as_deref().unwrap_or(histogram);
@@ -98,7 +98,7 @@ impl Limits {
             }
             let Some(next) = coarser(histogram, schema_of(histogram) - 1) else {
                 let limit = self.buckets;
-                return Err(Failure::over(
+                return Err(ScrapeError::over(
                     Exceeded::Buckets,
                     format!(
                         "a histogram has {buckets} buckets and native_histogram_bucket_limit is {limit}"
@@ -122,9 +122,9 @@ impl Limits {
     ///
     /// # Errors
     /// Fails the scrape with the first limit that is exceeded.
-    pub(super) fn check(&self, set: &LabelSet) -> Result<(), Failure> {
+    pub(super) fn check(&self, set: &LabelSet) -> Result<(), ScrapeError> {
         self.check_labels(set)
-            .map_err(|message| Failure::over(Exceeded::Labels, message))
+            .map_err(|message| ScrapeError::over(Exceeded::Labels, message))
     }
 
     fn check_labels(&self, set: &LabelSet) -> Result<(), String> {

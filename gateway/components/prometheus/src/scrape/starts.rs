@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 /// The start timestamps of a target's series, by cache index.
 #[derive(Debug, Default)]
-pub(super) struct Starts {
+pub(super) struct StartTimestamps {
     known: HashMap<u32, i64>,
     /// Samples of the current metric, buffered until its `_created` line.
     pub(super) waiting: Vec<Waiting>,
@@ -19,7 +19,7 @@ pub(super) struct Waiting {
     pub(super) exemplar: Option<super::collect::Encoded>,
 }
 
-impl Starts {
+impl StartTimestamps {
     /// Whether to insert a zero at `start` before a sample at `time`, all in Unix milliseconds.
     /// That is the case if the series was reset, or started after `watched`, the start of this
     /// component. For an earlier start, a previous scraper has already written the zero, and a
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn zero_is_inserted_once_per_start() {
-        let mut starts = Starts::default();
+        let mut starts = StartTimestamps::default();
         assert!(
             !starts.begins(0, 50, 200, 100),
             "started before the component"

@@ -40,7 +40,7 @@ pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
 }
 
 /// Reports the certificates that a server presented, leaf first.
-pub(super) fn report_shown(report: &mut Report, shown: &[CertificateDer<'_>]) {
+pub(super) fn report_certificates(report: &mut Report, shown: &[CertificateDer<'_>]) {
     let earliest = shown.iter().filter_map(validity).map(|(_, until)| until);
     if let Some(earliest) = earliest.min() {
         report.set(&EARLIEST_EXPIRY, earliest as f64);

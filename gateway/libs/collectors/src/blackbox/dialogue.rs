@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 
 use super::{
     report::{self, Gauge, Report},
-    settings::{Pattern, filled},
+    settings::{Pattern, null_as_default},
     tls::{TlsSettings, encrypt},
 };
 
@@ -33,7 +33,7 @@ const LINE_BYTES: u64 = 64 << 10;
 pub(super) struct Step {
     expect: Option<Pattern>,
     expect_bytes: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     labels: Vec<Label>,
     send: String,
     starttls: bool,
@@ -66,7 +66,7 @@ type Stream = BufReader<Box<dyn ReadWrite>>;
 ///
 /// # Errors
 /// Fails at the first step that does not succeed.
-pub(super) async fn hold(
+pub(super) async fn run_steps(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     is_secure: bool,
     steps: &[Step],
@@ -86,7 +86,7 @@ pub(super) async fn hold(
             if let Some(found) = expected.regex().captures(&line) {
                 answer.clear();
                 found.expand(step.send.as_bytes(), &mut answer);
-                inform(&step.labels, &found, report);
+                report_expect_info(&step.labels, &found, report);
             }
         }
         if !step.expect_bytes.is_empty() {
@@ -177,7 +177,7 @@ async fn expect_bytes<S: AsyncRead + Unpin>(
     Ok(())
 }
 
-fn inform(labels: &[Label], found: &regex::bytes::Captures<'_>, report: &mut Report) {
+fn report_expect_info(labels: &[Label], found: &regex::bytes::Captures<'_>, report: &mut Report) {
     if labels.is_empty() {
         return;
     }

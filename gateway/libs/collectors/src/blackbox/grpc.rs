@@ -15,7 +15,7 @@ use tonic::{
 use super::{
     address,
     report::{Gauge, Report, Step},
-    settings::{Check, Protocol, filled},
+    settings::{Check, Protocol, null_as_default},
     tcp::{connect, split},
     tls::{Handshake, TlsSettings, encrypt},
 };
@@ -47,11 +47,11 @@ const METHOD: &str = "/grpc.health.v1.Health/Check";
 pub(super) struct GrpcSettings {
     service: String,
     tls: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     tls_config: TlsSettings,
     ip_protocol_fallback: bool,
     preferred_ip_protocol: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     metadata: BTreeMap<String, Vec<String>>,
 }
 
@@ -70,13 +70,13 @@ impl Default for GrpcSettings {
 
 /// The health check request.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Question {
+struct HealthRequest {
     #[prost(string, tag = "1")]
     service: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Answer {
+struct HealthResponse {
     #[prost(int32, tag = "1")]
     status: i32,
 }
@@ -113,12 +113,12 @@ impl GrpcSettings {
             let stream = connect(address, "").await.map_err(Status::unavailable)?;
             report.begin(Step::Answer);
             if !self.tls {
-                return self.ask(stream, target).await;
+                return self.check_health(stream, target).await;
             }
             let encrypted = encrypt(stream, &self.tls_config, host, &["h2"], report).await;
             let (stream, handshake) = encrypted.map_err(Status::unavailable)?;
             self.report_tls(&handshake, report);
-            self.ask(stream, target).await
+            self.check_health(stream, target).await
         };
         let answer = asked.await;
         report.add(&DURATION, "check", begun.elapsed().as_secs_f64());
@@ -144,14 +144,14 @@ impl GrpcSettings {
     }
 
     /// Calls the health check and returns the serving status.
-    async fn ask(
+    async fn check_health(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         authority: &str,
     ) -> Result<i32, Status> {
         let scheme = if self.tls { "https" } else { "http" };
         let origin = format!("{scheme}://{authority}");
-        let mut request = Request::new(Question {
+        let mut request = Request::new(HealthRequest {
             service: self.service.clone(),
         });
         for (name, values) in &self.metadata {
@@ -162,7 +162,7 @@ impl GrpcSettings {
                 request.metadata_mut().append(key.clone(), value);
             }
         }
-        let answer: Answer = rpc::ask(stream, &origin, METHOD, request).await?;
+        let answer: HealthResponse = rpc::call_unary(stream, &origin, METHOD, request).await?;
         Ok(answer.status)
     }
 }

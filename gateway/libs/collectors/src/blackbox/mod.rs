@@ -35,7 +35,7 @@ const DURATION: Gauge = Gauge::new(
 pub const DEFAULT_MODULE: &str = "http_2xx";
 
 /// Scrape timeout to assume if the scraper does not send one.
-const PATIENCE: Duration = Duration::from_secs(120);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The parameters of one probe.
 #[derive(Clone, Copy, Debug, Default)]
@@ -71,7 +71,7 @@ impl Modules {
         if request.target.is_empty() {
             return Err("Target parameter is missing".to_owned());
         }
-        let module = module.called(request.hostname)?;
+        let module = module.with_hostname(request.hostname)?;
         let time = time(request.patience, module.timeout, offset);
         let (begun, mut report) = (Instant::now(), Report::default());
         report.set(&SUCCESS, 0.0);
@@ -92,7 +92,7 @@ impl Modules {
 
 impl Module {
     /// Applies the `hostname` parameter to a copy of the module.
-    fn called(&self, hostname: &str) -> Result<Self, String> {
+    fn with_hostname(&self, hostname: &str) -> Result<Self, String> {
         let mut module = self.clone();
         if hostname.is_empty() {
             return Ok(module);
@@ -135,7 +135,7 @@ impl Module {
 /// The probe timeout: the scrape timeout minus the offset, capped by the module's timeout.
 fn time(patience: Option<Duration>, own: Duration, offset: Duration) -> Duration {
     let patience = patience.filter(|patience| !patience.is_zero());
-    let patience = patience.unwrap_or(PATIENCE);
+    let patience = patience.unwrap_or(DEFAULT_TIMEOUT);
     match patience.checked_sub(offset) {
         Some(left) if own.is_zero() => left,
         Some(left) => left.min(own),

@@ -1,6 +1,6 @@
 //! Parses the `blackbox_exporter` configuration format.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use serde::Deserialize;
 use serde_saphyr::options;
@@ -10,7 +10,7 @@ use super::{
     grpc::GrpcSettings,
     http::HttpSettings,
     icmp::IcmpSettings,
-    settings::{checked, duration, filled},
+    settings::{checked, duration, null_as_default},
     tcp::{TcpSettings, UnixSettings},
 };
 
@@ -18,7 +18,7 @@ use super::{
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Modules {
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     modules: BTreeMap<String, Module>,
 }
 
@@ -49,7 +49,7 @@ impl Modules {
     ///
     /// # Errors
     /// Fails on invalid YAML or invalid settings.
-    pub fn read(text: &str) -> Result<Self, Wrong> {
+    pub fn read(text: &str) -> Result<Self, ConfigError> {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
@@ -68,24 +68,17 @@ impl Modules {
 }
 
 /// An error in a `blackbox_exporter` configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wrong {
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub struct ConfigError {
     /// The line number, if known.
     pub line: Option<u64>,
     /// The error message. It can quote the configuration, which may be secret.
     pub why: String,
 }
 
-impl fmt::Display for Wrong {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.why)
-    }
-}
-
-impl std::error::Error for Wrong {}
-
-fn explain(error: &serde_saphyr::Error) -> Wrong {
-    Wrong {
+fn explain(error: &serde_saphyr::Error) -> ConfigError {
+    ConfigError {
         line: error.location().map(|location| location.line()),
         why: error.without_snippet().to_string(),
     }

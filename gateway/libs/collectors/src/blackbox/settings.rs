@@ -93,7 +93,7 @@ pub(super) fn checked<'de, D: Deserializer<'de>, T: Deserialize<'de> + Check + D
 }
 
 /// Deserializes `null` as the default, which happens when everything under a key is commented out.
-pub(super) fn filled<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+pub(super) fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)

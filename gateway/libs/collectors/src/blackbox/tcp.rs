@@ -7,9 +7,9 @@ use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
 use super::{
     address,
-    dialogue::{FAILED_BY_REGEX, Step, hold},
+    dialogue::{FAILED_BY_REGEX, Step, run_steps},
     report::Report,
-    settings::{Check, Protocol, filled},
+    settings::{Check, Protocol, null_as_default},
     tls::TlsSettings,
 };
 
@@ -20,10 +20,10 @@ pub(super) struct TcpSettings {
     preferred_ip_protocol: String,
     ip_protocol_fallback: bool,
     source_ip_address: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     query_response: Vec<Step>,
     tls: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) tls_config: TlsSettings,
 }
 
@@ -31,10 +31,10 @@ pub(super) struct TcpSettings {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct UnixSettings {
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     query_response: Vec<Step>,
     tls: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     tls_config: TlsSettings,
 }
 
@@ -69,7 +69,7 @@ impl TcpSettings {
         address.set_port(port);
         let stream = connect(address, &self.source_ip_address).await?;
         let (steps, tls) = (&self.query_response, &self.tls_config);
-        hold(stream, self.tls, steps, tls, host, report).await
+        run_steps(stream, self.tls, steps, tls, host, report).await
     }
 }
 
@@ -86,7 +86,7 @@ impl UnixSettings {
         let stream = UnixStream::connect(target).await;
         let stream = stream.map_err(|error| format!("cannot connect to {target}: {error}"))?;
         let (steps, tls) = (&self.query_response, &self.tls_config);
-        hold(stream, self.tls, steps, tls, "", report).await
+        run_steps(stream, self.tls, steps, tls, "", report).await
     }
 }
 

@@ -39,7 +39,7 @@ use super::{
 use crate::x509;
 
 /// The system's CAs, loaded once as in blackbox_exporter.
-static OF_SYSTEM: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
+static SYSTEM_ROOTS: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
     Arc::new(Authorities::of(
         rustls_native_certs::load_native_certs().certs,
     ))
@@ -106,7 +106,7 @@ impl TlsSettings {
 
     fn authorities(&self) -> Result<Arc<Authorities>, String> {
         if self.ca.is_empty() && self.ca_file.is_empty() {
-            return Ok(OF_SYSTEM.clone());
+            return Ok(SYSTEM_ROOTS.clone());
         }
         let found = Authorities::of(certificates(&self.ca, &self.ca_file)?);
         match found.store.is_empty() {
@@ -115,7 +115,11 @@ impl TlsSettings {
         }
     }
 
-    fn config(&self, watcher: Arc<Watcher>, protocols: &[&str]) -> Result<ClientConfig, String> {
+    fn config(
+        &self,
+        watcher: Arc<RecordingVerifier>,
+        protocols: &[&str],
+    ) -> Result<ClientConfig, String> {
         let builder = ClientConfig::builder_with_provider(watcher.provider.clone());
         let versions = self.versions();
         if versions.is_empty() {
@@ -164,7 +168,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     let name = name.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(name.to_owned())
         .map_err(|_| format!("invalid TLS server name {name:?}"))?;
-    let watcher = Arc::new(Watcher {
+    let watcher = Arc::new(RecordingVerifier {
         provider: PROVIDER.clone(),
         authorities: settings.authorities()?,
         trusts_all: settings.insecure_skip_verify,
@@ -190,7 +194,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
             Ok((stream, handshake))
         }
         Err(error) => {
-            handshake.report_refused(report);
+            handshake.report_rejected(report);
             Err(format!("TLS handshake: {error}"))
         }
     }
@@ -202,7 +206,7 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> =
 /// The result of a TLS handshake.
 #[derive(Debug)]
 pub(super) struct Handshake {
-    shown: Shown,
+    shown: PeerCertificates,
     version: Option<ProtocolVersion>,
     pub(super) is_http2: bool,
 }
@@ -210,7 +214,7 @@ pub(super) struct Handshake {
 impl Handshake {
     /// Reports all TLS metrics.
     pub(super) fn report(&self, report: &mut Report) {
-        self.report_refused(report);
+        self.report_rejected(report);
         let version = match self.version {
             Some(ProtocolVersion::TLSv1_2) => "TLS 1.2",
             Some(ProtocolVersion::TLSv1_3) => "TLS 1.3",
@@ -221,8 +225,8 @@ impl Handshake {
     }
 
     /// Reports the metrics that do not depend on successful verification.
-    fn report_refused(&self, report: &mut Report) {
-        certificate::report_shown(report, &self.shown.certificates);
+    fn report_rejected(&self, report: &mut Report) {
+        certificate::report_certificates(report, &self.shown.certificates);
     }
 }
 
@@ -248,7 +252,7 @@ impl Authorities {
 
 /// The certificates that a server presented.
 #[derive(Debug, Default)]
-struct Shown {
+struct PeerCertificates {
     /// Leaf first.
     certificates: Vec<CertificateDer<'static>>,
     /// The earliest expiry in each verified chain.
@@ -257,14 +261,14 @@ struct Shown {
 
 /// Verifies certificates and records them.
 #[derive(Debug)]
-struct Watcher {
+struct RecordingVerifier {
     provider: Arc<CryptoProvider>,
     authorities: Arc<Authorities>,
     trusts_all: bool,
-    shown: Mutex<Shown>,
+    shown: Mutex<PeerCertificates>,
 }
 
-impl Watcher {
+impl RecordingVerifier {
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -374,7 +378,7 @@ fn allow_short_wildcard(
     }
 }
 
-impl ServerCertVerifier for Watcher {
+impl ServerCertVerifier for RecordingVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -389,7 +393,7 @@ impl ServerCertVerifier for Watcher {
         };
         let all = std::iter::once(certificate).chain(others);
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
-        *shown = Shown {
+        *shown = PeerCertificates {
             certificates: all.map(|found| found.clone().into_owned()).collect(),
             chains: checked.as_ref().cloned().unwrap_or_default(),
         };

@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::web::Asking;
+use crate::web::ResponseFuture;
 
 /// Maximum number of attempts for a throttled request.
 const TRIES: u32 = 4;
@@ -45,7 +45,7 @@ pub struct Role {
 
 /// A request to AWS.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct AwsRequest {
     /// The API to call.
     pub api: Api,
     /// The region to call it in.
@@ -60,12 +60,14 @@ pub struct Question {
 
 /// Sends requests to AWS.
 #[derive(Clone)]
-pub struct Aws(Arc<dyn Fn(Question) -> Asking + Send + Sync>);
+pub struct Aws(Arc<dyn Fn(AwsRequest) -> ResponseFuture + Send + Sync>);
 
 impl Aws {
     /// Wraps a function that sends a request. The function must enforce its own timeout.
-    pub fn new(ask: impl Fn(Question) -> Asking + Send + Sync + 'static) -> Self {
-        Self(Arc::new(ask))
+    pub fn new(
+        send_request: impl Fn(AwsRequest) -> ResponseFuture + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(send_request))
     }
 }
 
@@ -77,7 +79,7 @@ impl fmt::Debug for Aws {
 
 /// A client for one region and role.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct RegionClient {
     pub(super) aws: Aws,
     pub(super) region: String,
     pub(super) role: Role,
@@ -109,8 +111,8 @@ pub(super) const METRICS: &str = "yace_cloudwatch_getmetricdata_metrics_requeste
 /// Requests to the tagging API.
 pub(super) const RESOURCES: &str = "yace_cloudwatch_resourcegrouptaggingapi_requests_total";
 
-impl Place {
-    async fn ask(
+impl RegionClient {
+    async fn send_request(
         &self,
         api: Api,
         target: Option<&'static str>,
@@ -118,7 +120,7 @@ impl Place {
     ) -> Result<Bytes, String> {
         let mut pause = PAUSE;
         for attempt in 1.. {
-            let answer = (self.aws.0)(Question {
+            let answer = (self.aws.0)(AwsRequest {
                 api,
                 region: self.region.clone(),
                 role: self.role.clone(),
@@ -166,7 +168,7 @@ impl Place {
                 _ => self.counts.add(REQUESTS, name, 1.0),
             }
             let answer = self
-                .ask(api, Some(target), question.to_string().into())
+                .send_request(api, Some(target), question.to_string().into())
                 .await;
             let answer = answer.and_then(|answer| {
                 serde_json::from_slice(&answer).map_err(|error| error.to_string())
@@ -245,7 +247,7 @@ impl Place {
     /// Returns the account ID of the credentials.
     pub(super) async fn account(&self) -> Result<String, String> {
         let form = "Action=GetCallerIdentity&Version=2011-06-15";
-        let answer = self.ask(Api::Sts, None, Bytes::from_static(form.as_bytes()));
+        let answer = self.send_request(Api::Sts, None, Bytes::from_static(form.as_bytes()));
         let answer = answer
             .await
             .map_err(|why| format!("GetCallerIdentity: {why}"))?;

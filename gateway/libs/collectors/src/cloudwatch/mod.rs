@@ -10,7 +10,7 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-pub use aws::{Api, Aws, Question, Role};
+pub use aws::{Api, Aws, AwsRequest, Role};
 pub use services::Service;
 
 use std::{
@@ -23,15 +23,15 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use crate::{page::Page, said::Said, web::some_at_a_time};
-use aws::{Counts, Place};
+use crate::{log_once::LogOnce, page::Page, web::run_concurrently};
+use aws::{Counts, RegionClient};
 use resources::{Resource, Resources};
 
 /// Maximum concurrent requests per region and role, as upstream.
 const AT_ONCE: usize = 5;
 
 /// AWS's limit on metrics per request.
-const PER_QUESTION: usize = 500;
+const QUERIES_PER_REQUEST: usize = 500;
 
 /// Maximum number of data points per response, which limits its size.
 const VALUES: usize = 25_000;
@@ -115,7 +115,7 @@ pub struct CloudWatch {
     jobs: Vec<Job>,
     is_snake: bool,
     counts: Arc<Counts>,
-    said: Said,
+    said: LogOnce,
 }
 
 /// One statistic of a metric for one resource.
@@ -132,7 +132,7 @@ struct Series<'a> {
 
 /// The results of a job in one region and role.
 #[derive(Default)]
-struct Found<'a> {
+struct JobResults<'a> {
     series: Vec<Series<'a>>,
     resources: Vec<Resource>,
 }
@@ -145,7 +145,7 @@ impl CloudWatch {
             jobs,
             is_snake,
             counts: Arc::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -157,7 +157,7 @@ impl CloudWatch {
             roles.flat_map(move |role| job.regions.iter().map(move |region| (job, role, region)))
         });
         let looks = places.map(async |(job, role, region)| {
-            let place = Place {
+            let place = RegionClient {
                 aws: self.aws.clone(),
                 region: region.clone(),
                 role: role.clone(),
@@ -165,7 +165,7 @@ impl CloudWatch {
             };
             let account = place.account().await;
             let found = match &account {
-                Ok(_) => self.look(job, &place).await,
+                Ok(_) => self.run_job(job, &place).await,
                 Err(why) => Err(why.clone()),
             };
             let who = match &*role.arn {
@@ -180,7 +180,7 @@ impl CloudWatch {
             let account = account.unwrap_or_default();
             (job, region, account, found.unwrap_or_default())
         });
-        let looks: Vec<_> = some_at_a_time(AT_ONCE, looks.collect()).await;
+        let looks: Vec<_> = run_concurrently(AT_ONCE, looks.collect()).await;
         // Two jobs can return the same series.
         let mut seen = BTreeSet::new();
         for (job, region, account, found) in &looks {
@@ -277,7 +277,11 @@ impl CloudWatch {
         }
     }
 
-    async fn look<'a>(&self, job: &'a Job, place: &Place) -> Result<Found<'a>, String> {
+    async fn run_job<'a>(
+        &self,
+        job: &'a Job,
+        place: &RegionClient,
+    ) -> Result<JobResults<'a>, String> {
         match &job.kind {
             Kind::Static {
                 name,
@@ -288,8 +292,8 @@ impl CloudWatch {
                     .metrics
                     .iter()
                     .map(|metric| statistics(place, metric, (name, namespace), dimensions));
-                let looks: Vec<_> = some_at_a_time(AT_ONCE, looks.collect()).await;
-                let mut found = Found::default();
+                let looks: Vec<_> = run_concurrently(AT_ONCE, looks.collect()).await;
+                let mut found = JobResults::default();
                 for series in looks {
                     found.series.extend(series?);
                 }
@@ -303,7 +307,8 @@ impl CloudWatch {
             } => {
                 let find =
                     |metric: &'a Metric| list(place, namespace, metric, dimensions, *is_recent);
-                let listed = some_at_a_time(AT_ONCE, job.metrics.iter().map(find).collect()).await;
+                let listed =
+                    run_concurrently(AT_ONCE, job.metrics.iter().map(find).collect()).await;
                 let mut series = Vec::new();
                 for listed in listed {
                     let (metric, all) = listed?;
@@ -313,7 +318,7 @@ impl CloudWatch {
                     }
                 }
                 fill(place, &mut series).await?;
-                Ok(Found {
+                Ok(JobResults {
                     series,
                     resources: Vec::new(),
                 })
@@ -329,7 +334,8 @@ impl CloudWatch {
                 let resources = Resources::find(place, service, search_tags).await?;
                 let find =
                     |metric: &'a Metric| list(place, namespace, metric, dimensions, *is_recent);
-                let listed = some_at_a_time(AT_ONCE, job.metrics.iter().map(find).collect()).await;
+                let listed =
+                    run_concurrently(AT_ONCE, job.metrics.iter().map(find).collect()).await;
                 let mut series = Vec::new();
                 for listed in listed {
                     let (metric, all) = listed?;
@@ -347,7 +353,7 @@ impl CloudWatch {
                     }
                 }
                 fill(place, &mut series).await?;
-                Ok(Found {
+                Ok(JobResults {
                     series,
                     resources: resources.all,
                 })
@@ -369,7 +375,7 @@ type Dimensions = Vec<(String, String)>;
 
 /// Lists the dimension sets that exist for a metric.
 async fn list<'a>(
-    place: &Place,
+    place: &RegionClient,
     namespace: &str,
     metric: &'a Metric,
     wanted: &[String],
@@ -428,7 +434,7 @@ fn of_json(dimensions: &[(String, String)]) -> Value {
 }
 
 /// Fetches the values of `series`, batching those with the same period and delay.
-async fn fill(place: &Place, series: &mut [Series<'_>]) -> Result<(), String> {
+async fn fill(place: &RegionClient, series: &mut [Series<'_>]) -> Result<(), String> {
     let mut groups: BTreeMap<(Duration, Duration), Vec<usize>> = BTreeMap::new();
     for (index, series) in series.iter().enumerate() {
         let key = (series.metric.period, series.metric.delay);
@@ -438,7 +444,7 @@ async fn fill(place: &Place, series: &mut [Series<'_>]) -> Result<(), String> {
     for group in groups.values() {
         let lengths = group.iter().map(|index| series[*index].metric.length);
         let longest = lengths.max().unwrap_or_default();
-        for part in group.chunks(PER_QUESTION) {
+        for part in group.chunks(QUERIES_PER_REQUEST) {
             let (begin, end) = window(series[part[0]].metric, longest);
             let queries = part.iter().map(|index| {
                 let series = &series[*index];
@@ -459,7 +465,7 @@ async fn fill(place: &Place, series: &mut [Series<'_>]) -> Result<(), String> {
         }
     }
     let answers = questions.into_iter().map(|question| place.data(question));
-    let answers: Vec<_> = some_at_a_time(AT_ONCE, answers.collect()).await;
+    let answers: Vec<_> = run_concurrently(AT_ONCE, answers.collect()).await;
     for answer in answers {
         for found in answer? {
             let index = found["Id"].as_str().and_then(|id| id.strip_prefix("id_"));
@@ -485,7 +491,7 @@ fn seconds(time: &Value) -> Option<f64> {
 
 /// Fetches the statistics of a metric with fixed dimensions.
 async fn statistics<'a>(
-    place: &Place,
+    place: &RegionClient,
     metric: &'a Metric,
     (name, namespace): (&str, &'a str),
     dimensions: &BTreeMap<String, String>,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::{aws::Place, services::Service};
+use super::{aws::RegionClient, services::Service};
 
 /// The maximum page size that AWS allows.
 const PER_PAGE: usize = 100;
@@ -34,7 +34,7 @@ impl Resources {
     /// # Errors
     /// Fails if the request fails or no resource matches.
     pub(super) async fn find(
-        place: &Place,
+        place: &RegionClient,
         service: &Service,
         search_tags: &[(String, Regex)],
     ) -> Result<Self, String> {

@@ -17,17 +17,17 @@ const NAMESPACE: &str = "containerd-namespace";
 const KIND: &str = "io.cri-containerd.kind";
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Question {}
+struct ListRequest {}
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Answer {
+struct ListResponse {
     #[prost(message, repeated, tag = "1")]
-    containers: Vec<Known>,
+    containers: Vec<ContainerdContainer>,
 }
 
 /// A container in containerd.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Known {
+pub struct ContainerdContainer {
     /// The container ID.
     #[prost(string, tag = "1")]
     pub id: String,
@@ -39,7 +39,7 @@ pub struct Known {
     pub image: String,
 }
 
-impl Known {
+impl ContainerdContainer {
     /// Whether it uses another container's network namespace.
     pub fn shares_network(&self) -> bool {
         self.labels.get(KIND).is_some_and(|kind| kind != "sandbox")
@@ -50,16 +50,20 @@ impl Known {
 ///
 /// # Errors
 /// Fails if containerd is unreachable or returns an error.
-pub async fn containers(socket: &Path, namespace: &str) -> Result<Vec<Known>, String> {
+pub async fn containers(
+    socket: &Path,
+    namespace: &str,
+) -> Result<Vec<ContainerdContainer>, String> {
     let stream = UnixStream::connect(socket).await;
     let stream = stream.map_err(|error| format!("failed to connect: {error}"))?;
-    let mut question = Request::new(Question {});
+    let mut question = Request::new(ListRequest {});
     let namespace: AsciiMetadataValue = namespace
         .parse()
         .map_err(|_| format!("invalid namespace {namespace:?}"))?;
     question.metadata_mut().insert(NAMESPACE, namespace);
-    let answer = rpc::ask(stream, "http://containerd", METHOD, question).await;
-    let answer: Answer = answer.map_err(|status| format!("request failed: {}", status.message()))?;
+    let answer = rpc::call_unary(stream, "http://containerd", METHOD, question).await;
+    let answer: ListResponse =
+        answer.map_err(|status| format!("request failed: {}", status.message()))?;
     Ok(answer.containers)
 }
 
@@ -86,13 +90,13 @@ mod tests {
             let answer = service_fn(async |request: http::Request<hyper::body::Incoming>| {
                 assert_eq!(request.uri().path(), METHOD);
                 assert_eq!(request.headers()[NAMESPACE], "k8s.io");
-                let container = |id: &str, kind: &str| Known {
+                let container = |id: &str, kind: &str| ContainerdContainer {
                     id: id.to_owned(),
                     labels: HashMap::from([(KIND.to_owned(), kind.to_owned())]),
                     image: "web:1".to_owned(),
                 };
                 let containers = vec![container("a", "sandbox"), container("b", "container")];
-                let message = Answer { containers }.encode_to_vec();
+                let message = ListResponse { containers }.encode_to_vec();
                 let length = u32::try_from(message.len()).unwrap().to_be_bytes();
                 let frame = [&[0][..], &length, &message].concat();
                 let mut trailers = HeaderMap::new();

@@ -18,7 +18,7 @@ const KINDS: [&str; 17] = [
     "reiserfs", "squashfs", "tmpfs", "udf", "vfat", "xfs", "zfs",
 ];
 
-pub(super) fn show(paths: &Paths, calls: &Mounts, page: &mut Page, labels: &Labels) {
+pub(super) fn write_metrics(paths: &Paths, calls: &Mounts, page: &mut Page, labels: &Labels) {
     let mut chosen: BTreeMap<String, Mount> = BTreeMap::new();
     for mut mount in mounts(paths).unwrap_or_default() {
         if mount.kind == "tmpfs" {

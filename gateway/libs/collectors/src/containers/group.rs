@@ -34,14 +34,14 @@ pub(super) struct Group<'h> {
 /// CPU and memory usage, which change whenever a cgroup is active. While they are unchanged, its
 /// other files are not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pulse {
+pub(super) struct Activity {
     cpu: Option<String>,
     memory: Option<String>,
 }
 
-impl Pulse {
+impl Activity {
     /// Whether both values are available.
-    pub(super) fn is_felt(&self) -> bool {
+    pub(super) fn is_available(&self) -> bool {
         self.cpu.is_some() && self.memory.is_some()
     }
 }
@@ -126,21 +126,21 @@ impl Group<'_> {
         text.lines().next().map(str::to_owned)
     }
 
-    pub(super) fn pulse(&self) -> Pulse {
+    pub(super) fn activity(&self) -> Activity {
         let (cpu, memory) = match self.hierarchy.is_unified {
             true => ("cpu.stat", "memory.current"),
             false => ("cpuacct.usage", "memory.usage_in_bytes"),
         };
-        Pulse {
+        Activity {
             cpu: self.text("cpuacct", cpu),
             memory: self.text("memory", memory),
         }
     }
 
-    pub(super) fn cpu(&self, pulse: &Pulse, each: bool, samples: &mut Samples) {
+    pub(super) fn cpu(&self, activity: &Activity, each: bool, samples: &mut Samples) {
         const USAGE: &str = "container_cpu_usage_seconds_total";
         const USAGE_HELP: &str = "CPU time used by the container, in seconds.";
-        let own = pulse.cpu.clone().unwrap_or_default();
+        let own = activity.cpu.clone().unwrap_or_default();
         let total = || vec![("cpu", "total".to_owned())];
         let (stat, user, system, quota, period, shares);
         if self.hierarchy.is_unified {
@@ -203,7 +203,7 @@ impl Group<'_> {
     }
 
     /// `all` is the host's total memory, which is the limit of the root cgroup.
-    pub(super) fn memory(&self, pulse: &Pulse, all: Option<f64>, samples: &mut Samples) {
+    pub(super) fn memory(&self, activity: &Activity, all: Option<f64>, samples: &mut Samples) {
         let stat = self.fields("memory", "memory.stat");
         let is_unified = self.hierarchy.is_unified;
         // cgroup v1 has separate `total_` fields that include descendants.
@@ -214,7 +214,7 @@ impl Group<'_> {
                 .or_else(|| stat.get(old.trim_start_matches("total_"))),
         };
         // The cgroup v2 root has no such file.
-        let usage = pulse.memory.as_deref().and_then(number);
+        let usage = activity.memory.as_deref().and_then(number);
         let usage = usage.or_else(|| Some(stat.get("anon")? + stat.get("file")?));
         let inactive = get("inactive_file", "total_inactive_file");
         let (peak, swap, kernel) = match is_unified {

@@ -24,11 +24,11 @@ use std::{
 use tokio::time::Instant;
 
 use self::{
-    group::{Group, Pulse},
+    group::{Activity, Group},
     samples::Samples,
 };
 use crate::{
-    files::{self, Folder, Paths, count, folders},
+    files::{self, Directory, Paths, count, subdirectories},
     mounts::Mounts,
     page::Page,
 };
@@ -110,31 +110,31 @@ pub struct Containers {
     options: Options,
     mounts: Mounts,
     /// Samples from the previous collection, by cgroup path.
-    found: Mutex<HashMap<PathBuf, Found>>,
+    found: Mutex<HashMap<PathBuf, CachedSamples>>,
 }
 
 /// The cached samples of a cgroup.
 #[derive(Debug)]
-struct Found {
+struct CachedSamples {
     /// Inode of the directory, which detects a recreated cgroup.
     folder: u64,
     /// Creation time as a Unix time.
     made: Option<f64>,
-    pulse: Pulse,
+    activity: Activity,
     at: Instant,
     samples: Samples,
 }
 
-impl Found {
-    fn holds(&self, folder: &Metadata, pulse: &Pulse) -> bool {
-        let is_same = self.folder == folder.ino() && self.pulse == *pulse;
-        pulse.is_felt() && is_same && self.at.elapsed() < REST_MAX
+impl CachedSamples {
+    fn holds(&self, folder: &Metadata, activity: &Activity) -> bool {
+        let is_same = self.folder == folder.ino() && self.activity == *activity;
+        activity.is_available() && is_same && self.at.elapsed() < REST_MAX
     }
 }
 
 /// Estimates when a cgroup was created, as a Unix time. The directory's mtime changes with its
 /// children, so an earlier estimate is preferred.
-fn made(folder: &Metadata, before: Option<&Found>) -> Option<f64> {
+fn made(folder: &Metadata, before: Option<&CachedSamples>) -> Option<f64> {
     let before = before.filter(|found| found.folder == folder.ino());
     before.and_then(|found| found.made).or_else(|| {
         let changed = folder.modified().ok()?.duration_since(UNIX_EPOCH);
@@ -178,7 +178,7 @@ impl Containers {
         let hierarchy = group::Hierarchy::at(&root)?;
         let devices = devices(&self.options.paths);
         // A concurrent collection sees an empty cache and reads everything.
-        let mut before = self.swap_found(HashMap::new());
+        let mut before = self.swap_cache(HashMap::new());
         let mut found = HashMap::with_capacity(before.len());
         let mut page = Page::new(exposition);
         let mut pending = vec![(hierarchy.top().to_owned(), 0)];
@@ -192,11 +192,11 @@ impl Containers {
             let Ok(about_folder) = fs::metadata(&folder) else {
                 continue;
             };
-            if depth < DEPTH_MAX && may_have_folders(&about_folder) {
-                let inner = folders(&folder).unwrap_or_default();
+            if depth < DEPTH_MAX && may_have_subdirectories(&about_folder) {
+                let inner = subdirectories(&folder).unwrap_or_default();
                 pending.extend(inner.into_iter().map(|inner| (inner.path, depth + 1)));
             }
-            if self.takes(&id, container.is_some()) {
+            if self.is_selected(&id, container.is_some()) {
                 let about = container.and_then(|id| known.get(id));
                 let nobody = Container::default();
                 let about = about.unwrap_or(&nobody);
@@ -209,36 +209,39 @@ impl Containers {
                 // Prometheus treats an empty label as absent.
                 own.retain(|(_, value)| !value.is_empty());
                 let group = hierarchy.group(path.to_owned());
-                let pulse = group.pulse();
+                let activity = group.activity();
                 let last = before.remove(path);
                 let made = made(&about_folder, last.as_ref());
                 let of_group = match last {
-                    Some(last) if last.holds(&about_folder, &pulse) => last,
-                    _ => Found {
+                    Some(last) if last.holds(&about_folder, &activity) => last,
+                    _ => CachedSamples {
                         folder: about_folder.ino(),
                         made,
-                        samples: self.look(&group, &pulse, &devices),
-                        pulse,
+                        samples: self.read_cgroup(&group, &activity, &devices),
+                        activity,
                         at: Instant::now(),
                     },
                 };
-                of_group.samples.show(&mut page, &own);
+                of_group.samples.write_metrics(&mut page, &own);
                 let about = (about, container.is_some());
-                self.show(&mut page, &group, &Labels { own }, about, made);
+                self.write_metrics(&mut page, &group, &Labels { own }, about, made);
                 found.insert(path.to_owned(), of_group);
             }
         }
-        self.swap_found(found);
+        self.swap_cache(found);
         machine(&self.options.paths, &mut page);
         Ok(())
     }
 
-    fn swap_found(&self, found: HashMap<PathBuf, Found>) -> HashMap<PathBuf, Found> {
+    fn swap_cache(
+        &self,
+        found: HashMap<PathBuf, CachedSamples>,
+    ) -> HashMap<PathBuf, CachedSamples> {
         let mut before = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut *before, found)
     }
 
-    fn takes(&self, id: &str, is_container: bool) -> bool {
+    fn is_selected(&self, id: &str, is_container: bool) -> bool {
         if id == "/" {
             return !self.options.without_root;
         }
@@ -253,16 +256,21 @@ impl Containers {
     }
 
     /// Reads all enabled statistics of a cgroup.
-    fn look(&self, group: &Group, pulse: &Pulse, devices: &BTreeMap<String, String>) -> Samples {
+    fn read_cgroup(
+        &self,
+        group: &Group,
+        activity: &Activity,
+        devices: &BTreeMap<String, String>,
+    ) -> Samples {
         let mut samples = Samples::default();
         if self.has("cpu") {
-            group.cpu(pulse, self.has("percpu"), &mut samples);
+            group.cpu(activity, self.has("percpu"), &mut samples);
         }
         if self.has("memory") {
             // The limit of the root cgroup is the host's total memory.
             let all = || memory(&self.options.paths, "MemTotal:");
             let all = group.is_root().then(all).flatten();
-            group.memory(pulse, all, &mut samples);
+            group.memory(activity, all, &mut samples);
         }
         if self.has("diskIO") {
             group.io(devices, &mut samples);
@@ -280,7 +288,7 @@ impl Containers {
     }
 
     /// Writes the metrics that do not come from the cgroup's own files.
-    fn show(
+    fn write_metrics(
         &self,
         page: &mut Page,
         group: &Group,
@@ -316,19 +324,19 @@ impl Containers {
             page.gauge("container_fs_usage_bytes", help, own, count(written));
         }
         if self.has("disk") && group.is_root() {
-            filesystems::show(&self.options.paths, &self.mounts, page, labels);
+            filesystems::write_metrics(&self.options.paths, &self.mounts, page, labels);
         }
         // Other cgroups have no network namespace of their own.
         let has_network = group.is_root() || is_container && !about.shares_network;
         if self.has("network") && has_network {
-            network::show(&self.options.paths, group, page, labels);
+            network::write_metrics(&self.options.paths, group, page, labels);
         }
     }
 }
 
 /// Whether a directory can have subdirectories. It has two links plus one per subdirectory, or one
 /// link if the file system does not count them.
-fn may_have_folders(folder: &Metadata) -> bool {
+fn may_have_subdirectories(folder: &Metadata) -> bool {
     folder.nlink() != 2
 }
 
@@ -446,8 +454,8 @@ pub fn label_name(prefix: &str, name: &str) -> String {
 }
 
 /// The procfs directory of a process.
-fn process(paths: &Paths, pid: &str) -> Folder {
-    Folder::new(PathBuf::from(&paths.proc).join(pid))
+fn process(paths: &Paths, pid: &str) -> Directory {
+    Directory::new(PathBuf::from(&paths.proc).join(pid))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ const COLUMNS: [(usize, &str); 8] = [
 
 /// Writes the device counters of a cgroup with its own network namespace, or of the host for the
 /// root cgroup.
-pub(super) fn show(paths: &Paths, group: &Group, page: &mut Page, labels: &Labels) {
+pub(super) fn write_metrics(paths: &Paths, group: &Group, page: &mut Page, labels: &Labels) {
     let of = |pid: &str| fs::read_link(process(paths, pid).path.join("ns/net")).ok();
     let machines = of("1");
     let pid = match group.is_root() {

@@ -6,7 +6,7 @@ use protos::prometheus::MetricKind;
 use crate::page::Page;
 
 /// Labels specific to one sample.
-pub(super) type Own = Vec<(&'static str, String)>;
+pub(super) type ExtraLabels = Vec<(&'static str, String)>;
 
 /// The samples of a cgroup.
 #[derive(Debug, Default)]
@@ -17,19 +17,19 @@ struct Sample {
     name: &'static str,
     help: &'static str,
     kind: MetricKind,
-    labels: Own,
+    labels: ExtraLabels,
     value: f64,
 }
 
 impl Samples {
     /// Adds a gauge if it has a value.
     pub(super) fn gauge(&mut self, name: &'static str, help: &'static str, value: Option<f64>) {
-        self.add(name, help, MetricKind::Gauge, Own::new(), value);
+        self.add(name, help, MetricKind::Gauge, ExtraLabels::new(), value);
     }
 
     /// Adds a counter if it has a value.
     pub(super) fn counter(&mut self, name: &'static str, help: &'static str, value: Option<f64>) {
-        self.add(name, help, MetricKind::Counter, Own::new(), value);
+        self.add(name, help, MetricKind::Counter, ExtraLabels::new(), value);
     }
 
     /// Adds a counter with its own labels if it has a value.
@@ -37,7 +37,7 @@ impl Samples {
         &mut self,
         name: &'static str,
         help: &'static str,
-        labels: Own,
+        labels: ExtraLabels,
         value: Option<f64>,
     ) {
         self.add(name, help, MetricKind::Counter, labels, value);
@@ -48,7 +48,7 @@ impl Samples {
         name: &'static str,
         help: &'static str,
         kind: MetricKind,
-        labels: Own,
+        labels: ExtraLabels,
         value: Option<f64>,
     ) {
         if let Some(value) = value {
@@ -63,7 +63,7 @@ impl Samples {
     }
 
     /// Writes the samples with the cgroup's labels.
-    pub(super) fn show(&self, page: &mut Page, labels: &[(&str, &str)]) {
+    pub(super) fn write_metrics(&self, page: &mut Page, labels: &[(&str, &str)]) {
         let mut all = labels.to_vec();
         for sample in &self.0 {
             all.truncate(labels.len());

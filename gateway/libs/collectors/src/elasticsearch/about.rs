@@ -10,7 +10,7 @@ use crate::page::Page;
 
 /// The last response, and when it was requested.
 #[derive(Clone, Debug, Default)]
-pub(super) struct About {
+pub(super) struct ClusterInfo {
     answer: Option<Value>,
     asked: Option<Instant>,
     is_up: bool,
@@ -19,7 +19,7 @@ pub(super) struct About {
     failed: Option<f64>,
 }
 
-impl About {
+impl ClusterInfo {
     /// Whether a refresh is due: after `interval`, or immediately after a failure.
     pub(super) fn is_due(&self, interval: Duration) -> bool {
         let is_old = |asked: Instant| !interval.is_zero() && asked.elapsed() >= interval;

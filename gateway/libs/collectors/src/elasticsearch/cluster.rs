@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::rows::{rows, show, text};
+use super::rows::{rows, text, write_metrics};
 use crate::page::Page;
 
 const HEALTH: &str = "\
@@ -29,7 +29,7 @@ store_size_bytes data_stream_store_size_bytes counter - Size of the data stream,
 /// Writes the response of `/_cluster/health`.
 pub(super) fn write_health(answer: &Value, page: &mut Page) {
     let cluster = ("cluster", text(answer, &["cluster_name"]));
-    show(answer, &rows(HEALTH), &[cluster], page);
+    write_metrics(answer, &rows(HEALTH), &[cluster], page);
     for color in ["green", "yellow", "red"] {
         let is_so = text(answer, &["status"]) == color;
         let help = "Whether the cluster health has the given color.";
@@ -95,6 +95,6 @@ pub(super) fn write_streams(answer: &Value, page: &mut Page) {
     let streams = answer.get("data_streams").and_then(Value::as_array);
     for stream in streams.into_iter().flatten() {
         let name = text(stream, &["data_stream"]);
-        show(stream, &rows, &[("data_stream", name)], page);
+        write_metrics(stream, &rows, &[("data_stream", name)], page);
     }
 }

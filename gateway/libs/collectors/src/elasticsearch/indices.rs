@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 
-use super::rows::{rows, show, text};
+use super::rows::{rows, text, write_metrics};
 use crate::page::Page;
 
 const INDEX: &str = "\
@@ -110,7 +110,7 @@ impl Indices {
                 continue;
             };
             let labels = [("index", &**index), ("cluster", cluster)];
-            show(&found, &index_rows, &labels, page);
+            write_metrics(&found, &index_rows, &labels, page);
             let shards = found.get("shards").and_then(Value::as_object);
             for (number, copies) in shards.into_iter().flatten() {
                 for copy in copies.as_array().into_iter().flatten() {
@@ -122,7 +122,7 @@ impl Indices {
                         ("primary", if is_primary { "true" } else { "false" }),
                         ("cluster", cluster),
                     ];
-                    show(copy, &shard_rows, &labels, page);
+                    write_metrics(copy, &shard_rows, &labels, page);
                 }
             }
         }

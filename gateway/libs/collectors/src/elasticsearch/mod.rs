@@ -22,11 +22,11 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::{
+    log_once::LogOnce,
     page::Page,
-    said::Said,
-    web::{Failure, PATH, Web},
+    web::{HttpTransport, PATH, RequestError},
 };
-use about::About;
+use about::ClusterInfo;
 use indices::{Aliases, Indices};
 
 /// Selects the metrics to collect in addition to cluster health and node statistics.
@@ -59,32 +59,32 @@ pub struct Options {
 /// The Elasticsearch collector.
 #[derive(Debug)]
 pub struct Elasticsearch {
-    web: Web,
+    web: HttpTransport,
     /// The server's URL, without credentials.
     url: String,
     options: Options,
-    about: Mutex<About>,
-    past: Mutex<BTreeMap<&'static str, Past>>,
-    said: Said,
+    about: Mutex<ClusterInfo>,
+    past: Mutex<BTreeMap<&'static str, ScrapeCounters>>,
+    said: LogOnce,
 }
 
 /// Request counters for one group of metrics.
 #[derive(Clone, Copy, Debug, Default)]
-struct Past {
+struct ScrapeCounters {
     asked: f64,
     unreadable: f64,
 }
 
 impl Elasticsearch {
     /// Creates the collector.
-    pub fn new(web: Web, url: String, options: Options) -> Self {
+    pub fn new(web: HttpTransport, url: String, options: Options) -> Self {
         Self {
             web,
             url,
             options,
             about: Mutex::default(),
             past: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -99,17 +99,17 @@ impl Elasticsearch {
         let settings = "/_cluster/settings?include_defaults=true";
         let (about, health, nodes, indices, snapshots, policies, settings, of_indices, streams) = tokio::join!(
             self.about(),
-            self.ask(true, web.json::<Value>("/_cluster/health")),
-            self.ask(true, web.json::<Value>(&of_nodes)),
-            self.ask(has_indices, self.indices()),
-            self.ask(options.snapshots, self.snapshots()),
-            self.ask(options.snapshot_policies, self.policies()),
-            self.ask(options.cluster_settings, web.json::<Value>(settings)),
-            self.ask(
+            self.fetch_if_enabled(true, web.json::<Value>("/_cluster/health")),
+            self.fetch_if_enabled(true, web.json::<Value>(&of_nodes)),
+            self.fetch_if_enabled(has_indices, self.indices()),
+            self.fetch_if_enabled(options.snapshots, self.snapshots()),
+            self.fetch_if_enabled(options.snapshot_policies, self.policies()),
+            self.fetch_if_enabled(options.cluster_settings, web.json::<Value>(settings)),
+            self.fetch_if_enabled(
                 options.index_settings,
                 web.json::<BTreeMap<String, Value>>("/_all/_settings")
             ),
-            self.ask(
+            self.fetch_if_enabled(
                 options.data_streams,
                 web.json::<Value>("/_data_stream/*/_stats")
             ),
@@ -117,45 +117,45 @@ impl Elasticsearch {
 
         let page = &mut Page::new(exposition);
         about.write(&self.url, page);
-        if let Some(answer) = self.account("cluster_health", health, page) {
+        if let Some(answer) = self.write_scrape_status("cluster_health", health, page) {
             cluster::write_health(&answer, page);
         }
-        if let Some(answer) = self.account("node_stats", nodes, page) {
+        if let Some(answer) = self.write_scrape_status("node_stats", nodes, page) {
             nodes::write(&answer, page);
         }
-        if let Some((indices, aliases)) = self.account("index_stats", indices, page) {
+        if let Some((indices, aliases)) = self.write_scrape_status("index_stats", indices, page) {
             indices.write(about.cluster(), page);
             indices::write_aliases(&aliases, about.cluster(), page);
         }
         for (repository, answer) in self
-            .account("snapshot_stats", snapshots, page)
+            .write_scrape_status("snapshot_stats", snapshots, page)
             .into_iter()
             .flatten()
         {
             snapshots::write(&repository, &answer, page);
         }
-        if let Some((status, stats)) = self.account("slm_stats", policies, page) {
+        if let Some((status, stats)) = self.write_scrape_status("slm_stats", policies, page) {
             snapshots::write_policies(&status, &stats, page);
         }
         if options.cluster_settings {
-            let answer = self.account("clustersettings_stats", settings, page);
+            let answer = self.write_scrape_status("clustersettings_stats", settings, page);
             cluster::write_settings(answer.as_ref(), page);
         }
         if options.index_settings {
-            let answer = self.account("indices_settings_stats", of_indices, page);
+            let answer = self.write_scrape_status("indices_settings_stats", of_indices, page);
             cluster::write_index_settings(answer.as_ref(), page);
         }
-        if let Some(answer) = self.account("data_stream_stats", streams, page) {
+        if let Some(answer) = self.write_scrape_status("data_stream_stats", streams, page) {
             cluster::write_streams(&answer, page);
         }
     }
 
     /// Runs a request with the timeout, if it is enabled.
-    async fn ask<T>(
+    async fn fetch_if_enabled<T>(
         &self,
         is_wanted: bool,
-        part: impl Future<Output = Result<T, Failure>>,
-    ) -> Option<Result<T, Failure>> {
+        part: impl Future<Output = Result<T, RequestError>>,
+    ) -> Option<Result<T, RequestError>> {
         if !is_wanted {
             return None;
         }
@@ -163,11 +163,11 @@ impl Elasticsearch {
         let answer = timeout(limit, part).await;
         Some(answer.unwrap_or_else(|_| {
             let why = format!("no response within {limit:?}");
-            Err(Failure::Unanswered(why))
+            Err(RequestError::Failed(why))
         }))
     }
 
-    async fn indices(&self) -> Result<(Indices, Aliases), Failure> {
+    async fn indices(&self) -> Result<(Indices, Aliases), RequestError> {
         let level = if self.options.shards {
             "&level=shards"
         } else {
@@ -184,7 +184,7 @@ impl Elasticsearch {
     }
 
     /// Fetches the snapshots of each repository, skipping those that fail.
-    async fn snapshots(&self) -> Result<Vec<(String, Value)>, Failure> {
+    async fn snapshots(&self) -> Result<Vec<(String, Value)>, RequestError> {
         let repositories: BTreeMap<String, Value> = self.web.json("/_snapshot").await?;
         let answers = repositories.into_keys().map(async |repository| {
             let name = utf8_percent_encode(&repository, PATH);
@@ -197,16 +197,16 @@ impl Elasticsearch {
         Ok(join_all(answers).await.into_iter().flatten().collect())
     }
 
-    async fn policies(&self) -> Result<(Value, Value), Failure> {
+    async fn policies(&self) -> Result<(Value, Value), RequestError> {
         let web = &self.web;
         tokio::try_join!(web.json("/_slm/status"), web.json("/_slm/stats"))
     }
 
     /// Writes the status metrics of a group, and returns its response.
-    fn account<T>(
+    fn write_scrape_status<T>(
         &self,
         part: &'static str,
-        answer: Option<Result<T, Failure>>,
+        answer: Option<Result<T, RequestError>>,
         page: &mut Page,
     ) -> Option<T> {
         let answer = answer?;
@@ -218,7 +218,7 @@ impl Elasticsearch {
             let mut all = self.past.lock().unwrap_or_else(PoisonError::into_inner);
             let past = all.entry(part).or_default();
             past.asked += 1.0;
-            if let Err(Failure::Unreadable(_)) = answer {
+            if let Err(RequestError::Decode(_)) = answer {
                 past.unreadable += 1.0;
             }
             *past
@@ -239,7 +239,7 @@ impl Elasticsearch {
     }
 
     /// Returns the cluster information, refreshing it if it is due.
-    async fn about(&self) -> About {
+    async fn about(&self) -> ClusterInfo {
         let known = {
             let about = self.about.lock().unwrap_or_else(PoisonError::into_inner);
             about.clone()
@@ -247,7 +247,9 @@ impl Elasticsearch {
         if !known.is_due(self.options.about_interval) {
             return known;
         }
-        let answer = self.ask(true, self.web.json::<Value>("/")).await;
+        let answer = self
+            .fetch_if_enabled(true, self.web.json::<Value>("/"))
+            .await;
         let mut about = self.about.lock().unwrap_or_else(PoisonError::into_inner);
         about.take(answer.and_then(Result::ok));
         about.clone()

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::rows::{rows, show, text};
+use super::rows::{rows, text, write_metrics};
 use crate::page::Page;
 
 const NODE: &str = "\
@@ -166,7 +166,7 @@ pub(super) fn write(answer: &Value, page: &mut Page) {
             page.info("elasticsearch_nodes_roles", "Role of a node.", &labels);
         }
         let labels: Vec<_> = place.into_iter().chain(roles.labels()).collect();
-        show(node, node_rows, &labels, page);
+        write_metrics(node, node_rows, &labels, page);
         let more = |name, value| {
             let own = [(name, value)];
             labels.iter().copied().chain(own).collect::<Vec<_>>()
@@ -177,17 +177,17 @@ pub(super) fn write(answer: &Value, page: &mut Page) {
             (&["thread_pool"], "type", pools),
         ] {
             for (key, found) in members(node, path) {
-                show(found, table, &more(name, key), page);
+                write_metrics(found, table, &more(name, key), page);
             }
         }
         for found in elements(node, &["fs", "data"]) {
             let mut labels = more("mount", text(found, &["mount"]));
             labels.push(("path", text(found, &["path"])));
-            show(found, data, &labels, page);
+            write_metrics(found, data, &labels, page);
         }
         for found in elements(node, &["fs", "io_stats", "devices"]) {
             let device = text(found, &["device_name"]);
-            show(found, devices, &more("device", device), page);
+            write_metrics(found, devices, &more("device", device), page);
         }
     }
 }

@@ -43,7 +43,7 @@ fn row(line: &'static str) -> Option<Row> {
 
 /// Writes the table's metrics from `found`. As upstream, fields that this server version lacks are
 /// zero, so sums across clusters keep working.
-pub(super) fn show(found: &Value, rows: &[Row], labels: Labels, page: &mut Page) {
+pub(super) fn write_metrics(found: &Value, rows: &[Row], labels: Labels, page: &mut Page) {
     let mut all = labels.to_vec();
     for row in rows {
         all.truncate(labels.len());

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::rows::{number, rows, show, text};
+use super::rows::{number, rows, text, write_metrics};
 use crate::page::Page;
 
 const LAST: &str = "\
@@ -87,7 +87,7 @@ pub(super) fn write(repository: &str, answer: &Value, page: &mut Page) {
     let help = "Unix time at which the last snapshot finished.";
     let ended = seconds(last, "end_time_in_millis");
     gauge("snapshot_end_time_timestamp", help, &labels, ended);
-    show(last, &rows(LAST), &labels, page);
+    write_metrics(last, &rows(LAST), &labels, page);
 }
 
 /// Converts a millisecond field to whole seconds.
@@ -109,11 +109,11 @@ pub(super) fn write_policies(status: &Value, stats: &Value, page: &mut Page) {
             is_so,
         );
     }
-    show(stats, &rows(ALL_POLICIES), &[], page);
+    write_metrics(stats, &rows(ALL_POLICIES), &[], page);
     let policies = stats.get("policy_stats").and_then(Value::as_array);
     let rows = rows(POLICY);
     for policy in policies.into_iter().flatten() {
         let labels = [("policy", text(policy, &["policy"]))];
-        show(policy, &rows, &labels, page);
+        write_metrics(policy, &rows, &labels, page);
     }
 }

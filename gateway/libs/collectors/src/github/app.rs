@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::web::Web;
+use crate::web::HttpTransport;
 
 /// How long a token is reused. It expires after an hour.
 const KEPT: Duration = Duration::from_secs(50 * 60);
@@ -34,7 +34,7 @@ pub struct App {
 }
 
 #[derive(Deserialize)]
-struct Given {
+struct TokenResponse {
     token: String,
 }
 
@@ -63,7 +63,7 @@ impl App {
     }
 
     /// Returns the `Authorization` header, fetching a new token if needed.
-    pub(super) async fn token(&self, web: &Web) -> Result<HeaderValue, String> {
+    pub(super) async fn token(&self, web: &HttpTransport) -> Result<HeaderValue, String> {
         if let Some(token) = self.present() {
             return Ok(token);
         }
@@ -80,7 +80,7 @@ impl App {
                 answer.status()
             ));
         }
-        let given: Given = super::read(&path, answer.body())?;
+        let given: TokenResponse = super::read(&path, answer.body())?;
         let token = HeaderValue::from_str(&format!("token {}", given.token));
         let mut token = token
             .map_err(|_| "the installation token is not a valid HTTP header value".to_owned())?;

@@ -20,9 +20,9 @@ use protos::prometheus::exposition::Exposition;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
+    log_once::LogOnce,
     page::Page,
-    said::Said,
-    web::{Web, some_at_a_time},
+    web::{HttpTransport, run_concurrently},
 };
 
 /// The maximum page size that GitHub allows.
@@ -50,15 +50,15 @@ pub struct Options {
 /// The GitHub collector.
 #[derive(Debug)]
 pub struct GitHub {
-    web: Web,
+    web: HttpTransport,
     options: Options,
     /// Cached responses by path.
-    kept: Mutex<BTreeMap<String, Kept>>,
-    said: Said,
+    kept: Mutex<BTreeMap<String, CachedResponse>>,
+    said: LogOnce,
 }
 
 #[derive(Clone, Debug)]
-struct Kept {
+struct CachedResponse {
     tag: HeaderValue,
     body: Bytes,
     has_next: bool,
@@ -114,7 +114,7 @@ struct Asset {
 }
 
 /// A repository. Pull requests and releases are fetched only for those listed by name.
-struct Found {
+struct RepositoryData {
     repository: Repository,
     pulls: Option<usize>,
     releases: Vec<Release>,
@@ -122,12 +122,12 @@ struct Found {
 
 impl GitHub {
     /// Creates the collector.
-    pub fn new(web: Web, options: Options) -> Self {
+    pub fn new(web: HttpTransport, options: Options) -> Self {
         Self {
             web,
             options,
             kept: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -153,7 +153,7 @@ impl GitHub {
             self.said.failed(name, found.as_ref().err());
             found.ok().into_iter().collect::<Vec<_>>()
         });
-        let named = some_at_a_time(AT_ONCE, named.collect()).await;
+        let named = run_concurrently(AT_ONCE, named.collect()).await;
         let owners = [
             ("orgs", &self.options.organizations),
             ("users", &self.options.users),
@@ -165,14 +165,14 @@ impl GitHub {
             let found = self.list(&format!("/{kind}/{name}/repos"), token).await;
             self.said.failed(name, found.as_ref().err());
             let found = found.unwrap_or_default().into_iter();
-            let found = found.map(|repository| Found {
+            let found = found.map(|repository| RepositoryData {
                 repository,
                 pulls: None,
                 releases: Vec::new(),
             });
             found.collect::<Vec<_>>()
         });
-        let listed = some_at_a_time(AT_ONCE, listed.collect()).await;
+        let listed = run_concurrently(AT_ONCE, listed.collect()).await;
         // If a repository is both named and listed, the named result wins because it has more data.
         let mut shown = BTreeSet::new();
         for found in named.into_iter().chain(listed).flatten() {
@@ -184,7 +184,11 @@ impl GitHub {
         Ok(())
     }
 
-    async fn named(&self, name: &str, token: Option<&HeaderValue>) -> Result<Found, String> {
+    async fn named(
+        &self,
+        name: &str,
+        token: Option<&HeaderValue>,
+    ) -> Result<RepositoryData, String> {
         let path = format!("/repos/{name}");
         let answer = self.get(&path, token).await?;
         let repository: Repository = read(&path, &answer.body)?;
@@ -193,7 +197,7 @@ impl GitHub {
             self.list::<Release>(&releases, token),
             self.list::<serde::de::IgnoredAny>(&pulls, token)
         )?;
-        Ok(Found {
+        Ok(RepositoryData {
             repository,
             pulls: Some(pulls.len()),
             releases,
@@ -219,7 +223,7 @@ impl GitHub {
     }
 
     /// Sends a conditional request, and returns the new or the cached response.
-    async fn get(&self, path: &str, token: Option<&HeaderValue>) -> Result<Kept, String> {
+    async fn get(&self, path: &str, token: Option<&HeaderValue>) -> Result<CachedResponse, String> {
         let kept = {
             let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.get(path).cloned()
@@ -232,7 +236,7 @@ impl GitHub {
                 let links = answer.headers.get_all(header::LINK).iter();
                 let mut links = links.filter_map(|links| links.to_str().ok());
                 let tag = answer.headers.get(header::ETAG).cloned();
-                let found = Kept {
+                let found = CachedResponse {
                     has_next: links.any(|links| links.contains("rel=\"next\"")),
                     tag: tag.unwrap_or_else(|| HeaderValue::from_static("")),
                     body: answer.body,
@@ -256,7 +260,7 @@ impl GitHub {
         path: &str,
         token: Option<&HeaderValue>,
         tag: Option<&HeaderValue>,
-    ) -> Result<Answer, String> {
+    ) -> Result<ApiResponse, String> {
         let mut request = Request::get(path);
         if let Some(token) = token {
             request = request.header(header::AUTHORIZATION, token);
@@ -267,7 +271,7 @@ impl GitHub {
         let request = request.body(Bytes::new());
         let request = request.map_err(|error| format!("{path}: {error}"))?;
         let (head, body) = self.web.send(request).await?.into_parts();
-        Ok(Answer {
+        Ok(ApiResponse {
             status: head.status,
             headers: head.headers,
             body,
@@ -275,13 +279,13 @@ impl GitHub {
     }
 }
 
-struct Answer {
+struct ApiResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Answer {
+impl ApiResponse {
     fn number(&self, header: &str) -> Option<f64> {
         number(&self.headers, header)
     }
@@ -300,7 +304,7 @@ impl Answer {
     }
 }
 
-impl Found {
+impl RepositoryData {
     fn write(&self, page: &mut Page) {
         let repository = &self.repository;
         let word = |is_so| if is_so { "true" } else { "false" };

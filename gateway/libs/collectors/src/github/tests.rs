@@ -19,8 +19,8 @@ const RELEASES: &str = r#"[{"name": null, "tag_name": "v1", "assets":
     [{"name": "a.tar", "download_count": 7, "created_at": "2026-01-02T00:00:00Z"}]}]"#;
 
 /// A mock of GitHub that counts its responses other than 304.
-fn github(in_full: Arc<AtomicUsize>) -> Web {
-    Web::new(move |request| {
+fn github(in_full: Arc<AtomicUsize>) -> HttpTransport {
+    HttpTransport::new(move |request| {
         let path = request.uri().to_string();
         let mut answer = Response::builder()
             .header("x-ratelimit-limit", "5000")
@@ -105,7 +105,7 @@ async fn app_fetches_and_caches_installation_token() {
 
     let given = Arc::new(AtomicUsize::new(0));
     let count = given.clone();
-    let web = Web::new(move |request| {
+    let web = HttpTransport::new(move |request| {
         let asked = request.headers().get(header::AUTHORIZATION).cloned();
         let asked = asked.unwrap().to_str().unwrap().to_owned();
         let answer = match request.uri().path() {

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{
-    Look,
+    Scrape,
     bson::{Document, Value},
     client::step,
     command,
@@ -16,7 +16,7 @@ const OWN: [&str; 3] = ["admin", "config", "local"];
 const PROFILED: Duration = Duration::from_secs(30);
 
 /// Lists the databases that the user can access.
-async fn names(look: &mut Look<'_, '_>) -> Result<Vec<String>, String> {
+async fn names(look: &mut Scrape<'_, '_>) -> Result<Vec<String>, String> {
     let command = command("listDatabases")
         .with("nameOnly", true)
         .with("authorizedDatabases", true);
@@ -26,7 +26,7 @@ async fn names(look: &mut Look<'_, '_>) -> Result<Vec<String>, String> {
 }
 
 /// Lists all collections with their databases. Views are skipped because they have no size.
-async fn all(look: &mut Look<'_, '_>) -> Result<Vec<(String, String)>, String> {
+async fn all(look: &mut Scrape<'_, '_>) -> Result<Vec<(String, String)>, String> {
     let mut all = Vec::new();
     for database in names(look).await? {
         if OWN.contains(&&*database) {
@@ -47,7 +47,7 @@ async fn all(look: &mut Look<'_, '_>) -> Result<Vec<(String, String)>, String> {
 }
 
 /// Writes database sizes.
-pub(super) async fn databases(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn databases(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let mut failed = None;
     for database in names(look).await? {
         let mut command = command("dbStats").with("scale", 1);
@@ -66,7 +66,7 @@ pub(super) async fn databases(look: &mut Look<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes the size and latency of each collection.
-pub(super) async fn sizes(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn sizes(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let latency = Document::default().with("histograms", false);
     let what = Document::default()
         .with("latencyStats", latency)
@@ -87,7 +87,7 @@ pub(super) async fn sizes(look: &mut Look<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes index usage.
-pub(super) async fn indexes(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn indexes(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let steps = vec![step("$indexStats", Document::default())];
     each(look, &steps, |look, labels, found| {
         let uses = Document::default().with("ops", found.number(&["accesses", "ops"]));
@@ -105,9 +105,9 @@ pub(super) async fn indexes(look: &mut Look<'_, '_>) -> Result<(), String> {
 
 /// Runs an aggregation on each collection and writes the results.
 async fn each(
-    look: &mut Look<'_, '_>,
+    look: &mut Scrape<'_, '_>,
     steps: &[Value],
-    show: impl Fn(&mut Look<'_, '_>, [(&'static str, &str); 2], &Document),
+    show: impl Fn(&mut Scrape<'_, '_>, [(&'static str, &str); 2], &Document),
 ) -> Result<(), String> {
     let mut failed = None;
     for (database, collection) in all(look).await? {
@@ -126,7 +126,7 @@ async fn each(
 }
 
 /// Writes the time spent on each collection.
-pub(super) async fn top(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn top(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let answer = look.server.run("admin", command("top")).await?;
     let totals = answer.get("totals").and_then(Value::document);
     for (place, used) in totals.into_iter().flat_map(Document::iter) {
@@ -142,7 +142,7 @@ pub(super) async fn top(look: &mut Look<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes the number of profiled slow operations in each database.
-pub(super) async fn profile(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn profile(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.unwrap_or_default().saturating_sub(PROFILED);
     let since = Value::Date(i64::try_from(since.as_millis()).unwrap_or_default());

@@ -3,7 +3,7 @@
 use std::ops::Add;
 
 use super::{
-    Look,
+    Scrape,
     bson::{Document, Value},
     client::Role,
     command, replicas,
@@ -71,7 +71,7 @@ const SUMS: [(&str, &str, [&[&str]; 2]); 2] = [
 
 /// Writes all server statistics. Falls back to `serverStatus` if diagnostic data is disabled or not
 /// permitted.
-pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let role = look.server.role();
     let told = match look.server.run("admin", command("getDiagnosticData")).await {
         Ok(mut answer) => Ok(data(&mut answer)),
@@ -111,7 +111,7 @@ fn data(answer: &mut Document) -> Document {
     }
 }
 
-async fn counts(look: &mut Look<'_, '_>, told: &Document) {
+async fn counts(look: &mut Scrape<'_, '_>, told: &Document) {
     let labels = look.labels.clone();
     look.samples.document("", told, &labels);
     let status = |path: &[&str]| told.at(&[&["serverStatus"], path].concat());
@@ -156,7 +156,7 @@ async fn counts(look: &mut Look<'_, '_>, told: &Document) {
 }
 
 /// Writes whether encryption at rest is enabled, a feature of Percona Server.
-async fn encryption(look: &mut Look<'_, '_>) {
+async fn encryption(look: &mut Scrape<'_, '_>) {
     let options = look.server.run("admin", command("getCmdLineOpts")).await;
     let options = options.unwrap_or_default();
     let security = |name| options.at(&["parsed", "security", name]);
@@ -177,7 +177,7 @@ async fn encryption(look: &mut Look<'_, '_>) {
         .gauge("security_encryption_enabled", help, labels, 1.0);
 }
 
-async fn version(look: &mut Look<'_, '_>) {
+async fn version(look: &mut Scrape<'_, '_>) {
     let built = look.server.run("admin", command("buildInfo")).await;
     let Ok(built) = built else {
         return;
@@ -215,7 +215,7 @@ async fn version(look: &mut Look<'_, '_>) {
 }
 
 /// Writes the feature compatibility version.
-pub(super) async fn compatibility(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn compatibility(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let command = command("getParameter").with("featureCompatibilityVersion", 1);
     let answer = look.server.run("admin", command).await?;
     let version = answer.text(&["featureCompatibilityVersion", "version"]);
@@ -229,7 +229,7 @@ pub(super) async fn compatibility(look: &mut Look<'_, '_>) -> Result<(), String>
 }
 
 /// Writes long-running operations.
-pub(super) async fn operations(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn operations(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let slow = look.options.slow_operations.unwrap_or_default();
     let slow = i64::try_from(slow.as_micros()).unwrap_or(i64::MAX);
     let is = |name: &str, value: Value| Document::default().with(name, value);

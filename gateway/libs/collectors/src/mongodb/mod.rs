@@ -29,7 +29,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{dial::Dialer, page::Page, said::Said};
+use crate::{dial::Dialer, log_once::LogOnce, page::Page};
 use bson::Document;
 use client::{Role, Server};
 use samples::{Labels, Samples};
@@ -79,11 +79,11 @@ pub struct MongoDb {
     options: Options,
     /// The shared connection, which serializes collections.
     kept: Mutex<Option<Server>>,
-    said: Said,
+    said: LogOnce,
 }
 
 /// The state of one collection.
-struct Look<'a, 'b> {
+struct Scrape<'a, 'b> {
     server: &'a mut Server,
     samples: Samples<'a, 'b>,
     /// Cluster and replica set labels, used on almost all metrics.
@@ -103,7 +103,7 @@ impl MongoDb {
                 ..options
             },
             kept: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -126,7 +126,7 @@ impl MongoDb {
         let Ok(mut server) = server else {
             return;
         };
-        let mut look = Look {
+        let mut look = Scrape {
             server: &mut server,
             samples,
             labels: Labels::new(),
@@ -155,8 +155,8 @@ impl MongoDb {
     }
 }
 
-impl Look<'_, '_> {
-    async fn all(&mut self, place: &str, said: &Said) {
+impl Scrape<'_, '_> {
+    async fn all(&mut self, place: &str, said: &LogOnce) {
         self.labels = replicas::place(self.server).await;
         let options = self.options;
         let role = self.server.role();

@@ -1,7 +1,7 @@
 //! Replica set metrics.
 
 use super::{
-    Look,
+    Scrape,
     bson::{Document, Value},
     client::{Role, Server},
     command,
@@ -71,7 +71,7 @@ fn is_alone(why: &str) -> bool {
 }
 
 /// Writes the status of the replica set members.
-pub(super) async fn status(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn status(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     match look.server.run("admin", command("replSetGetStatus")).await {
         Ok(status) => {
             let labels = look.labels.clone();
@@ -84,7 +84,7 @@ pub(super) async fn status(look: &mut Look<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes the replica set configuration.
-pub(super) async fn config(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn config(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     match look.server.run("admin", command("replSetGetConfig")).await {
         Ok(answer) => {
             let labels = look.labels.clone();
@@ -100,7 +100,7 @@ pub(super) async fn config(look: &mut Look<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes the legacy replica set metrics of an arbiter.
-pub(super) fn arbiter(look: &mut Look<'_, '_>) {
+pub(super) fn arbiter(look: &mut Scrape<'_, '_>) {
     let hello = &look.server.hello;
     let set = vec![("set", hello.text(&["setName"]).to_owned())];
     let count = |name| match hello.get(name) {
@@ -121,7 +121,7 @@ const STATE_AND_NUMBER: (&str, &str) = (
 );
 
 /// Writes the legacy metrics for replica set state and the oplog window.
-pub(super) async fn state(look: &mut Look<'_, '_>, told: &Document) {
+pub(super) async fn state(look: &mut Scrape<'_, '_>, told: &Document) {
     let own = look.server.run("admin", command("replSetGetStatus")).await;
     let own = own.unwrap_or_default();
     let state = own.get("myState").and_then(Value::number);
@@ -153,7 +153,7 @@ pub(super) async fn state(look: &mut Look<'_, '_>, told: &Document) {
     }
 }
 
-fn members(look: &mut Look<'_, '_>, status: &Document, help: &str) {
+fn members(look: &mut Scrape<'_, '_>, status: &Document, help: &str) {
     let set = status.text(&["set"]);
     let members: Vec<_> = status.documents(&["members"]).collect();
     let mut gauge = |name: &str, help: &str, labels: &Labels, value: f64| {

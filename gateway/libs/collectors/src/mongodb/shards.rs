@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{
-    Look,
+    Scrape,
     bson::{Document, Value},
     client::step,
     command,
@@ -19,7 +19,7 @@ fn count_by(key: impl Into<Value>) -> Value {
 }
 
 /// Writes the chunk distribution.
-pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
+pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let chunks = ("config", "chunks");
     let all = look.server.count(chunks, Document::default()).await?;
     let help = "Number of chunks in the cluster.";
@@ -61,7 +61,7 @@ pub(super) async fn all(look: &mut Look<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes the legacy sharding metrics that the user is permitted to read.
-pub(super) async fn summary(look: &mut Look<'_, '_>) {
+pub(super) async fn summary(look: &mut Scrape<'_, '_>) {
     let is = |name: &str, value: bool| Document::default().with(name, value);
     let kind = |kind: &str| vec![("type", kind.to_owned())];
     for (name, help, labels, collection, filter) in [
@@ -123,7 +123,7 @@ pub(super) async fn summary(look: &mut Look<'_, '_>) {
     databases(look).await;
 }
 
-async fn changes(look: &mut Look<'_, '_>) {
+async fn changes(look: &mut Scrape<'_, '_>) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.unwrap_or_default().saturating_sub(CHANGES);
     let since = Value::Date(i64::try_from(since.as_millis()).unwrap_or_default());
@@ -152,7 +152,7 @@ async fn changes(look: &mut Look<'_, '_>) {
 }
 
 /// Writes the size of each database on each shard.
-async fn databases(look: &mut Look<'_, '_>) {
+async fn databases(look: &mut Scrape<'_, '_>) {
     let listed = command("listDatabases").with("nameOnly", true);
     let listed = look.server.run("admin", listed).await.unwrap_or_default();
     for database in listed.documents(&["databases"]) {

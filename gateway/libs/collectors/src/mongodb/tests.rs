@@ -16,7 +16,7 @@ use super::{
     Address, MongoDb, Options,
     bson::{Document, Value},
 };
-use crate::dial::{Dialer, Dialling, Stream};
+use crate::dial::{DialFuture, Dialer, Stream};
 
 /// Returns a mock server's response, given the command's name and document.
 type Answers = Arc<dyn Fn(&str, &Document) -> Option<Document> + Send + Sync>;
@@ -55,7 +55,7 @@ fn dialer(servers: &[(&str, Answers)]) -> (Dialer, Arc<AtomicUsize>) {
         .collect();
     let made = Arc::new(AtomicUsize::new(0));
     let count = made.clone();
-    let dialer = Dialer::new(move |place| -> Dialling {
+    let dialer = Dialer::new(move |place| -> DialFuture {
         let answers = servers.get(place).cloned();
         count.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {

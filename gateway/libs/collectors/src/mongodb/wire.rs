@@ -8,7 +8,7 @@ use super::bson::{Document, Value};
 use crate::dial::Stream;
 
 /// Bytes of an answer: the most that a server sends.
-const ANSWER_BYTES: usize = 48_000_000;
+const MAX_RESPONSE_BYTES: usize = 48_000_000;
 
 /// `OP_MSG`.
 const MESSAGE: i32 = 2013;
@@ -72,7 +72,9 @@ impl Connection {
             i32::from_le_bytes(bytes)
         };
         let length = usize::try_from(number(0)).unwrap_or_default();
-        if number(12) != MESSAGE || head[HEAD - 1] != 0 || !(HEAD..=ANSWER_BYTES).contains(&length)
+        if number(12) != MESSAGE
+            || head[HEAD - 1] != 0
+            || !(HEAD..=MAX_RESPONSE_BYTES).contains(&length)
         {
             return Err("who answers there does not speak MongoDB's protocol".to_owned());
         }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     dial::{Dialer, LIMIT, Stream},
-    sql::{self, Fault, PING, Query, Rows},
+    sql::{self, PING, Query, QueryError, Rows},
 };
 
 /// Who says on which port an instance listens.
@@ -59,17 +59,17 @@ impl sql::Connection for Connection {
         opened.unwrap_or_else(|_| Err("it did not let us in within a few seconds".to_owned()))
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
+    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
         let is_old = self.end.is_some_and(|end| end <= Instant::now());
         if query.sql == PING && is_old {
-            return Err(Fault::Broken("it is too old".to_owned()));
+            return Err(QueryError::Connection("it is too old".to_owned()));
         }
         let answer = timeout_at(deadline, self.ask(&query.sql)).await;
-        let answer = answer.map_err(|_| Fault::Slow)?;
-        let answer = answer.map_err(Fault::Broken)?;
+        let answer = answer.map_err(|_| QueryError::Timeout)?;
+        let answer = answer.map_err(QueryError::Connection)?;
         answer
             .error
-            .map_or(Ok(answer.rows), |why| Err(Fault::Refused(why)))
+            .map_or(Ok(answer.rows), |why| Err(QueryError::Rejected(why)))
     }
 }
 

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use crate::{
     dial::Dialer,
     page::Page,
-    sql::{Answer, Ask, Said, Server},
+    sql::{LogOnce, PlannedQuery, QueryResult, Server},
 };
 use connection::{Connection, Login};
 
@@ -55,7 +55,7 @@ pub struct SqlServer {
     name: String,
     queries: Queries,
     limit: Duration,
-    said: Said,
+    said: LogOnce,
 }
 
 impl SqlServer {
@@ -72,7 +72,7 @@ impl SqlServer {
             name: options.name,
             queries: options.queries,
             limit: options.limit,
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -84,14 +84,14 @@ impl SqlServer {
         let begun = Instant::now();
         let plan = |_: &Connection| {
             let queries = self.queries.0.iter().enumerate();
-            let asks = queries.map(|(part, query)| Ask {
+            let planned_queries = queries.map(|(part, query)| PlannedQuery {
                 part,
                 name: query.name.clone(),
                 query: query.query(),
             });
-            ((), asks.collect())
+            ((), planned_queries.collect())
         };
-        let looked = self.server.look(plan, begun + self.limit).await;
+        let looked = self.server.run_queries(plan, begun + self.limit).await;
         if !self.name.is_empty() {
             let labels = [("target", &*self.name)];
             let is_up = f64::from(u8::from(looked.is_ok()));
@@ -107,7 +107,7 @@ impl SqlServer {
         let why = looked.as_ref().err();
         self.said.failed(&format!("{server:?}"), why);
         let ((), answers) = looked.map_err(|why| format!("{server:?}: {why}"))?;
-        for Answer {
+        for QueryResult {
             part, name, result, ..
         } in answers
         {

@@ -16,7 +16,7 @@ const PACKET: usize = 4096;
 const HEAD: usize = 8;
 
 /// Bytes of an answer: a hundred thousand rows.
-const ANSWER_BYTES: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Marks the last packet of a message.
 const LAST: u8 = 1;
@@ -65,7 +65,7 @@ pub(super) async fn receive(stream: &mut Stream) -> io::Result<Vec<u8>> {
         let length = usize::from(u16::from_be_bytes([head[2], head[3]]));
         let length = length
             .checked_sub(HEAD)
-            .filter(|length| message.len() + length <= ANSWER_BYTES);
+            .filter(|length| message.len() + length <= MAX_RESPONSE_BYTES);
         let Some(length) = length else {
             let why = "its answer is too long, or none of SQL Server's protocol";
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));

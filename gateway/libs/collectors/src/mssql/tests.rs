@@ -12,7 +12,7 @@ use tokio::io::{AsyncWriteExt, duplex};
 use tokio_rustls::TlsAcceptor;
 
 use super::{packets::Wrapped, *};
-use crate::dial::{Dialling, Stream};
+use crate::dial::{DialFuture, Stream};
 
 /// Sends a message as one packet.
 async fn reply(stream: &mut Stream, message: &[u8]) {
@@ -95,7 +95,7 @@ fn server(user: &str, is_encrypted: bool, parameters: &str) -> SqlServer {
         .with_single_cert(vec![made.cert.der().clone()], PrivateKeyDer::from(key))
         .unwrap();
     let tls = is_encrypted.then(|| TlsAcceptor::from(Arc::new(config)));
-    let dialer = Dialer::new(move |place| -> Dialling {
+    let dialer = Dialer::new(move |place| -> DialFuture {
         assert_eq!(place, "db:1433");
         let (server, client) = duplex(1 << 12);
         tokio::spawn(serve(Box::new(server), tls.clone()));

@@ -4,7 +4,7 @@ use mysql_async::{Conn, DriverError, Error, Row, ServerError, Value, prelude::Qu
 use tokio::time::{Instant, timeout_at};
 
 use super::source::{Encryption, Source};
-use crate::sql::{self, Fault, Query, Rows, Version};
+use crate::sql::{self, Query, QueryError, Rows, Version};
 
 /// Added to MariaDB's major version, because its versions are unrelated to MySQL's.
 pub(crate) const MARIADB: u32 = 100;
@@ -37,14 +37,14 @@ impl sql::Connection for Connection {
         opened.unwrap_or_else(|_| Err("timed out while connecting".to_owned()))
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
+    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
         let Ok(result) = timeout_at(deadline, rows(&mut self.connection, &query.sql)).await else {
-            return Err(Fault::Slow);
+            return Err(QueryError::Timeout);
         };
         result.map_err(|error| match error {
-            Error::Server(error) if ABSENT.contains(&error.code) => Fault::Absent,
-            Error::Server(ServerError { message, .. }) => Fault::Refused(message),
-            error => Fault::Broken(error.to_string()),
+            Error::Server(error) if ABSENT.contains(&error.code) => QueryError::Unsupported,
+            Error::Server(ServerError { message, .. }) => QueryError::Rejected(message),
+            error => QueryError::Connection(error.to_string()),
         })
     }
 }
@@ -58,9 +58,9 @@ impl Connection {
         {
             connection = Conn::new(login.source.options(false)).await;
         }
-        let mut connection = connection.map_err(|error| said(&error))?;
+        let mut connection = connection.map_err(|error| describe_error(&error))?;
         let banner = rows(&mut connection, "SELECT @@version").await;
-        let banner = banner.map_err(|error| said(&error))?;
+        let banner = banner.map_err(|error| describe_error(&error))?;
         let version = version(
             banner
                 .rows
@@ -76,7 +76,11 @@ impl Connection {
                 .query_drop(format!("SET SESSION {setting}"))
                 .await
             {
-                tracing::debug!("{:?} rejected {setting}: {}", login.source, said(&error));
+                tracing::debug!(
+                    "{:?} rejected {setting}: {}",
+                    login.source,
+                    describe_error(&error)
+                );
             }
         }
         Ok(Self {
@@ -125,7 +129,7 @@ async fn rows(connection: &mut Conn, sql: &str) -> Result<Rows, Error> {
     })
 }
 
-fn said(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     match error {
         Error::Server(error) => error.message.clone(),
         error => error.to_string(),

@@ -28,7 +28,7 @@ use self::{
 };
 use crate::{
     page::Page,
-    sql::{Answer, Ask, Query, Rows, Said, Server, Table, Version, quoted},
+    sql::{LogOnce, PlannedQuery, Query, QueryResult, Rows, Server, Table, Version, quoted},
 };
 
 /// Timeout for a whole collection, just below the default scrape timeout of ten seconds.
@@ -285,7 +285,7 @@ enum Part {
 pub struct Mysql {
     options: Options,
     server: Server<Connection>,
-    said: Said,
+    said: LogOnce,
 }
 
 impl Mysql {
@@ -300,7 +300,7 @@ impl Mysql {
         Self {
             options,
             server: Server::new(login),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -313,23 +313,25 @@ impl Mysql {
                 self.plan(connection.version),
             )
         };
-        let look = self.server.look(plan, begun + SCRAPE_TIMEOUT).await;
-        self.said
-            .failed(&format!("{:?}", self.options.source), look.as_ref().err());
-        let is_up = f64::from(u8::from(look.is_ok()));
+        let run_queries = self.server.run_queries(plan, begun + SCRAPE_TIMEOUT).await;
+        self.said.failed(
+            &format!("{:?}", self.options.source),
+            run_queries.as_ref().err(),
+        );
+        let is_up = f64::from(u8::from(run_queries.is_ok()));
         Page::new(page).gauge("mysql_up", "Whether the login succeeded.", &[], is_up);
-        if let Ok(((version, connecting), answers)) = look {
+        if let Ok(((version, connecting), answers)) = run_queries {
             self.write(version, connecting, &answers, page);
         }
     }
 
-    fn plan(&self, version: Version) -> Vec<Ask<Part>> {
+    fn plan(&self, version: Version) -> Vec<PlannedQuery<Part>> {
         let values = self.values();
         let is_chosen = |collector| match collector {
             PRIVILEGES => self.options.privileges && self.options.collectors.contains("mysql.user"),
             collector => self.options.collectors.contains(collector),
         };
-        let ask = |part, name: &str, sql| Ask {
+        let ask = |part, name: &str, sql| PlannedQuery {
             part,
             name: name.to_owned(),
             query: Query {
@@ -410,7 +412,7 @@ impl Mysql {
         &self,
         version: Version,
         connecting: Duration,
-        answers: &[Answer<Part>],
+        answers: &[QueryResult<Part>],
         page: &mut Exposition,
     ) {
         let mut collectors: BTreeMap<&str, (bool, Duration)> = BTreeMap::new();

@@ -9,7 +9,7 @@ use mysql_async::{Opts, OptsBuilder, SslOpts};
 use percent_encoding::percent_decode_str;
 
 /// Parameters that only configure the Go driver. They are ignored.
-const OF_DRIVERS: [&str; 22] = [
+const DRIVER_OPTIONS: [&str; 22] = [
     "allowAllFiles",
     "allowFallbackToPlaintext",
     "allowNativePasswords",
@@ -39,7 +39,7 @@ const OF_DRIVERS: [&str; 22] = [
 pub struct Source {
     user: String,
     password: String,
-    place: Place,
+    place: Endpoint,
     database: String,
     pub(super) encryption: Encryption,
     sends_plain_password: bool,
@@ -48,7 +48,7 @@ pub struct Source {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Place {
+enum Endpoint {
     Tcp { host: String, port: u16 },
     Unix(String),
 }
@@ -64,7 +64,7 @@ pub(super) enum Encryption {
     Verified,
 }
 
-impl Default for Place {
+impl Default for Endpoint {
     fn default() -> Self {
         Self::Tcp {
             host: "127.0.0.1".to_owned(),
@@ -92,7 +92,7 @@ impl Source {
         let mut source = Self {
             user: user.to_owned(),
             password: password.to_owned(),
-            place: Place::parse(place)?,
+            place: Endpoint::parse(place)?,
             database: decoded(database)?,
             ..Self::default()
         };
@@ -124,7 +124,7 @@ impl Source {
             "allowCleartextPasswords" => {
                 self.sends_plain_password = matches!(value, "1" | "true" | "TRUE" | "True")
             }
-            name if OF_DRIVERS.contains(&name) => {}
+            name if DRIVER_OPTIONS.contains(&name) => {}
             name => self
                 .settings
                 .push((name.to_owned(), decoded(&value.replace('+', " "))?)),
@@ -140,8 +140,8 @@ impl Source {
     /// The server's host, or `None` for a Unix socket.
     pub(crate) fn host(&self) -> Option<&str> {
         match &self.place {
-            Place::Tcp { host, .. } => Some(host),
-            Place::Unix(_) => None,
+            Endpoint::Tcp { host, .. } => Some(host),
+            Endpoint::Unix(_) => None,
         }
     }
 
@@ -161,8 +161,8 @@ impl Source {
                     .collect(),
             );
         match &self.place {
-            Place::Unix(path) => return options.socket(Some(path)).into(),
-            Place::Tcp { host, port } => options = options.ip_or_hostname(host).tcp_port(*port),
+            Endpoint::Unix(path) => return options.socket(Some(path)).into(),
+            Endpoint::Tcp { host, port } => options = options.ip_or_hostname(host).tcp_port(*port),
         }
         if is_encrypted {
             crate::dial::install_tls_provider();
@@ -182,13 +182,13 @@ impl Source {
     }
 }
 
-impl Place {
+impl Endpoint {
     /// Parses `tcp(host:port)` or `unix(path)`. Omitted parts get their defaults.
     fn parse(text: &str) -> Result<Self, String> {
-        const WRONG: &str =
+        const INVALID_DSN: &str =
             "has an invalid address: expected tcp(host:3306) or unix(/path/to/socket)";
         let (protocol, address) = match text.split_once('(') {
-            Some((protocol, rest)) => (protocol, rest.strip_suffix(')').ok_or(WRONG)?),
+            Some((protocol, rest)) => (protocol, rest.strip_suffix(')').ok_or(INVALID_DSN)?),
             None => (text, ""),
         };
         match protocol {
@@ -202,7 +202,7 @@ impl Place {
                     .rsplit_once(':')
                     .filter(|(_, port)| !port.contains(']'))
                 {
-                    Some((host, port)) => (host, port.parse().map_err(|_| WRONG)?),
+                    Some((host, port)) => (host, port.parse().map_err(|_| INVALID_DSN)?),
                     None => (address, 3306),
                 };
                 let host = host
@@ -211,12 +211,12 @@ impl Place {
                     .to_owned();
                 Ok(Self::Tcp { host, port })
             }
-            _ => Err(WRONG.to_owned()),
+            _ => Err(INVALID_DSN.to_owned()),
         }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp { host, port } if host.contains(':') => {

@@ -142,16 +142,16 @@ impl Teller {
     }
 
     /// Sends lines. A closed receiver is ignored, because it means the run is ending.
-    async fn tell(&self, lines: Vec<Line>) {
+    async fn send_lines(&self, lines: Vec<Line>) {
         if !lines.is_empty() {
             let _ = self.0.send(Told::Lines(lines)).await;
         }
     }
 
     /// Sends and clears `lines` if the batch is full.
-    async fn tell_full(&self, lines: &mut Vec<Line>) {
+    async fn send_if_full(&self, lines: &mut Vec<Line>) {
         if lines.len() >= LINES {
-            self.tell(std::mem::take(lines)).await;
+            self.send_lines(std::mem::take(lines)).await;
         }
     }
 }
@@ -168,18 +168,18 @@ trait Collector: Send {
     ///
     /// # Errors
     /// Fails if any part could not be collected.
-    fn look(&mut self, teller: &Teller) -> impl Future<Output = Result<(), String>> + Send;
+    fn collect(&mut self, teller: &Teller) -> impl Future<Output = Result<(), String>> + Send;
 }
 
 /// Runs a collector immediately and then at its interval, until the receiver is dropped.
-fn keep_looking<'c, C: Collector + 'c>(mut collector: C, teller: &Teller) -> BoxFuture<'c, ()> {
+fn run_periodically<'c, C: Collector + 'c>(mut collector: C, teller: &Teller) -> BoxFuture<'c, ()> {
     let teller = teller.clone();
     Box::pin(async move {
         let mut timer = interval(collector.interval().max(Duration::from_millis(1)));
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             timer.tick().await;
-            let error = collector.look(&teller).await.err();
+            let error = collector.collect(&teller).await.err();
             let collector = C::NAME;
             let told = teller.0.send(Told::Looked { collector, error });
             if told.await.is_err() {
@@ -191,12 +191,12 @@ fn keep_looking<'c, C: Collector + 'c>(mut collector: C, teller: &Teller) -> Box
 
 /// Tracks whether a server is reachable.
 #[derive(Debug, Default)]
-struct Presence {
+struct Reachability {
     /// Number of consecutive failed pings.
     misses: AtomicU32,
 }
 
-impl Presence {
+impl Reachability {
     /// Writes the connection info metric, unless the server is down.
     fn write(&self, engine: &str, version: &str, provider: Option<&Provider>, page: &mut Page<'_>) {
         if self.misses.load(Ordering::Relaxed) >= MISSES {
@@ -225,7 +225,7 @@ impl Presence {
 /// Pings a server periodically.
 struct Ping<'o, C: sql::Connection> {
     server: &'o Pool<C>,
-    presence: &'o Presence,
+    presence: &'o Reachability,
 }
 
 impl<C: sql::Connection> Collector for Ping<'_, C> {
@@ -235,7 +235,7 @@ impl<C: sql::Connection> Collector for Ping<'_, C> {
         PING_INTERVAL
     }
 
-    async fn look(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
         let answer = self.server.lease().await.map(drop);
         match &answer {
             Ok(()) => self.presence.misses.store(0, Ordering::Relaxed),
@@ -268,14 +268,14 @@ impl Throttle {
 }
 
 /// The result of a health check: whether it passed, and the observed value.
-type Checked = Result<(bool, String), String>;
+type CheckResult = Result<(bool, String), String>;
 
 /// Sends the results of health checks.
 ///
 /// # Errors
 /// Lists the checks that could not run.
-async fn tell_checks<const N: usize>(
-    checks: [(&'static str, Checked); N],
+async fn send_checks<const N: usize>(
+    checks: [(&'static str, CheckResult); N],
     teller: &Teller,
 ) -> Result<(), String> {
     let (mut lines, mut failed) = (Vec::new(), Vec::new());
@@ -293,7 +293,7 @@ async fn tell_checks<const N: usize>(
             Err(why) => failed.push(format!("{check}: {why}")),
         }
     }
-    teller.tell(lines).await;
+    teller.send_lines(lines).await;
     match failed.is_empty() {
         true => Ok(()),
         false => Err(failed.join("; ")),

@@ -37,7 +37,7 @@ impl Text {
     }
 
     /// Appends a pair if the value is present.
-    pub(super) fn perhaps(self, name: &str, value: Option<impl Display>) -> Self {
+    pub(super) fn optional_pair(self, name: &str, value: Option<impl Display>) -> Self {
         match value {
             Some(value) => self.pair(name, value),
             None => self,
@@ -84,7 +84,7 @@ mod tests {
     fn values_are_escaped() {
         let text = Text::new()
             .pair("app", "a \"b\"\\\n\u{1}é")
-            .perhaps("none", None::<&str>)
+            .optional_pair("none", None::<&str>)
             .pair("pid", 7)
             .finish();
         assert_eq!(text, r#"level="info" app="a \"b\"\\\n\u0001é" pid="7""#);

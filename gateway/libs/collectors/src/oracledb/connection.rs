@@ -17,7 +17,7 @@ use tokio::{
 use super::Source;
 use crate::{
     dial::install_tls_provider,
-    sql::{self, Fault, PING, Query, Rows},
+    sql::{self, PING, Query, QueryError, Rows},
 };
 
 /// Number of threads per database from which logins are rate-limited, because the driver cannot
@@ -62,7 +62,7 @@ pub(super) struct Connection(mpsc::Sender<Call>);
 struct Call {
     sql: String,
     deadline: Instant,
-    answer: oneshot::Sender<Result<Rows, Fault>>,
+    answer: oneshot::Sender<Result<Rows, QueryError>>,
 }
 
 /// The reason a login failed.
@@ -152,8 +152,9 @@ impl sql::Connection for Connection {
         }
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
-        let gone = || Fault::Broken("the driver could not process the response".to_owned());
+    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
+        let gone =
+            || QueryError::Connection("the driver could not process the response".to_owned());
         let (answer, answered) = oneshot::channel();
         let call = Call {
             sql: query.sql.clone(),
@@ -162,7 +163,9 @@ impl sql::Connection for Connection {
         };
         self.0.send(call).map_err(|_| gone())?;
         let answer = timeout_at(deadline, answered).await;
-        answer.map_err(|_| Fault::Slow)?.map_err(|_| gone())?
+        answer
+            .map_err(|_| QueryError::Timeout)?
+            .map_err(|_| gone())?
     }
 }
 
@@ -193,11 +196,13 @@ fn serve(session: &oracledb::Connection, inbox: &mpsc::Receiver<Call>) {
     }
 }
 
-fn run(session: &oracledb::Connection, sql: &str, deadline: Instant) -> Result<Rows, Fault> {
+fn run(session: &oracledb::Connection, sql: &str, deadline: Instant) -> Result<Rows, QueryError> {
     // When the call times out, the driver cancels the statement on the server.
     let limit = || {
         let left = deadline.checked_duration_since(Instant::now());
-        let left = left.filter(|left| !left.is_zero()).ok_or(Fault::Slow)?;
+        let left = left
+            .filter(|left| !left.is_zero())
+            .ok_or(QueryError::Timeout)?;
         session.set_call_timeout(Some(left)).map_err(fault)
     };
     limit()?;
@@ -212,7 +217,7 @@ fn run(session: &oracledb::Connection, sql: &str, deadline: Instant) -> Result<R
     };
     for row in cursor {
         if rows.rows.len() == ROWS_MAX {
-            return Err(Fault::Refused(format!(
+            return Err(QueryError::Rejected(format!(
                 "the result has more than {ROWS_MAX} rows"
             )));
         }
@@ -234,15 +239,15 @@ fn text(row: &Row, column: usize) -> Option<String> {
         .or_else(|| Some(row.get::<OracleTimestamp>(column).ok()?.to_string()))
 }
 
-fn fault(error: oracledb::Error) -> Fault {
+fn fault(error: oracledb::Error) -> QueryError {
     match error.kind() {
-        ErrorKind::CallTimeoutExceeded => Fault::Slow,
-        ErrorKind::DbError(said) if said.code() == 942 => Fault::Refused(format!(
+        ErrorKind::CallTimeoutExceeded => QueryError::Timeout,
+        ErrorKind::DbError(said) if said.code() == 942 => QueryError::Rejected(format!(
             "{}; if it exists, grant the user SELECT on it",
             line(said)
         )),
-        ErrorKind::DbError(said) => Fault::Refused(line(said)),
-        _ => Fault::Broken(line(&error)),
+        ErrorKind::DbError(said) => QueryError::Rejected(line(said)),
+        _ => QueryError::Connection(line(&error)),
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 use syntax::SourceFile;
 
 use super::metric::{self, Metric};
-use crate::said::Said;
+use crate::log_once::LogOnce;
 
 type Metrics = Vec<Arc<Metric>>;
 
@@ -31,7 +31,7 @@ struct File {
     path: PathBuf,
     /// The last valid contents.
     last: Mutex<Option<(Vec<u8>, Metrics)>>,
-    said: Said,
+    said: LogOnce,
 }
 
 impl Files {
@@ -39,7 +39,7 @@ impl Files {
         let file = |path| File {
             path,
             last: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         };
         Self {
             default: default.map(file),

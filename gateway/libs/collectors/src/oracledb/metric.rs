@@ -13,7 +13,7 @@ use syntax::parse_duration;
 
 use crate::{
     page::{Labels, Page, number_label},
-    sql::{Rows, Said, number},
+    sql::{LogOnce, Rows, number},
 };
 
 /// A query and its metrics.
@@ -29,7 +29,7 @@ pub(super) struct Metric {
     databases: Option<Vec<String>>,
     pub(super) timeout: Option<Duration>,
     pub(super) interval: Option<Duration>,
-    said: Said,
+    said: LogOnce,
 }
 
 /// A value column.
@@ -44,7 +44,7 @@ struct Column {
 
 /// The series written for one database, because a duplicate would invalidate the whole exposition.
 #[derive(Default)]
-pub(super) struct Written(HashSet<(String, Vec<(String, String)>)>);
+pub(super) struct SeenSeries(HashSet<(String, Vec<(String, String)>)>);
 
 /// An entry of a metrics file, with lowercase keys.
 #[derive(Default, Deserialize)]
@@ -156,7 +156,7 @@ impl Metric {
             values,
             may_be_empty: entry.ignorezeroresult,
             databases: entry.databases,
-            said: Said::default(),
+            said: LogOnce::default(),
         })
     }
 
@@ -189,7 +189,7 @@ impl Metric {
         &self,
         rows: &Rows,
         common: Labels,
-        written: &mut Written,
+        written: &mut SeenSeries,
         page: &mut Page,
     ) -> Result<(), String> {
         let is_taken = |label: &&String| common.iter().any(|(name, _)| name == label);
@@ -317,7 +317,7 @@ impl Column {
     }
 }
 
-impl Written {
+impl SeenSeries {
     /// Records a series, and returns whether it is new.
     pub(super) fn is_first(&mut self, name: &str, labels: Labels) -> bool {
         let labels = labels.iter().filter(|(_, value)| !value.is_empty());

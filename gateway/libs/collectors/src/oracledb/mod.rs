@@ -24,11 +24,11 @@ use tokio::time::Instant;
 
 use crate::{
     page::Page,
-    sql::{Answer, Ask, Query, Said, Server},
+    sql::{LogOnce, PlannedQuery, Query, QueryResult, Server},
 };
 use connection::{Connection, Dialer};
 use files::Files;
-use metric::{Metric, Written};
+use metric::{Metric, SeenSeries};
 
 const UP: &str = "oracledb_up";
 
@@ -61,7 +61,7 @@ pub struct Oracle {
     files: Files,
     query_timeout: Duration,
     counts: Mutex<Counts>,
-    said: Said,
+    said: LogOnce,
 }
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ struct Counts {
 }
 
 /// The query results of a database, or its login error.
-type Answers = Result<Vec<Answer<Arc<Metric>>>, String>;
+type DatabaseResults = Result<Vec<QueryResult<Arc<Metric>>>, String>;
 
 impl Oracle {
     /// Creates the collector.
@@ -94,7 +94,7 @@ impl Oracle {
             files: Files::new(options.default_metrics, options.custom_metrics),
             query_timeout: options.query_timeout,
             counts: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -103,7 +103,7 @@ impl Oracle {
         let begun = Instant::now();
         let metrics = self.files.metrics().await;
         let looks = self.targets.iter().map(async |target| {
-            let answers = self.ask(target, &metrics, begun + limit).await;
+            let answers = self.query_database(target, &metrics, begun + limit).await;
             (answers, begun.elapsed())
         });
         let looks = join_all(looks).await;
@@ -112,7 +112,7 @@ impl Oracle {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let mut errors = 0;
         for (target, (answers, took)) in self.targets.iter().zip(looks) {
-            errors += self.show(target, answers, &mut counts, &mut page);
+            errors += self.write_metrics(target, answers, &mut counts, &mut page);
             page.gauge(
                 "oracledb_exporter_last_database_scrape_duration_seconds",
                 "Duration of the database's queries, in seconds.",
@@ -121,7 +121,7 @@ impl Oracle {
             );
         }
         counts.scrapes += 1;
-        counts.show(&mut page);
+        counts.write_metrics(&mut page);
         page.gauge(
             "oracledb_exporter_last_scrape_error",
             "Number of logins and queries that failed in this scrape.",
@@ -136,9 +136,14 @@ impl Oracle {
         );
     }
 
-    async fn ask(&self, target: &Target, metrics: &[Arc<Metric>], deadline: Instant) -> Answers {
+    async fn query_database(
+        &self,
+        target: &Target,
+        metrics: &[Arc<Metric>],
+        deadline: Instant,
+    ) -> DatabaseResults {
         let wanted = metrics.iter().filter(|metric| metric.is_for(&target.name));
-        let asks = wanted.map(|metric| Ask {
+        let planned_queries = wanted.map(|metric| PlannedQuery {
             part: metric.clone(),
             name: metric.id(),
             query: Query {
@@ -148,13 +153,22 @@ impl Oracle {
                 ..Query::default()
             },
         });
-        let asks = asks.collect();
-        let looked = target.server.look(|_| ((), asks), deadline).await;
+        let planned_queries = planned_queries.collect();
+        let looked = target
+            .server
+            .run_queries(|_| ((), planned_queries), deadline)
+            .await;
         looked.map(|((), answers)| answers)
     }
 
     /// Writes the results of a database, and returns the number of failures.
-    fn show(&self, target: &Target, answers: Answers, counts: &mut Counts, page: &mut Page) -> u32 {
+    fn write_metrics(
+        &self,
+        target: &Target,
+        answers: DatabaseResults,
+        counts: &mut Counts,
+        page: &mut Page,
+    ) -> u32 {
         let own = target.labels.iter().filter(|(name, _)| *name != "database");
         let own = own.map(|(name, value)| (&**name, &**value));
         let labels: Vec<_> = own.chain([("database", &*target.name)]).collect();
@@ -165,9 +179,9 @@ impl Oracle {
         let Ok(answers) = answers else {
             return 1;
         };
-        let (mut errors, mut written) = (0, Written::default());
+        let (mut errors, mut written) = (0, SeenSeries::default());
         written.is_first(UP, &labels);
-        for Answer {
+        for QueryResult {
             part, name, result, ..
         } in answers
         {
@@ -185,7 +199,7 @@ impl Oracle {
 }
 
 impl Counts {
-    fn show(&self, page: &mut Page) {
+    fn write_metrics(&self, page: &mut Page) {
         let name = "oracledb_exporter_scrapes_total";
         page.counter(name, "Number of scrapes.", &[], self.scrapes as f64);
         for ((context, database), errors) in &self.errors {

@@ -19,7 +19,7 @@ fn written(toml: &str, rows: &Rows) -> Result<Vec<String>, String> {
     let mut exposition = Exposition::new();
     let mut page = Page::new(&mut exposition);
     let labels = [("database", "d")];
-    metrics[0].write(rows, &labels, &mut Written::default(), &mut page)?;
+    metrics[0].write(rows, &labels, &mut SeenSeries::default(), &mut page)?;
     Ok(samples(exposition))
 }
 
@@ -149,7 +149,7 @@ async fn hung_listener_is_down_and_retried_every_minute() {
         }
     }
     let why = async || {
-        let asked = oracle.ask(&oracle.targets[0], &[], Instant::now() + limit);
+        let asked = oracle.query_database(&oracle.targets[0], &[], Instant::now() + limit);
         asked.await.unwrap_err()
     };
     assert!(why().await.contains("retrying every minute"));

@@ -10,7 +10,7 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{source::Source, tls};
-use crate::sql::{self, Fault, Query, Rows, Version};
+use crate::sql::{self, Query, QueryError, Rows, Version};
 
 /// Timeout for a cancel request.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ impl sql::Connection for Connection {
         opened.unwrap_or_else(|_| Err("timed out while connecting".to_owned()))
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
+    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
         if !query.is_foreign {
             return self.ending(deadline, self.rows(&query.sql)).await;
         }
@@ -43,7 +43,7 @@ impl sql::Connection for Connection {
                 let columns = statement.columns().iter();
                 columns.map(|column| column.type_().clone()).collect()
             }
-            Err(Fault::Refused(_)) => Vec::new(),
+            Err(QueryError::Rejected(_)) => Vec::new(),
             Err(fault) => return Err(fault),
         };
         let mut rows = self.ending(deadline, self.rows(&query.sql)).await?;
@@ -68,10 +68,15 @@ impl Connection {
                 if config.get_ssl_mode() == SslMode::Prefer && may_be_tls_failure(&first) =>
             {
                 let plain = config.ssl_mode(SslMode::Disable).connect(tls.clone()).await;
-                plain
-                    .map_err(|second| format!("{}; without TLS: {}", said(&first), said(&second)))?
+                plain.map_err(|second| {
+                    format!(
+                        "{}; without TLS: {}",
+                        describe_error(&first),
+                        describe_error(&second)
+                    )
+                })?
             }
-            result => result.map_err(|error| said(&error))?,
+            result => result.map_err(|error| describe_error(&error))?,
         };
         // The task ends when the client is dropped. Its errors surface in queries.
         tokio::spawn(connection);
@@ -84,7 +89,7 @@ impl Connection {
         let rows = new
             .rows("SELECT version()")
             .await
-            .map_err(|error| said(&error))?;
+            .map_err(|error| describe_error(&error))?;
         new.banner = rows
             .rows
             .into_iter()
@@ -120,17 +125,17 @@ impl Connection {
         &self,
         deadline: Instant,
         work: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, QueryError> {
         let mut running = Running {
             cancel: Some((self.client.cancel_token(), self.tls.clone())),
         };
         let Ok(result) = timeout_at(deadline, work).await else {
-            return Err(Fault::Slow);
+            return Err(QueryError::Timeout);
         };
         running.cancel = None;
         result.map_err(|error| match error.as_db_error() {
-            Some(_) if !self.client.is_closed() => Fault::Refused(said(&error)),
-            _ => Fault::Broken(said(&error)),
+            Some(_) if !self.client.is_closed() => QueryError::Rejected(describe_error(&error)),
+            _ => QueryError::Connection(describe_error(&error)),
         })
     }
 }
@@ -161,7 +166,7 @@ fn may_be_tls_failure(error: &Error) -> bool {
 }
 
 /// Formats an error with its causes, which the driver's message omits.
-fn said(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     if let Some(error) = error.as_db_error() {
         return error.message().to_owned();
     }

@@ -33,15 +33,15 @@ pub use self::source::Source;
 use self::{
     collectors::{DEFAULT, STATEMENT_TEXTS},
     plan::Part,
-    queries::OwnQuery,
+    queries::CustomQuery,
 };
 use crate::{
     page::Page,
-    sql::{self, Said, Version},
+    sql::{self, LogOnce, Version},
 };
 
 type Server = sql::Server<Connection>;
-type Answer = sql::Answer<Part>;
+type QueryResult = sql::QueryResult<Part>;
 
 /// Timeout for a whole collection, just below the default scrape timeout of ten seconds.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(9);
@@ -129,14 +129,14 @@ pub struct Postgres {
     servers: Vec<Server>,
     scrapes: AtomicU64,
     file: Mutex<File>,
-    said: Said,
+    said: LogOnce,
 }
 
 /// The most recently loaded custom queries file.
 #[derive(Clone, Debug)]
 struct File {
     hash: String,
-    queries: Result<Arc<[OwnQuery]>, String>,
+    queries: Result<Arc<[CustomQuery]>, String>,
 }
 
 impl Default for File {
@@ -156,7 +156,7 @@ impl Postgres {
             options,
             scrapes: AtomicU64::default(),
             file: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -171,27 +171,27 @@ impl Postgres {
                 let about = (connection.banner.clone(), connection.version);
                 (about, self.plan(at, connection.version, &queries))
             };
-            let mut look = server.look(plan, deadline).await;
-            if let Ok((_, answers)) = &mut look {
+            let mut run_queries = server.run_queries(plan, deadline).await;
+            if let Ok((_, answers)) = &mut run_queries {
                 let others = self.found(server, answers, &queries, deadline).await;
                 answers.extend(others);
             }
-            look
+            run_queries
         });
         let looks = join_all(looks).await;
 
         let (mut is_up, mut has_error, mut seen) = (false, false, HashSet::new());
-        for (server, look) in self.servers.iter().zip(&looks) {
+        for (server, run_queries) in self.servers.iter().zip(&looks) {
             self.said
-                .failed(&format!("{server:?}"), look.as_ref().err());
-            is_up |= look.is_ok();
-            has_error |= match look {
+                .failed(&format!("{server:?}"), run_queries.as_ref().err());
+            is_up |= run_queries.is_ok();
+            has_error |= match run_queries {
                 Ok((about, answers)) => self.write(server, about, answers, &mut seen, page),
                 Err(_) => true,
             };
         }
         if let Some(Ok((_, answers))) = looks.first() {
-            self.say_how_collectors_went(answers, page);
+            self.write_collector_status(answers, page);
         }
         if let Some(path) = &self.options.queries {
             Page::new(page).gauge(
@@ -204,7 +204,7 @@ impl Postgres {
                 f64::from(u8::from(file.queries.is_err())),
             );
         }
-        self.say_how_all_went(begun, is_up, has_error, page);
+        self.write_scrape_status(begun, is_up, has_error, page);
     }
 
     /// Writes a server's results. Returns whether a query failed that has no collector status
@@ -213,7 +213,7 @@ impl Postgres {
         &self,
         server: &Server,
         (banner, version): &(String, Version),
-        answers: &[Answer],
+        answers: &[QueryResult],
         seen: &mut HashSet<String>,
         page: &mut Exposition,
     ) -> bool {
@@ -246,7 +246,7 @@ impl Postgres {
         has_error
     }
 
-    fn say_how_all_went(
+    fn write_scrape_status(
         &self,
         begun: Instant,
         is_up: bool,
@@ -318,12 +318,12 @@ impl Postgres {
     async fn found(
         &self,
         server: &Server,
-        answers: &[Answer],
-        queries: &[OwnQuery],
+        answers: &[QueryResult],
+        queries: &[CustomQuery],
         deadline: Instant,
-    ) -> Vec<Answer> {
+    ) -> Vec<QueryResult> {
         let everywhere = queries.iter().filter(|query| !query.is_for_named);
-        let everywhere: Vec<OwnQuery> = everywhere.cloned().collect();
+        let everywhere: Vec<CustomQuery> = everywhere.cloned().collect();
         let found = answers
             .iter()
             .find(|answer| matches!(answer.part, Part::Databases));
@@ -348,9 +348,10 @@ impl Postgres {
                 let plan = |connection: &Connection| {
                     ((), plan::own(everywhere, connection.version).collect())
                 };
-                let look = other.look(plan, deadline).await;
-                self.said.failed(&format!("{other:?}"), look.as_ref().err());
-                look.map(|((), answers)| answers).unwrap_or_default()
+                let run_queries = other.run_queries(plan, deadline).await;
+                self.said
+                    .failed(&format!("{other:?}"), run_queries.as_ref().err());
+                run_queries.map(|((), answers)| answers).unwrap_or_default()
             }
         });
         let looks: Vec<_> = looks.collect();
@@ -360,7 +361,7 @@ impl Postgres {
             .await
     }
 
-    fn say_how_collectors_went(&self, answers: &[Answer], page: &mut Exposition) {
+    fn write_collector_status(&self, answers: &[QueryResult], page: &mut Exposition) {
         if !self.options.defaults {
             return;
         }

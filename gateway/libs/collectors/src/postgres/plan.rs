@@ -3,11 +3,11 @@
 use super::{
     Postgres,
     collectors::{self, STATEMENT_TEXTS},
-    queries::OwnQuery,
+    queries::CustomQuery,
     settings,
     tables::SERVER,
 };
-use crate::sql::{Ask, Query, Table, Version, quoted};
+use crate::sql::{PlannedQuery, Query, Table, Version, quoted};
 
 /// The purpose of a query.
 #[derive(Debug)]
@@ -18,15 +18,15 @@ pub(super) enum Part {
     Collector(&'static Table),
     /// Lists the other databases.
     Databases,
-    Own(OwnQuery),
+    Own(CustomQuery),
 }
 
-fn ask(part: Part, name: &str, sql: String) -> Ask<Part> {
+fn planned_query(part: Part, name: &str, sql: String) -> PlannedQuery<Part> {
     let query = Query {
         sql,
         ..Query::default()
     };
-    Ask {
+    PlannedQuery {
         part,
         name: name.to_owned(),
         query,
@@ -35,8 +35,13 @@ fn ask(part: Part, name: &str, sql: String) -> Ask<Part> {
 
 impl Postgres {
     /// Returns the queries for the data source at index `at`.
-    pub(super) fn plan(&self, at: usize, version: Version, queries: &[OwnQuery]) -> Vec<Ask<Part>> {
-        let mut asks = Vec::new();
+    pub(super) fn plan(
+        &self,
+        at: usize,
+        version: Version,
+        queries: &[CustomQuery],
+    ) -> Vec<PlannedQuery<Part>> {
+        let mut planned_queries = Vec::new();
         // Several data sources can share a server, whose metrics are collected once.
         let name = self.servers[at].source.server();
         let is_new = !self.servers[..at]
@@ -47,11 +52,15 @@ impl Postgres {
             for table in SERVER {
                 let name = table.prefixes[0].trim_end_matches('_');
                 if !is_replaced(name) {
-                    asks.push(ask(Part::Server(table), name, table.query(version, &[])));
+                    planned_queries.push(planned_query(
+                        Part::Server(table),
+                        name,
+                        table.query(version, &[]),
+                    ));
                 }
             }
             if self.options.settings {
-                asks.push(ask(
+                planned_queries.push(planned_query(
                     Part::Settings,
                     "pg_settings",
                     settings::QUERY.to_owned(),
@@ -70,17 +79,25 @@ impl Postgres {
             for table in collectors::tables().filter(|table| is_chosen(table.collector)) {
                 if table.is_in(version) {
                     let sql = table.query(version, &values);
-                    asks.push(ask(Part::Collector(table), table.collector, sql));
+                    planned_queries.push(planned_query(
+                        Part::Collector(table),
+                        table.collector,
+                        sql,
+                    ));
                 }
             }
         }
         if self.options.discovery {
             let others = "SELECT datname FROM pg_database
                 WHERE datallowconn AND NOT datistemplate AND datname <> current_database()";
-            asks.push(ask(Part::Databases, "pg_database", others.to_owned()));
+            planned_queries.push(planned_query(
+                Part::Databases,
+                "pg_database",
+                others.to_owned(),
+            ));
         }
-        asks.extend(own(queries, version));
-        asks
+        planned_queries.extend(own(queries, version));
+        planned_queries
     }
 
     /// Values for the `{placeholders}` in table queries. A value can use placeholders that come
@@ -121,9 +138,12 @@ impl Postgres {
 }
 
 /// Returns the custom queries that apply to this version.
-pub(super) fn own(queries: &[OwnQuery], version: Version) -> impl Iterator<Item = Ask<Part>> {
+pub(super) fn own(
+    queries: &[CustomQuery],
+    version: Version,
+) -> impl Iterator<Item = PlannedQuery<Part>> {
     let queries = queries.iter().filter(move |query| query.is_for(version));
-    queries.map(|query| Ask {
+    queries.map(|query| PlannedQuery {
         part: Part::Own(query.clone()),
         name: query.name.clone(),
         query: Query {

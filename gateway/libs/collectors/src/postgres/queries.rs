@@ -12,7 +12,7 @@ use crate::sql::{self, Rows, Version, number};
 
 /// A custom query. Its name is the prefix of its metric names.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct OwnQuery {
+pub(super) struct CustomQuery {
     pub name: String,
     pub sql: String,
     /// Whether it runs only in the configured databases, and not in discovered ones.
@@ -69,7 +69,7 @@ struct Described {
 ///
 /// # Errors
 /// Fails on invalid YAML, an unknown usage or an invalid version range.
-pub(super) fn parse(text: &str) -> Result<Vec<OwnQuery>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<CustomQuery>, String> {
     let entries: BTreeMap<String, Entry> =
         serde_saphyr::from_str(text).map_err(|error| format!("is invalid: {error}"))?;
     entries
@@ -93,7 +93,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<OwnQuery>, String> {
                      <15.0.0\""
                 )
             })?;
-            Ok(OwnQuery {
+            Ok(CustomQuery {
                 name,
                 sql: entry.query,
                 is_for_named: entry.master,
@@ -141,7 +141,7 @@ fn versions(text: &str) -> Option<Vec<Vec<Bound>>> {
         .collect()
 }
 
-impl OwnQuery {
+impl CustomQuery {
     pub(super) fn is_for(&self, version: Version) -> bool {
         let holds = |(sign, bound): &Bound| match sign.as_str() {
             "<" => version < *bound,

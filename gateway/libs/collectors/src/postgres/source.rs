@@ -39,7 +39,7 @@ const VARIABLES: [(&str, &str); 18] = [
 ];
 
 /// Driver parameters that are not sent to the server.
-const OF_DRIVERS: [&str; 18] = [
+const DRIVER_OPTIONS: [&str; 18] = [
     "binary_parameters",
     "channel_binding",
     "client_encoding",
@@ -71,8 +71,8 @@ impl Source {
             .iter()
             .find_map(|scheme| name.strip_prefix(scheme));
         let mut settings = match url {
-            Some(rest) => of_url(rest)?,
-            None => of_pairs(name)?,
+            Some(rest) => parse_url(rest)?,
+            None => parse_key_values(name)?,
         };
         if let Some(database) = settings.remove("database") {
             settings.entry("dbname".to_owned()).or_insert(database);
@@ -242,7 +242,7 @@ impl Source {
         let is_known = |name: &str| {
             name.starts_with("ssl")
                 || name == "fallback_application_name"
-                || OF_DRIVERS.contains(&name)
+                || DRIVER_OPTIONS.contains(&name)
                 || VARIABLES.iter().any(|(known, _)| *known == name)
         };
         let own = self.settings.iter().filter(|(name, _)| !is_known(name));
@@ -297,7 +297,7 @@ pub(super) struct Tls<'a> {
 }
 
 /// Parses the part of a URL after its scheme. Empty values are omitted.
-fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
+fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
     let text = |part: &str| {
         let decoded = percent_decode_str(part).decode_utf8();
         decoded
@@ -338,17 +338,17 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
 }
 
 /// Parses pairs such as `host=db password='it\'s'`.
-fn of_pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
-    const WRONG: &str = "is neither a URL such as postgresql://user@host:5432/database nor pairs \
+fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, String> {
+    const INVALID_DSN: &str = "is neither a URL such as postgresql://user@host:5432/database nor pairs \
                          such as host=db \
                          dbname=app; a value with spaces needs single quotes";
     let mut settings = BTreeMap::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let (name, behind) = rest.split_once('=').ok_or(WRONG)?;
+        let (name, behind) = rest.split_once('=').ok_or(INVALID_DSN)?;
         let name = name.trim_end();
         if name.is_empty() || name.contains(char::is_whitespace) {
-            return Err(WRONG.to_owned());
+            return Err(INVALID_DSN.to_owned());
         }
         let behind = behind.trim_start();
         let (is_quoted, behind) = match behind.strip_prefix('\'') {

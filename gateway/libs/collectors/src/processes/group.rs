@@ -18,12 +18,12 @@ pub(super) struct Groups(BTreeMap<String, Group>);
 struct Group {
     counts: Counts,
     threads: BTreeMap<String, Threads>,
-    now: Now,
+    now: GroupGauges,
 }
 
 /// Gauges over the group's running processes.
 #[derive(Debug, Default)]
-struct Now {
+struct GroupGauges {
     processes: u64,
     threads: u64,
     resident_bytes: f64,
@@ -50,7 +50,7 @@ impl Groups {
     /// Updates the groups with the results of a scan.
     pub(super) fn update(&mut self, processes: &[Process], forget_empty: bool) {
         for group in self.0.values_mut() {
-            group.now = Now::default();
+            group.now = GroupGauges::default();
             for threads in group.threads.values_mut() {
                 threads.number = 0;
             }
@@ -74,9 +74,9 @@ impl Groups {
         }
     }
 
-    pub(super) fn show(&self, page: &mut Page, options: &Options) {
+    pub(super) fn write_metrics(&self, page: &mut Page, options: &Options) {
         for (name, group) in &self.0 {
-            group.show(name, page, options);
+            group.write_metrics(name, page, options);
         }
     }
 }
@@ -109,7 +109,7 @@ impl Group {
         }
     }
 
-    fn show(&self, name: &str, page: &mut Page, options: &Options) {
+    fn write_metrics(&self, name: &str, page: &mut Page, options: &Options) {
         let group = ("groupname", name);
         let now = &self.now;
         for (metric, help, value) in [
@@ -175,14 +175,14 @@ impl Group {
             let metric = "namedprocess_namegroup_threads_wchan";
             page.gauge(metric, help, &labels, count(*number));
         }
-        self.counts.show(&OF_GROUP, page, &[group]);
+        self.counts.write_metrics(&OF_GROUP, page, &[group]);
         if options.threads {
             for (thread, threads) in &self.threads {
                 let labels = [group, ("threadname", thread)];
                 let help = "Number of threads with this name.";
                 let metric = "namedprocess_namegroup_thread_count";
                 page.gauge(metric, help, &labels, count(threads.number));
-                threads.counts.show(&OF_THREADS, page, &labels);
+                threads.counts.write_metrics(&OF_THREADS, page, &labels);
             }
         }
     }
@@ -223,7 +223,7 @@ const OF_THREADS: Names = Names {
 };
 
 impl Counts {
-    fn show(&self, names: &Names, page: &mut Page, labels: &[(&str, &str)]) {
+    fn write_metrics(&self, names: &Names, page: &mut Page, labels: &[(&str, &str)]) {
         let of_disks = "Bytes read from or written to storage.";
         for (name, label, help, value) in [
             (

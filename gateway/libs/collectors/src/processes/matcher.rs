@@ -6,7 +6,7 @@ use regex::Regex;
 
 /// The attributes of a process that matchers and name templates can use.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct About {
+pub struct ProcessAttributes {
     /// The process name, which the kernel truncates to 15 bytes.
     pub comm: String,
     /// The command line arguments.
@@ -21,20 +21,20 @@ pub struct About {
     pub started: f64,
 }
 
-impl About {
+impl ProcessAttributes {
     /// Returns `argv[0]`, or the process name for a kernel thread.
     pub fn program(&self) -> &str {
         self.arguments.first().map_or(&*self.comm, |first| first)
     }
 
-    /// The base name of [`About::program`].
+    /// The base name of [`ProcessAttributes::program`].
     pub fn program_name(&self) -> &str {
         base(self.program())
     }
 }
 
 /// Builds a group name from a process and the named captures of its command line.
-pub type Name = Arc<dyn Fn(&About, &BTreeMap<String, String>) -> String + Send + Sync>;
+pub type Name = Arc<dyn Fn(&ProcessAttributes, &BTreeMap<String, String>) -> String + Send + Sync>;
 
 /// Selects processes for a group. Every condition that is set must match.
 #[derive(Clone)]
@@ -52,7 +52,7 @@ pub struct Matcher {
 
 impl Matcher {
     /// Returns the group name if the process matches.
-    pub(super) fn group(&self, about: &About) -> Option<String> {
+    pub(super) fn group(&self, about: &ProcessAttributes) -> Option<String> {
         let is_comm = self.comm.is_empty() || self.comm.contains(&about.comm);
         let is_program = self.programs.is_empty() || self.programs.iter().any(|it| is(it, about));
         if !is_comm || !is_program {
@@ -74,7 +74,7 @@ impl Matcher {
     }
 }
 
-fn is(program: &str, about: &About) -> bool {
+fn is(program: &str, about: &ProcessAttributes) -> bool {
     match about.arguments.first() {
         None => false,
         Some(first) if program.contains('/') => first == program,

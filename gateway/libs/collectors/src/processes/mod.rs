@@ -15,10 +15,10 @@ use std::{
 
 use protos::prometheus::exposition::Exposition;
 
-pub use self::matcher::{About, Matcher, Name};
+pub use self::matcher::{Matcher, Name, ProcessAttributes};
 use self::{
     group::Groups,
-    track::{Look, Tracker},
+    track::{Scan, Tracker},
 };
 use crate::{files::count, page::Page};
 
@@ -52,12 +52,12 @@ pub struct Processes {
 struct State {
     tracker: Tracker,
     groups: Groups,
-    faults: Faults,
+    faults: ErrorCounts,
 }
 
 /// Error counters.
 #[derive(Clone, Copy, Debug, Default)]
-struct Faults {
+struct ErrorCounts {
     /// Scans that failed completely.
     looks: u64,
     /// Existing processes that could not be read.
@@ -72,7 +72,7 @@ impl Processes {
         let state = Mutex::new(State {
             tracker: Tracker::new(),
             groups: Groups::default(),
-            faults: Faults::default(),
+            faults: ErrorCounts::default(),
         });
         Self { options, state }
     }
@@ -95,8 +95,8 @@ impl Processes {
             faults,
         } = &mut *state;
         let mut page = Page::new(exposition);
-        match tracker.look(&self.options) {
-            Ok(Look {
+        match tracker.scan(&self.options) {
+            Ok(Scan {
                 processes,
                 unreadable,
                 partial,
@@ -104,20 +104,20 @@ impl Processes {
                 faults.processes += unreadable;
                 faults.parts += partial;
                 groups.update(&processes, self.options.forget_empty);
-                groups.show(&mut page, &self.options);
+                groups.write_metrics(&mut page, &self.options);
             }
             Err(error) => {
                 faults.looks += 1;
                 tracing::warn!("failed to scan processes: {error}");
             }
         }
-        faults.show(&mut page);
+        faults.write_metrics(&mut page);
         Ok(())
     }
 }
 
-impl Faults {
-    fn show(self, page: &mut Page) {
+impl ErrorCounts {
+    fn write_metrics(self, page: &mut Page) {
         for (name, help, value) in [
             (
                 "namedprocess_scrape_errors",

@@ -104,9 +104,9 @@ impl State {
 impl Stat {
     /// The name is in parentheses, and can itself contain parentheses and spaces.
     fn parse(text: &str) -> Option<Self> {
-        let (before, behind) = text.rsplit_once(')')?;
+        let (before, strip_name_prefix) = text.rsplit_once(')')?;
         let (_, comm) = before.split_once('(')?;
-        let fields: Vec<&str> = behind.split_ascii_whitespace().collect();
+        let fields: Vec<&str> = strip_name_prefix.split_ascii_whitespace().collect();
         let number = |index: usize| -> Option<u64> { fields.get(index)?.parse().ok() };
         Some(Self {
             comm: comm.to_owned(),

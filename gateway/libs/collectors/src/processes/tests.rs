@@ -247,12 +247,12 @@ fn children_join_parent_group() {
 
 #[test]
 fn matches_executables_and_command_lines() {
-    let about = About {
+    let about = ProcessAttributes {
         comm: "java".to_owned(),
         arguments: ["/opt/jdk/bin/java", "-jar", "/srv/shop.jar"]
             .map(str::to_owned)
             .into(),
-        ..About::default()
+        ..ProcessAttributes::default()
     };
     let table: &[(&[&str], &[&str], Option<&str>)] = &[
         (&["java"], &[], Some("java:")),
@@ -288,7 +288,7 @@ fn reads_attributes_for_name_templates() {
     let kernel = Kernel::new();
     kernel.run(77, 1, 300, "/bin/a b", 0, &[]);
     let name: Name = Arc::new(|about, _| {
-        let About {
+        let ProcessAttributes {
             comm,
             arguments,
             control_groups,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    About, Options,
+    Options, ProcessAttributes,
     read::{self, Counts, Id, Lines, Stat, State, Usage},
 };
 use crate::files::{count, page_size, text};
@@ -24,14 +24,14 @@ const ANCESTORS_MAX: usize = 1000;
 pub(super) struct Tracker {
     /// Unix time at which tracking started. All usage of a younger process counts.
     begun: f64,
-    followed: HashMap<Id, Followed>,
+    followed: HashMap<Id, TrackedProcess>,
     /// Unmatched processes, with the name they had.
     passed_by: HashMap<Id, String>,
 }
 
 /// A process that belongs to a group.
 #[derive(Debug)]
-struct Followed {
+struct TrackedProcess {
     group: String,
     /// Its counters at the last scan, or `None` before the first.
     counts: Option<Counts>,
@@ -40,7 +40,7 @@ struct Followed {
 }
 
 /// The results of a scan.
-pub(super) struct Look {
+pub(super) struct Scan {
     pub(super) processes: Vec<Process>,
     /// Existing processes that could not be read.
     pub(super) unreadable: u64,
@@ -103,18 +103,18 @@ impl Tracker {
     ///
     /// # Errors
     /// Fails if procfs cannot be read.
-    pub(super) fn look(&mut self, options: &Options) -> io::Result<Look> {
+    pub(super) fn scan(&mut self, options: &Options) -> io::Result<Scan> {
         let stat = text(&options.proc.join("stat"))?;
         let booted = stat.lines().find_map(|line| line.strip_prefix("btime "));
         let booted: f64 = booted
             .and_then(|seconds| seconds.trim().parse().ok())
             .unwrap_or_default();
-        let mut look = Look {
+        let mut scan = Scan {
             processes: Vec::new(),
             unreadable: 0,
             partial: 0,
         };
-        self.find(options, booted, &mut look)?;
+        self.find(options, booted, &mut scan)?;
         let page_size = page_size();
         let ids: Vec<Id> = self.followed.keys().copied().collect();
         for id in ids {
@@ -126,20 +126,20 @@ impl Tracker {
                 Ok((mut process, is_partial)) => {
                     process.started = started;
                     process.resident_bytes *= page_size;
-                    look.processes.push(process);
-                    look.partial += u64::from(is_partial);
+                    scan.processes.push(process);
+                    scan.partial += u64::from(is_partial);
                 }
                 Err(error) => {
                     self.followed.remove(&id);
-                    look.unreadable += u64::from(!is_gone(&error));
+                    scan.unreadable += u64::from(!is_gone(&error));
                 }
             }
         }
-        Ok(look)
+        Ok(scan)
     }
 
     /// Lists the processes and assigns new ones to groups.
-    fn find(&mut self, options: &Options, booted: f64, look: &mut Look) -> io::Result<()> {
+    fn find(&mut self, options: &Options, booted: f64, scan: &mut Scan) -> io::Result<()> {
         let mut present = HashSet::new();
         let mut by_pid = HashMap::new();
         let mut candidates = Vec::new();
@@ -149,7 +149,7 @@ impl Tracker {
             let stat = match Stat::read(&folder) {
                 Ok(stat) => stat,
                 Err(error) => {
-                    look.unreadable += u64::from(!is_gone(&error));
+                    scan.unreadable += u64::from(!is_gone(&error));
                     continue;
                 }
             };
@@ -177,7 +177,7 @@ impl Tracker {
                         .iter()
                         .find_map(|matcher| matcher.group(&about)),
                 }),
-                Err(error) => look.unreadable += u64::from(!is_gone(&error)),
+                Err(error) => scan.unreadable += u64::from(!is_gone(&error)),
             }
         }
         self.followed.retain(|id, _| present.contains(id));
@@ -192,19 +192,20 @@ impl Tracker {
             .iter()
             .map(|one| (one.id, (one.parent, one.group.clone())))
             .collect();
-        let inherited = |mut parent: u32, followed: &HashMap<Id, Followed>| -> Option<String> {
-            for _ in 0..ANCESTORS_MAX {
-                let id = by_pid.get(&parent)?;
-                if let Some(followed) = followed.get(id) {
-                    return Some(followed.group.clone());
+        let inherited =
+            |mut parent: u32, followed: &HashMap<Id, TrackedProcess>| -> Option<String> {
+                for _ in 0..ANCESTORS_MAX {
+                    let id = by_pid.get(&parent)?;
+                    if let Some(followed) = followed.get(id) {
+                        return Some(followed.group.clone());
+                    }
+                    match parents.get(id)? {
+                        (_, Some(group)) => return Some(group.clone()),
+                        (next, None) => parent = *next,
+                    }
                 }
-                match parents.get(id)? {
-                    (_, Some(group)) => return Some(group.clone()),
-                    (next, None) => parent = *next,
-                }
-            }
-            None
-        };
+                None
+            };
         for one in candidates {
             let group = match one.group {
                 None if options.children => inherited(one.parent, &self.followed),
@@ -212,7 +213,7 @@ impl Tracker {
             };
             match group {
                 Some(group) => {
-                    let followed = Followed {
+                    let followed = TrackedProcess {
                         group,
                         counts: None,
                         threads: HashMap::new(),
@@ -228,7 +229,7 @@ impl Tracker {
     }
 }
 
-impl Followed {
+impl TrackedProcess {
     /// Reads the process, and returns whether the read was partial. All usage of a young process
     /// counts as new.
     fn read(&mut self, options: &Options, id: Id, is_young: bool) -> io::Result<(Process, bool)> {
@@ -323,7 +324,13 @@ fn read_threads(folder: &Path) -> io::Result<Vec<(Id, Usage)>> {
 }
 
 /// Reads the attributes that matchers use.
-fn about(folder: &Path, pid: u32, stat: Stat, started: f64, users: &str) -> io::Result<About> {
+fn about(
+    folder: &Path,
+    pid: u32,
+    stat: Stat,
+    started: f64,
+    users: &str,
+) -> io::Result<ProcessAttributes> {
     let command_line = text(&folder.join("cmdline"))?;
     let command_line = command_line.trim_end_matches('\0');
     let arguments = match command_line {
@@ -336,7 +343,7 @@ fn about(folder: &Path, pid: u32, stat: Stat, started: f64, users: &str) -> io::
     // Not every kernel has cgroups.
     let groups = text(&folder.join("cgroup")).unwrap_or_default();
     let groups = groups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
-    Ok(About {
+    Ok(ProcessAttributes {
         comm: stat.comm,
         arguments,
         control_groups: groups.map(str::to_owned).collect(),

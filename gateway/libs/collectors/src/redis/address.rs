@@ -20,7 +20,7 @@ pub struct Address {
     word: String,
     database: i64,
     /// The address as written, without credentials.
-    shown: String,
+    scrape: String,
 }
 
 impl Address {
@@ -44,7 +44,7 @@ impl Address {
             password: String::new(),
             word: String::new(),
             database: 0,
-            shown: text.to_owned(),
+            scrape: text.to_owned(),
         };
         if scheme == "unix" {
             return Ok(address);
@@ -92,7 +92,7 @@ impl Address {
         }
         address.place = format!("{name}:{port}");
         let before = text.len() - rest.len();
-        address.shown = format!("{}{host}{}", &text[..before], &rest[authority.len()..]);
+        address.scrape = format!("{}{host}{}", &text[..before], &rest[authority.len()..]);
         Ok(address)
     }
 
@@ -114,7 +114,7 @@ impl Address {
 /// The address as written, without credentials.
 impl fmt::Display for Address {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.shown)
+        formatter.write_str(&self.scrape)
     }
 }
 
@@ -188,16 +188,16 @@ pub fn account(
 impl Address {
     /// The key of this address in a password map.
     fn key(&self, user: &str) -> String {
-        let shown = match self.shown.split_once("://") {
+        let scrape = match self.scrape.split_once("://") {
             Some((_, rest)) => rest,
-            None => &self.shown,
+            None => &self.scrape,
         };
         let user = [user, &self.user, &self.word]
             .into_iter()
             .find(|user| !user.is_empty());
         let user = user.unwrap_or_default();
         let at = if user.is_empty() { "" } else { "@" };
-        format!("{}://{user}{at}{shown}", self.scheme)
+        format!("{}://{user}{at}{scrape}", self.scheme)
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn parses_addresses_and_hides_passwords() {
-        for (text, place, database, shown) in [
+        for (text, place, database, scrape) in [
             ("localhost:6379", "localhost:6379", 0, "localhost:6379"),
             ("cache", "cache:6379", 0, "cache"),
             ("redis://cache/2", "cache:6379", 2, "redis://cache/2"),
@@ -232,7 +232,7 @@ mod tests {
             let address = Address::parse(text).unwrap();
             assert_eq!(
                 (address.place(), address.database(), &*address.to_string()),
-                (place, database, shown)
+                (place, database, scrape)
             );
         }
         for (text, why) in [

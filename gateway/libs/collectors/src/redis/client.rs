@@ -32,14 +32,14 @@ impl Access {
         if let Some((user, password)) = account {
             let (user, password) = (user.as_bytes(), password.as_bytes());
             match user {
-                b"" => connection.ask(&[b"AUTH", password]).await?,
-                user => connection.ask(&[b"AUTH", user, password]).await?,
+                b"" => connection.execute(&[b"AUTH", password]).await?,
+                user => connection.execute(&[b"AUTH", user, password]).await?,
             };
         }
         if let Some(name) = self.name {
             // Some managed services reject this command but allow the others.
             let named = connection
-                .ask(&[b"CLIENT", b"SETNAME", name.as_bytes()])
+                .execute(&[b"CLIENT", b"SETNAME", name.as_bytes()])
                 .await;
             if let Err(Error::Broken(why)) = named {
                 return Err(Error::Broken(why));
@@ -78,8 +78,8 @@ impl Client {
     }
 
     /// Sends a command and returns its reply.
-    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, Error> {
-        self.own.ask(words).await
+    pub(super) async fn execute(&mut self, words: &[&[u8]]) -> Result<Reply, Error> {
+        self.own.execute(words).await
     }
 
     /// Selects a database. Does nothing in a cluster, which has only one.
@@ -88,13 +88,16 @@ impl Client {
             return Ok(());
         }
         let database = database.to_string();
-        let selected = self.own.ask(&[b"SELECT", database.as_bytes()]).await;
+        let selected = self.own.execute(&[b"SELECT", database.as_bytes()]).await;
         selected.map(drop)
     }
 
     /// Pipelines commands that each operate on one key. Error replies are included in the result.
-    pub(super) async fn ask_for_keys(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Error> {
-        let mut replies = self.own.ask_all(commands).await?;
+    pub(super) async fn execute_for_keys(
+        &mut self,
+        commands: &[Command],
+    ) -> Result<Vec<Reply>, Error> {
+        let mut replies = self.own.execute_all(commands).await?;
         if self.is_cluster {
             for (command, reply) in commands.iter().zip(&mut replies) {
                 self.follow(command, reply).await?;
@@ -117,7 +120,7 @@ impl Client {
             let asking = (kind == "ASK").then(|| vec![b"ASKING".to_vec()]);
             let commands: Vec<Command> = asking.into_iter().chain([command.clone()]).collect();
             let place = place.to_owned();
-            let mut replies = self.member(&place).await?.ask_all(&commands).await?;
+            let mut replies = self.member(&place).await?.execute_all(&commands).await?;
             *reply = replies.pop().unwrap_or(Reply::Nothing);
         }
         Ok(())
@@ -125,11 +128,11 @@ impl Client {
 
     /// Returns the nodes that store keys: all masters of a cluster, or else an empty string for
     /// this server.
-    pub(super) async fn holders(&mut self) -> Result<Vec<String>, Error> {
+    pub(super) async fn key_nodes(&mut self) -> Result<Vec<String>, Error> {
         if !self.is_cluster {
             return Ok(vec![String::new()]);
         }
-        let slots = self.own.ask(&[b"CLUSTER", b"SLOTS"]).await?;
+        let slots = self.own.execute(&[b"CLUSTER", b"SLOTS"]).await?;
         let masters = slots.list().iter().filter_map(|range| {
             let master = range.list().get(2)?.list();
             let (host, port) = (master.first()?.text()?, master.get(1)?.text()?);
@@ -146,15 +149,15 @@ impl Client {
         Ok(masters)
     }
 
-    /// Sends a command to one of the [`Self::holders`].
-    pub(super) async fn ask_holder(
+    /// Sends a command to one of the [`Self::key_nodes`].
+    pub(super) async fn execute_on_node(
         &mut self,
         place: &str,
         words: &[&[u8]],
     ) -> Result<Reply, Error> {
         match place {
-            "" => self.own.ask(words).await,
-            place => self.member(place).await?.ask(words).await,
+            "" => self.own.execute(words).await,
+            place => self.member(place).await?.execute(words).await,
         }
     }
 

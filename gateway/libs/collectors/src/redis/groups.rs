@@ -75,7 +75,7 @@ pub(super) async fn collect(
             Err(Error::Refused(_)) => break,
             selected => selected?,
         }
-        let groups = look(client, patterns, page).await?;
+        let groups = collect_from(client, patterns, page).await?;
         let database = format!("db{database}");
         let help = "Number of distinct key groups.";
         let count = groups.len() as f64;
@@ -108,10 +108,14 @@ pub(super) async fn collect(
     Ok(())
 }
 
-async fn look(client: &mut Client, patterns: &[String], page: i64) -> Result<Groups, Error> {
+async fn collect_from(
+    client: &mut Client,
+    patterns: &[String],
+    page: i64,
+) -> Result<Groups, Error> {
     let page = page.to_string();
     let mut groups = Groups::new();
-    for holder in client.holders().await? {
+    for holder in client.key_nodes().await? {
         let mut cursor = "0".to_owned();
         loop {
             let (script, cursor_bytes) = (SCRIPT.as_bytes(), cursor.as_bytes());
@@ -120,7 +124,7 @@ async fn look(client: &mut Client, patterns: &[String], page: i64) -> Result<Gro
                 .into_iter()
                 .chain(patterns.iter().map(String::as_bytes));
             let words: Vec<&[u8]> = words.collect();
-            let reply = client.ask_holder(&holder, &words).await?;
+            let reply = client.execute_on_node(&holder, &words).await?;
             let [next, rows] = reply.list() else {
                 return Err(Error::Refused(
                     "unexpected reply from the key group script".to_owned(),

@@ -88,7 +88,7 @@ enum Scan<'a> {
 async fn scan(client: &mut Client, key: &Key, page: i64, into: &mut Scan<'_>) -> Result<(), Error> {
     let page = page.to_string();
     client.select(key.database).await?;
-    for holder in client.holders().await? {
+    for holder in client.key_nodes().await? {
         let mut cursor = "0".to_owned();
         loop {
             let words: [&[u8]; 6] = [
@@ -99,7 +99,7 @@ async fn scan(client: &mut Client, key: &Key, page: i64, into: &mut Scan<'_>) ->
                 b"COUNT",
                 page.as_bytes(),
             ];
-            let reply = client.ask_holder(&holder, &words).await?;
+            let reply = client.execute_on_node(&holder, &words).await?;
             let [next, found] = reply.list() else {
                 return Err(Error::Refused("unexpected reply to SCAN".to_owned()));
             };
@@ -180,7 +180,7 @@ pub(super) async fn collect(
         client.select(database).await?;
         for batch in of_database.chunks(BATCH) {
             let names: Vec<&[u8]> = batch.iter().map(|(_, name)| &**name).collect();
-            look(client, database, &names, with_values, metrics).await?;
+            collect_from(client, database, &names, with_values, metrics).await?;
         }
     }
     Ok(())
@@ -192,7 +192,7 @@ fn about(words: &[&str], key: &[u8]) -> Command {
     words.chain([key.to_vec()]).collect()
 }
 
-async fn look(
+async fn collect_from(
     client: &mut Client,
     database: i64,
     names: &[&[u8]],
@@ -200,17 +200,17 @@ async fn look(
     metrics: &mut Metrics<'_>,
 ) -> Result<(), Error> {
     let database = format!("db{database}");
-    let shown: Vec<_> = names
+    let scrape: Vec<_> = names
         .iter()
         .map(|name| String::from_utf8_lossy(name))
         .collect();
-    let labels = |index: usize| [("db", &*database), ("key", &*shown[index])];
+    let labels = |index: usize| [("db", &*database), ("key", &*scrape[index])];
 
     let commands: Vec<Command> = names
         .iter()
         .flat_map(|name| [about(&["TYPE"], name), about(&["MEMORY", "USAGE"], name)])
         .collect();
-    let replies = client.ask_for_keys(&commands).await?;
+    let replies = client.execute_for_keys(&commands).await?;
     // Existing keys, with the command that returns their size.
     let mut sized = Vec::new();
     let mut texts = Vec::new();
@@ -242,7 +242,7 @@ async fn look(
         .iter()
         .map(|(index, command)| about(&[command], names[*index]))
         .collect();
-    let replies = client.ask_for_keys(&commands).await?;
+    let replies = client.execute_for_keys(&commands).await?;
     for ((index, command), reply) in sized.into_iter().zip(&replies) {
         match reply {
             Reply::Number(bytes) if command == "STRLEN" && *bytes as f64 <= VALUE_BYTES => {
@@ -259,12 +259,12 @@ async fn look(
         .iter()
         .map(|(index, _)| about(&["GET"], names[*index]))
         .collect();
-    let replies = client.ask_for_keys(&commands).await?;
+    let replies = client.execute_for_keys(&commands).await?;
     for ((index, bytes), reply) in texts.into_iter().zip(&replies) {
         // `PFCOUNT` on any other string would increase the server's error counters.
         if matches!(reply, Reply::Text(value) if value.starts_with(b"HYLL")) {
             let counted = client
-                .ask_for_keys(&[about(&["PFCOUNT"], names[index])])
+                .execute_for_keys(&[about(&["PFCOUNT"], names[index])])
                 .await?;
             if let Some(Reply::Number(count)) = counted.first() {
                 metrics.gauge("key_size", SIZE, &labels(index), *count as f64);

@@ -30,7 +30,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     dial::{Dialer, limited},
-    said::Said,
+    log_once::LogOnce,
 };
 use client::{Access, Client};
 use info::Info;
@@ -106,13 +106,13 @@ pub struct Redis {
     access: Access,
     key_groups: Vec<String>,
     kept: Mutex<Option<Client>>,
-    past: Mutex<Past>,
-    said: Said,
+    past: Mutex<ScrapeCounters>,
+    said: LogOnce,
 }
 
 /// Number and total duration of scrapes.
 #[derive(Debug, Default)]
-struct Past {
+struct ScrapeCounters {
     looks: f64,
     seconds: f64,
 }
@@ -134,7 +134,7 @@ impl Redis {
             access,
             kept: Mutex::default(),
             past: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
@@ -142,18 +142,18 @@ impl Redis {
     pub async fn collect(&self, page: &mut Exposition) {
         let begun = Instant::now();
         let mut metrics = Metrics::new(page, &self.options.namespace);
-        let reached = self.reach(&mut metrics).await;
+        let reached = self.connect_with_info(&mut metrics).await;
         let is_up = reached.is_ok();
         let looked = match reached {
             Ok((mut client, info)) => {
-                let looked = self.look(&mut client, &info, &mut metrics).await;
+                let looked = self.collect_from(&mut client, &info, &mut metrics).await;
                 *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
                 looked
             }
             Err(error) => Err(error),
         };
-        let error = looked.err().map(Error::sentence);
-        if self.said.is_news("server", error.as_deref()) {
+        let error = looked.err().map(Error::to_message);
+        if self.said.should_log("server", error.as_deref()) {
             let (address, why) = (&self.options.address, error.as_deref().unwrap_or_default());
             tracing::warn!("failed to collect metrics from Redis at {address}: {why}");
         }
@@ -163,11 +163,11 @@ impl Redis {
         metrics.gauge("exporter_last_scrape_error", help, &labels, has_failed);
         let help = "Whether the server responded.";
         metrics.gauge("up", help, &[], f64::from(u8::from(is_up)));
-        self.account_for(begun.elapsed().as_secs_f64(), &mut metrics);
+        self.write_scrape_status(begun.elapsed().as_secs_f64(), &mut metrics);
     }
 
     /// Writes the exporter's own scrape metrics.
-    fn account_for(&self, seconds: f64, metrics: &mut Metrics) {
+    fn write_scrape_status(&self, seconds: f64, metrics: &mut Metrics) {
         let (looks, all_seconds) = {
             let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
             past.looks += 1.0;
@@ -185,7 +185,7 @@ impl Redis {
     }
 
     /// Returns a working connection and the server's `INFO`.
-    async fn reach(&self, metrics: &mut Metrics<'_>) -> Result<(Client, Info), Error> {
+    async fn connect_with_info(&self, metrics: &mut Metrics<'_>) -> Result<(Client, Info), Error> {
         let begun = Instant::now();
         let connected = |metrics: &mut Metrics<'_>| {
             let help = "Time to connect, or to check the reused connection, in seconds.";
@@ -198,7 +198,7 @@ impl Redis {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(mut client) = kept
-            && let Ok(Ok(_)) = timeout(KEPT, client.ask(&[b"PING"])).await
+            && let Ok(Ok(_)) = timeout(KEPT, client.execute(&[b"PING"])).await
         {
             connected(metrics);
             let info = self.info(&mut client, metrics).await?;
@@ -214,25 +214,25 @@ impl Redis {
     async fn info(&self, client: &mut Client, metrics: &mut Metrics<'_>) -> Result<Info, Error> {
         if self.options.ping {
             let begun = Instant::now();
-            client.ask(&[b"PING"]).await?;
+            client.execute(&[b"PING"]).await?;
             let help = "Latency of a PING, in seconds.";
             let name = "exporter_last_scrape_ping_time_seconds";
             metrics.gauge(name, help, &[], begun.elapsed().as_secs_f64());
         }
         // Servers without INFO sections reject `INFO ALL` or return nothing.
-        let all = match client.ask(&[b"INFO", b"ALL"]).await {
+        let all = match client.execute(&[b"INFO", b"ALL"]).await {
             Err(Error::Broken(why)) => return Err(Error::Broken(why)),
             all => all.ok().and_then(|reply| reply.text()),
         };
         let text = match all.filter(|text| !text.is_empty()) {
             Some(text) => text,
-            None => client.ask(&[b"INFO"]).await?.text().unwrap_or_default(),
+            None => client.execute(&[b"INFO"]).await?.text().unwrap_or_default(),
         };
         Ok(Info::new(text))
     }
 
     /// Writes all enabled metrics. A rejected command omits only its own.
-    async fn look(
+    async fn collect_from(
         &self,
         client: &mut Client,
         info: &Info,
@@ -294,7 +294,9 @@ impl Redis {
         client.select(self.options.address.database()).await?;
         let mut failed = Ok(());
         for (name, script) in &self.options.scripts {
-            let answer = client.ask(&[b"EVAL", script.as_bytes(), b"0", b"0"]).await;
+            let answer = client
+                .execute(&[b"EVAL", script.as_bytes(), b"0", b"0"])
+                .await;
             let values = answer.and_then(|answer| values(name, &answer));
             let result = match &values {
                 Ok(values) if values.is_empty() => 2.0,
@@ -329,7 +331,7 @@ impl Redis {
             Err(Error::Refused(why)) => (None, Some(why)),
             Err(broken) => return Err(broken),
         };
-        if self.said.is_news(name, why.as_deref()) {
+        if self.said.should_log(name, why.as_deref()) {
             let (address, why) = (&self.options.address, why.unwrap_or_default());
             tracing::warn!("failed to collect {name} from Redis at {address}: {why}");
         }

@@ -76,7 +76,7 @@ pub(super) enum Error {
 }
 
 impl Error {
-    pub(super) fn sentence(self) -> String {
+    pub(super) fn to_message(self) -> String {
         match self {
             Self::Refused(why) | Self::Broken(why) => why,
         }
@@ -109,9 +109,9 @@ impl Connection {
     }
 
     /// Sends a command and returns its reply.
-    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, Error> {
+    pub(super) async fn execute(&mut self, words: &[&[u8]]) -> Result<Reply, Error> {
         let command = words.iter().map(|word| word.to_vec()).collect();
-        let mut replies = self.ask_all(&[command]).await?;
+        let mut replies = self.execute_all(&[command]).await?;
         match replies.pop() {
             Some(Reply::Refusal(why)) => Err(Error::Refused(why)),
             Some(reply) => Ok(reply),
@@ -120,7 +120,7 @@ impl Connection {
     }
 
     /// Pipelines several commands and returns their replies.
-    pub(super) async fn ask_all(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Error> {
+    pub(super) async fn execute_all(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Error> {
         if let Some(why) = &self.broken {
             return Err(Error::Broken(why.clone()));
         }
@@ -253,7 +253,7 @@ mod tests {
         server.shutdown().await.unwrap();
         let stream = Box::new(client);
         let answer = Connection::new(stream, Duration::from_secs(5))
-            .ask(&[b"PING"])
+            .execute(&[b"PING"])
             .await;
         drop(server);
         answer
@@ -294,7 +294,7 @@ mod tests {
             ("$99999999999\r\n", "more than"),
             (&nested, "levels deep"),
         ] {
-            let error = read(bytes.as_bytes()).await.unwrap_err().sentence();
+            let error = read(bytes.as_bytes()).await.unwrap_err().to_message();
             assert!(error.contains(why), "{bytes:?}: {error}");
         }
     }
@@ -305,7 +305,7 @@ mod tests {
         let mut connection = Connection::new(Box::new(client), Duration::from_secs(5));
         let begun = tokio::time::Instant::now();
         for _ in 0..3 {
-            let error = connection.ask(&[b"INFO"]).await.unwrap_err();
+            let error = connection.execute(&[b"INFO"]).await.unwrap_err();
             assert_eq!(
                 error,
                 Error::Broken("no reply to INFO within 5s".to_owned())

@@ -54,7 +54,7 @@ fn master(name: &str, value: &str, metrics: &mut Metrics) -> bool {
 
 /// Collects the settings, sentinels and replicas of each master.
 pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
-    let masters = client.ask(&[b"SENTINEL", b"MASTERS"]).await?;
+    let masters = client.execute(&[b"SENTINEL", b"MASTERS"]).await?;
     for master in masters.list() {
         let get = |name: &str| master.get(name).and_then(Reply::text);
         let (Some(name), Some(ip), Some(port)) = (get("name"), get("ip"), get("port")) else {
@@ -99,7 +99,7 @@ pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> R
         }
 
         let asked = client
-            .ask(&[b"SENTINEL", b"CKQUORUM", name.as_bytes()])
+            .execute(&[b"SENTINEL", b"CKQUORUM", name.as_bytes()])
             .await;
         let (has_quorum, message) = match asked {
             Ok(reply) => (1.0, reply.text().unwrap_or_default()),
@@ -113,8 +113,8 @@ pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> R
             has_quorum,
         );
 
-        let sentinels = well(client, b"SENTINELS", &name).await?;
-        let replicas = well(client, b"SLAVES", &name).await?;
+        let sentinels = count_healthy(client, b"SENTINELS", &name).await?;
+        let replicas = count_healthy(client, b"SLAVES", &name).await?;
         let help = "Number of healthy sentinels for the master, including this one.";
         metrics.gauge(
             "sentinel_master_ok_sentinels",
@@ -129,9 +129,12 @@ pub(super) async fn collect(client: &mut Client, metrics: &mut Metrics<'_>) -> R
 }
 
 /// Counts a master's sentinels or replicas that are not flagged as down.
-async fn well(client: &mut Client, of: &[u8], master: &str) -> Result<f64, Error> {
-    let all = client.ask(&[b"SENTINEL", of, master.as_bytes()]).await?;
+async fn count_healthy(client: &mut Client, of: &[u8], master: &str) -> Result<f64, Error> {
+    let all = client
+        .execute(&[b"SENTINEL", of, master.as_bytes()])
+        .await?;
     let flags = all.list().iter().filter_map(|one| one.get("flags")?.text());
-    let well = flags.filter(|flags| !flags.contains("o_down") && !flags.contains("s_down"));
-    Ok(well.count() as f64)
+    let count_healthy =
+        flags.filter(|flags| !flags.contains("o_down") && !flags.contains("s_down"));
+    Ok(count_healthy.count() as f64)
 }

@@ -14,7 +14,7 @@ pub(super) async fn settings(
     command: &str,
     metrics: &mut Metrics<'_>,
 ) -> Result<Option<i64>, Error> {
-    let settings = client.ask(&[command.as_bytes(), b"GET", b"*"]).await?;
+    let settings = client.execute(&[command.as_bytes(), b"GET", b"*"]).await?;
     for name in ["io-threads", "maxclients", "maxmemory", "repl-backlog-size"] {
         if let Some(value) = settings.get(name).and_then(Reply::number) {
             let metric = format!("config_{}", name.replace('-', "_"));
@@ -58,11 +58,11 @@ pub(super) async fn settings(
 
 /// Exposes the length of the slow log and its latest entry.
 pub(super) async fn slow_log(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
-    if let Reply::Number(length) = client.ask(&[b"SLOWLOG", b"LEN"]).await? {
+    if let Reply::Number(length) = client.execute(&[b"SLOWLOG", b"LEN"]).await? {
         let help = "Number of entries in the slow log.";
         metrics.gauge("slowlog_length", help, &[], length as f64);
     }
-    let last = client.ask(&[b"SLOWLOG", b"GET", b"1"]).await?;
+    let last = client.execute(&[b"SLOWLOG", b"GET", b"1"]).await?;
     let last = last.list().first().map_or(&[][..], Reply::list);
     let number = |index: usize| last.get(index).and_then(Reply::number).unwrap_or_default();
     let help = "ID of the latest slow log entry.";
@@ -79,7 +79,7 @@ pub(super) async fn slow_log(client: &mut Client, metrics: &mut Metrics<'_>) -> 
 
 /// Exposes the latest latency spike of each event.
 pub(super) async fn spikes(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
-    let latest = client.ask(&[b"LATENCY", b"LATEST"]).await?;
+    let latest = client.execute(&[b"LATENCY", b"LATEST"]).await?;
     for event in latest.list() {
         let [name, at, milliseconds, ..] = event.list() else {
             continue;
@@ -109,7 +109,7 @@ pub(super) async fn latencies(
     info: &Info,
     metrics: &mut Metrics<'_>,
 ) -> Result<(), Error> {
-    let all = client.ask(&[b"LATENCY", b"HISTOGRAM"]).await?;
+    let all = client.execute(&[b"LATENCY", b"HISTOGRAM"]).await?;
     for (command, about) in all.pairs() {
         let Some(calls) = about.get("calls").and_then(Reply::number) else {
             continue;
@@ -136,14 +136,14 @@ pub(super) async fn cluster(
     info: &Info,
     metrics: &mut Metrics<'_>,
 ) -> Result<(), Error> {
-    let state = client.ask(&[b"CLUSTER", b"INFO"]).await?;
+    let state = client.execute(&[b"CLUSTER", b"INFO"]).await?;
     Info::new(state.text().unwrap_or_default()).write_plain(info, metrics);
     Ok(())
 }
 
 /// Exposes Tile38's extended server statistics.
 pub(super) async fn tile38(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
-    let server = client.ask(&[b"SERVER", b"EXT"]).await?;
+    let server = client.execute(&[b"SERVER", b"EXT"]).await?;
     for (name, value) in server.pairs() {
         let name = match name.starts_with("tile38_") {
             true => name,
@@ -161,7 +161,7 @@ pub(super) async fn clients(
     now: u64,
     metrics: &mut Metrics<'_>,
 ) -> Result<(), Error> {
-    let list = client.ask(&[b"CLIENT", b"LIST"]).await?;
+    let list = client.execute(&[b"CLIENT", b"LIST"]).await?;
     for line in list.text().unwrap_or_default().lines() {
         one_client(line, with_port, now, metrics);
     }

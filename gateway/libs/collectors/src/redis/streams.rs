@@ -19,8 +19,8 @@ pub(super) async fn collect(
         let Some(about) = xinfo(client, &[b"STREAM", stream]).await? else {
             continue;
         };
-        let (database, shown) = (format!("db{database}"), String::from_utf8_lossy(stream));
-        let labels = [("db", &*database), ("stream", &*shown)];
+        let (database, scrape) = (format!("db{database}"), String::from_utf8_lossy(stream));
+        let labels = [("db", &*database), ("stream", &*scrape)];
         let entry = |name: &str| id(about.get(name).and_then(|entry| entry.list().first()));
         for (name, help, value) in [
             (
@@ -78,11 +78,11 @@ async fn group(
     client: &mut Client,
     stream: &[u8],
     about: &Reply,
-    [database, shown]: [(&str, &str); 2],
+    [database, scrape]: [(&str, &str); 2],
     metrics: &mut Metrics<'_>,
 ) -> Result<(), Error> {
     let group = about.get("name").and_then(Reply::text).unwrap_or_default();
-    let labels = [database, shown, ("group", &*group)];
+    let labels = [database, scrape, ("group", &*group)];
     for (name, help, value) in [
         (
             "stream_group_consumers",
@@ -117,7 +117,7 @@ async fn group(
         let consumer = about.get("name").and_then(Reply::text).unwrap_or_default();
         let labels = [
             database,
-            shown,
+            scrape,
             ("group", &*group),
             ("consumer", &*consumer),
         ];
@@ -142,7 +142,7 @@ async fn xinfo(client: &mut Client, words: &[&[u8]]) -> Result<Option<Reply>, Er
     // The key follows the subcommand, which is where cluster routing expects it.
     let words = [b"XINFO" as &[u8]].into_iter().chain(words.iter().copied());
     let command = words.map(<[u8]>::to_vec).collect();
-    let mut replies = client.ask_for_keys(&[command]).await?;
+    let mut replies = client.execute_for_keys(&[command]).await?;
     let reply = replies.pop();
     Ok(reply.filter(|reply| matches!(reply, Reply::List(_))))
 }

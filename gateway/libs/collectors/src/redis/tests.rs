@@ -8,7 +8,7 @@ use std::sync::{
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 
 use super::*;
-use crate::dial::{Dialling, LIMIT, Stream};
+use crate::dial::{DialFuture, LIMIT, Stream};
 
 const INFO: &str = "\
 # Server
@@ -123,7 +123,7 @@ impl Script {
 
     fn dialer(self: &Arc<Self>) -> Dialer {
         let script = self.clone();
-        Dialer::new(move |_| -> Dialling {
+        Dialer::new(move |_| -> DialFuture {
             let (server, client) = duplex(1 << 16);
             script.connections.fetch_add(1, Ordering::Relaxed);
             tokio::spawn(script.clone().serve(server));
@@ -188,13 +188,13 @@ async fn read(stream: &mut BufReader<DuplexStream>) -> Option<String> {
     Some(words.join(" "))
 }
 
-async fn shown(redis: &Redis) -> String {
+async fn scrape(redis: &Redis) -> String {
     let mut page = Exposition::new();
     redis.collect(&mut page).await;
     page.finish()
 }
 
-fn assert_shows(text: &str, lines: &[&str]) {
+fn assert_has_lines(text: &str, lines: &[&str]) {
     for line in lines {
         assert!(
             text.contains(&format!("{line}\n")),
@@ -213,8 +213,8 @@ async fn metrics_match_redis_exporter() {
         scripts: vec![("jobs.lua".to_owned(), "return 1".to_owned())],
         ..script.options()
     });
-    let text = shown(&redis).await;
-    assert_shows(
+    let text = scrape(&redis).await;
+    assert_has_lines(
         &text,
         &[
             "redis_up 1",
@@ -251,7 +251,7 @@ async fn metrics_match_redis_exporter() {
     assert_eq!(twice.count(), 1);
 
     // The authenticated, named connection is reused.
-    assert_shows(&shown(&redis).await, &["redis_exporter_scrapes_total 2"]);
+    assert_has_lines(&scrape(&redis).await, &["redis_exporter_scrapes_total 2"]);
     assert_eq!(script.connections.load(Ordering::Relaxed), 1);
     let asked = script.asked.lock().unwrap();
     let greeted = asked.iter().filter(|command| command.starts_with("AUTH"));
@@ -265,16 +265,16 @@ async fn denied_command_omits_only_its_metrics() {
         "AUTH me secret" => "+OK\r\n".to_owned(),
         _ => "-NOPERM no permissions\r\n".to_owned(),
     });
-    let text = shown(&Redis::new(script.options())).await;
-    assert_shows(&text, &["redis_up 1", "redis_uptime_in_seconds 1"]);
+    let text = scrape(&Redis::new(script.options())).await;
+    assert_has_lines(&text, &["redis_up 1", "redis_uptime_in_seconds 1"]);
 }
 
 #[tokio::test]
 async fn distinguishes_wrong_password_from_lost_connection() {
     let refuses = Script::new(|_| "-WRONGPASS invalid username-password pair\r\n".to_owned());
-    let text = shown(&Redis::new(refuses.options())).await;
+    let text = scrape(&Redis::new(refuses.options())).await;
     let error = "err=\"WRONGPASS invalid username-password pair\"} 1";
-    assert_shows(&text, &["redis_up 0"]);
+    assert_has_lines(&text, &["redis_up 0"]);
     assert!(text.contains(error) && !text.contains("secret"), "{text}");
 
     // The server closes the connection during each scrape. The next scrape must still work.
@@ -284,8 +284,8 @@ async fn distinguishes_wrong_password_from_lost_connection() {
     });
     let redis = Redis::new(closes.options());
     for _ in 0..2 {
-        let text = shown(&redis).await;
-        assert_shows(&text, &["redis_up 1", "redis_memory_used_bytes 1024"]);
+        let text = scrape(&redis).await;
+        assert_has_lines(&text, &["redis_up 1", "redis_memory_used_bytes 1024"]);
         assert!(text.contains("err=\"the server closed the connection\"} 1"));
     }
     assert_eq!(closes.connections.load(Ordering::Relaxed), 2);
@@ -307,7 +307,7 @@ async fn hung_server_is_reported_down_within_scrape_timeout() {
         ..Script::new(master).options()
     });
     let begun = Instant::now();
-    assert_shows(&shown(&redis).await, &["redis_up 0"]);
+    assert_has_lines(&scrape(&redis).await, &["redis_up 0"]);
     assert!(begun.elapsed() < Duration::from_secs(9));
 }
 
@@ -327,7 +327,7 @@ async fn cluster_keys_are_read_from_their_node() {
     });
     let mut options = script.options();
     let (member, first) = (Script::new(master), options.dialer.clone());
-    options.dialer = Dialer::new(move |place| -> Dialling {
+    options.dialer = Dialer::new(move |place| -> DialFuture {
         let (member, first, place) = (member.dialer(), first.clone(), place.to_owned());
         Box::pin(async move {
             let dialer = if place.ends_with("7002") {
@@ -344,8 +344,8 @@ async fn cluster_keys_are_read_from_their_node() {
         count_keys: Key::parse("key*").unwrap(),
         ..options
     });
-    assert_shows(
-        &shown(&redis).await,
+    assert_has_lines(
+        &scrape(&redis).await,
         &[
             "redis_key_value{db=\"db0\",key=\"key1\"} 12.5",
             "redis_keys_count{db=\"db0\",key=\"key*\"} 8",

@@ -76,21 +76,21 @@ impl Auth {
             "context_name",
             "version",
         ])?;
-        let or = |name: &str, usual: &str| match fields.get(name) {
-            field if field.is_absent() => Ok(usual.to_owned()),
+        let or = |name: &str, default: &str| match fields.get(name) {
+            field if field.is_absent() => Ok(default.to_owned()),
             field => field.text(),
         };
         let version = match fields.get("version").parse("1, 2 or 3", 2)? {
             1 => Version::V1,
             2 => Version::V2,
             3 => Version::V3,
-            _ => return Err(fields.get("version").wrong("must be 1, 2 or 3")),
+            _ => return Err(fields.get("version").invalid("must be 1, 2 or 3")),
         };
         let user = fields.get("username").text()?;
         let security = match version {
             Version::V1 | Version::V2 => Security::None,
             Version::V3 if user.is_empty() => {
-                return Err(fields.get("username").wrong("is required for version 3"));
+                return Err(fields.get("username").invalid("is required for version 3"));
             }
             Version::V3 => {
                 let signing = || {
@@ -118,7 +118,7 @@ impl Auth {
                     "authPriv" => Security::Encrypted(signing()?, encryption()?),
                     _ => {
                         let why = "must be noAuthNoPriv, authNoPriv or authPriv";
-                        return Err(fields.get("security_level").wrong(why));
+                        return Err(fields.get("security_level").invalid(why));
                     }
                 }
             }
@@ -196,12 +196,12 @@ fn protection<P: Copy>(
     let protocol = known.iter().find(|(name, _)| *name == chosen);
     let Some((_, protocol)) = protocol else {
         let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        return Err(field.wrong(format!("must be one of {}", names.join(", "))));
+        return Err(field.invalid(format!("must be one of {}", names.join(", "))));
     };
     let text = password.text()?;
     if text.len() < PASSWORD_BYTES_MIN {
         let why = format!("must have at least {PASSWORD_BYTES_MIN} characters, as SNMPv3 requires");
-        return Err(password.wrong(why));
+        return Err(password.invalid(why));
     }
     Ok(Protection {
         protocol: *protocol,

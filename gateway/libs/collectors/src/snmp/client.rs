@@ -34,13 +34,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The transport and address of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct DeviceAddress {
     is_tcp: bool,
     host: String,
     port: u16,
 }
 
-impl Place {
+impl DeviceAddress {
     /// Parses `host`, `host:port` or `[::1]:port`, optionally prefixed with `udp://` or `tcp://`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (transport, place) = text.split_once("://").unwrap_or(("udp", text));
@@ -55,8 +55,9 @@ impl Place {
         };
         let (host, port) = match place.rsplit_once(':') {
             Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-                let wrong = |_| format!("invalid port in {place:?}: expected a number up to 65535");
-                (host, port.parse().map_err(wrong)?)
+                let invalid =
+                    |_| format!("invalid port in {place:?}: expected a number up to 65535");
+                (host, port.parse().map_err(invalid)?)
             }
             _ => (place, PORT),
         };
@@ -93,7 +94,7 @@ impl Place {
 
 /// Packet counters for one scrape.
 #[derive(Debug, Default)]
-pub(super) struct Sent {
+pub(super) struct PacketCounts {
     pub(super) all: AtomicU64,
     /// Retransmissions.
     pub(super) again: AtomicU64,
@@ -103,14 +104,14 @@ pub(super) struct Sent {
 
 /// A connection to a device.
 pub(super) struct Device {
-    client: Client<Counted>,
+    client: Client<CountingTransport>,
     version: Version,
-    pub(super) sent: Arc<Sent>,
+    pub(super) sent: Arc<PacketCounts>,
 }
 
 impl Device {
     pub(super) async fn connect(
-        place: &Place,
+        place: &DeviceAddress,
         auth: &Auth,
         context: Option<&str>,
         requests: &Requests,
@@ -119,8 +120,8 @@ impl Device {
         let transport = timeout(CONNECT_TIMEOUT, place.connect(requests.takes_any_source)).await;
         let transport = transport.unwrap_or_else(|_| Err("timed out".to_owned()));
         let cannot = |why: String| format!("failed to connect to {}: {why}", place.host);
-        let sent = Arc::new(Sent::default());
-        let transport = Counted {
+        let sent = Arc::new(PacketCounts::default());
+        let transport = CountingTransport {
             inner: transport.map_err(cannot)?,
             sent: sent.clone(),
         };
@@ -195,12 +196,12 @@ fn is_absent(error: &Error) -> bool {
 }
 
 /// A transport wrapper that counts packets.
-struct Counted {
+struct CountingTransport {
     inner: BuiltinTransport,
-    sent: Arc<Sent>,
+    sent: Arc<PacketCounts>,
 }
 
-impl Transport for Counted {
+impl Transport for CountingTransport {
     async fn send(&self, data: &[u8]) -> async_snmp::Result<()> {
         self.inner.send(data).await
     }
@@ -271,8 +272,8 @@ mod tests {
         ] {
             let host = host.to_owned();
             assert_eq!(
-                Place::parse(text),
-                Ok(Place { is_tcp, host, port }),
+                DeviceAddress::parse(text),
+                Ok(DeviceAddress { is_tcp, host, port }),
                 "{text}"
             );
         }
@@ -283,7 +284,7 @@ mod tests {
             "10.0.0.1:snmp",
             "10.0.0.1:99999",
         ] {
-            assert!(Place::parse(text).is_err(), "{text}");
+            assert!(DeviceAddress::parse(text).is_err(), "{text}");
         }
     }
 }

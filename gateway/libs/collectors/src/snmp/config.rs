@@ -181,7 +181,7 @@ impl Module {
             "allow_nonincreasing_oids",
             "filters",
         ])?;
-        let usual = Requests::default();
+        let default = Requests::default();
         let flag = |name| fields.get(name).parse("true or false", false);
         let filters = fields.get("filters").list()?;
         let metrics = fields.get("metrics").list()?;
@@ -199,9 +199,9 @@ impl Module {
             requests: Requests {
                 max_repetitions: fields
                     .get("max_repetitions")
-                    .parse("a number", usual.max_repetitions)?,
-                retries: fields.get("retries").parse("a number", usual.retries)?,
-                timeout: fields.get("timeout").duration(usual.timeout)?,
+                    .parse("a number", default.max_repetitions)?,
+                retries: fields.get("retries").parse("a number", default.retries)?,
+                timeout: fields.get("timeout").duration(default.timeout)?,
                 takes_any_source: flag("use_unconnected_udp_socket")?,
                 takes_any_order: flag("allow_nonincreasing_oids")?,
             },
@@ -218,7 +218,7 @@ impl Filter {
             targets: oids(&fields.get("targets"))?,
             values: values
                 .iter()
-                .map(|value| compile(&value.text()?).map_err(|why| value.wrong(why)))
+                .map(|value| compile(&value.text()?).map_err(|why| value.invalid(why)))
                 .collect::<Result<_, _>>()?,
         })
     }
@@ -324,7 +324,7 @@ impl Extract {
         let pattern = fields.get("regex");
         let compiled = compile(&format!("^(?:{})$", pattern.text()?));
         Ok(Self {
-            pattern: compiled.map_err(|why| pattern.wrong(why))?,
+            pattern: compiled.map_err(|why| pattern.invalid(why))?,
             value: match value.is_absent() {
                 true => "$1".to_owned(),
                 false => value.text()?,
@@ -335,7 +335,7 @@ impl Extract {
 
 fn text_type(node: &Node) -> Result<Type, String> {
     let name = node.text()?;
-    Type::of(&name).ok_or_else(|| node.wrong(format!("has the unknown type {name:?}")))
+    Type::of(&name).ok_or_else(|| node.invalid(format!("has the unknown type {name:?}")))
 }
 
 fn oids(node: &Node) -> Result<Vec<Oid>, String> {
@@ -345,5 +345,5 @@ fn oids(node: &Node) -> Result<Vec<Oid>, String> {
 fn oid(node: &Node) -> Result<Oid, String> {
     let text = node.text()?;
     let parsed = Oid::parse(text.trim_start_matches('.'));
-    parsed.map_err(|_| node.wrong("must be an object identifier, such as 1.3.6.1.2.1.2"))
+    parsed.map_err(|_| node.invalid("must be an object identifier, such as 1.3.6.1.2.1.2"))
 }

@@ -18,9 +18,9 @@ use tokio::time::Instant;
 pub use self::config::{Compile, Config};
 use self::{
     auth::Auth,
-    client::Place,
+    client::DeviceAddress,
     config::{Module, Requests},
-    samples::Written,
+    samples::SeenSeries,
     scrape::Scraped,
 };
 use crate::{files::count, page::Page};
@@ -95,7 +95,7 @@ impl Snmp {
         request: &Request,
         exposition: &mut Exposition,
     ) -> Result<(), String> {
-        let place = Place::parse(&request.device)?;
+        let place = DeviceAddress::parse(&request.device)?;
         let auth = self.auth(&request.auth)?;
         let modules = request
             .modules
@@ -116,7 +116,7 @@ impl Snmp {
         });
         let mut scrapes = stream::iter(scrapes.collect::<Vec<_>>()).buffered(self.concurrency);
         let mut page = Page::new(exposition);
-        let mut written = Written::default();
+        let mut written = SeenSeries::default();
         let (mut faults, mut is_answered) = (Vec::new(), false);
         while let Some((name, module, begun, scraped)) = scrapes.next().await {
             let labels = [("module", name.as_str())];
@@ -126,8 +126,8 @@ impl Snmp {
             match scraped {
                 Ok(scraped) => {
                     is_answered = true;
-                    module.show(&scraped.objects, &mut written, &mut page);
-                    scraped.show(begun, &labels, &mut page);
+                    module.write_metrics(&scraped.objects, &mut written, &mut page);
+                    scraped.write_metrics(begun, &labels, &mut page);
                 }
                 Err(why) => faults.push(format!("module {name}: {why}")),
             }
@@ -171,7 +171,7 @@ impl Snmp {
     /// # Errors
     /// Reports the first unknown name and lists the known ones.
     pub fn check(&self, request: &Request) -> Result<(), String> {
-        Place::parse(&request.device)?;
+        DeviceAddress::parse(&request.device)?;
         self.auth(&request.auth)?;
         let mut modules = request.modules.iter();
         modules.try_for_each(|name| self.module(name).map(drop))
@@ -191,7 +191,7 @@ impl Requests {
 }
 
 impl Scraped {
-    fn show(&self, begun: Instant, labels: &[(&str, &str)], page: &mut Page) {
+    fn write_metrics(&self, begun: Instant, labels: &[(&str, &str)], page: &mut Page) {
         for (name, help, value) in [
             (
                 "snmp_scrape_walk_duration_seconds",

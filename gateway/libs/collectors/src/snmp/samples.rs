@@ -8,7 +8,7 @@ use protos::prometheus::MetricKind;
 
 use super::{
     config::{Index, Kind, Lookup, Metric, Module},
-    text::{Form, Type, number, take, value_text},
+    text::{IndexEncoding, Type, number, take, value_text},
 };
 use crate::page::Page;
 
@@ -17,14 +17,19 @@ pub(super) type Objects = BTreeMap<Oid, Value>;
 
 /// The series written so far, used to drop duplicates.
 #[derive(Default)]
-pub(super) struct Written(HashSet<String>);
+pub(super) struct SeenSeries(HashSet<String>);
 
 /// Seconds between the NTP epoch (1900) and the Unix epoch.
 const NTP_EPOCH: f64 = 2_208_988_800.0;
 
 impl Module {
     /// Writes samples for every object that matches a metric.
-    pub(super) fn show(&self, objects: &Objects, written: &mut Written, page: &mut Page) {
+    pub(super) fn write_metrics(
+        &self,
+        objects: &Objects,
+        written: &mut SeenSeries,
+        page: &mut Page,
+    ) {
         let metrics: HashMap<&[u32], &Metric> = self
             .metrics
             .iter()
@@ -44,7 +49,7 @@ impl Module {
                     written,
                     page,
                 };
-                sink.show(index, value, objects);
+                sink.write_metrics(index, value, objects);
             }
         }
     }
@@ -66,7 +71,7 @@ impl Metric {
             names,
         } in &self.indexes
         {
-            let form = Form {
+            let form = IndexEncoding {
                 fixed_size: *fixed_size,
                 is_implied: *is_implied,
                 names: Some(names),
@@ -135,12 +140,12 @@ fn before(column: &[u32]) -> Vec<u32> {
 struct Sink<'s, 'p> {
     metric: &'s Metric,
     labels: Labels,
-    written: &'s mut Written,
+    written: &'s mut SeenSeries,
     page: &'s mut Page<'p>,
 }
 
 impl Sink<'_, '_> {
-    fn show(mut self, index: &[u32], value: &Value, objects: &Objects) {
+    fn write_metrics(mut self, index: &[u32], value: &Value, objects: &Objects) {
         let metric = self.metric;
         let as_number = number(value);
         let (kind, found) = match &metric.kind {

@@ -13,7 +13,7 @@ use tracing::{instrument::WithSubscriber, subscriber::NoSubscriber};
 
 use super::{
     auth::Auth,
-    client::{Device, Place, Sent},
+    client::{Device, DeviceAddress, PacketCounts},
     config::{Filter, Module, Requests},
     samples::Objects,
     text::{Type, value_text},
@@ -36,7 +36,7 @@ pub(super) struct Scraped {
 impl Module {
     pub(super) async fn scrape(
         &self,
-        place: &Place,
+        place: &DeviceAddress,
         auth: &Auth,
         context: Option<&str>,
         requests: &Requests,
@@ -46,7 +46,7 @@ impl Module {
         let device = Device::connect(place, auth, context, requests, engines).await?;
         let silence_max = SILENCE_MAX.max(requests.timeout);
         // Suppress the client's own error logs; failures are reported below.
-        let answers = self.ask(&device).with_subscriber(NoSubscriber::new());
+        let answers = self.fetch(&device).with_subscriber(NoSubscriber::new());
         let found = tokio::select! {
             found = answers => found?,
             () = silence(&device.sent, silence_max) => {
@@ -66,7 +66,7 @@ impl Module {
         })
     }
 
-    async fn ask(&self, device: &Device) -> Result<Vec<VarBind>, String> {
+    async fn fetch(&self, device: &Device) -> Result<Vec<VarBind>, String> {
         let rows = self.rows(device).await;
         let is_filtered = |oid: &Oid| rows.keys().any(|column| oid.starts_with(column));
         let mut get: Vec<Oid> = self
@@ -121,7 +121,7 @@ fn join(column: &Oid, row: &[u32]) -> Oid {
 }
 
 /// Completes if no response has arrived within `limit`.
-async fn silence(sent: &Sent, limit: Duration) {
+async fn silence(sent: &PacketCounts, limit: Duration) {
     sleep(limit).await;
     if sent.answers.load(Ordering::Relaxed) > 0 {
         pending::<()>().await;

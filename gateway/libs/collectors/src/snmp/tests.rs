@@ -141,7 +141,7 @@ fn communities() -> Config {
     config
 }
 
-async fn ask(snmp: &Snmp, device: &str, modules: &[&str], auth: &str) -> Result<String, String> {
+async fn fetch(snmp: &Snmp, device: &str, modules: &[&str], auth: &str) -> Result<String, String> {
     let request = Request {
         device: device.to_owned(),
         modules: modules.iter().map(|&name| name.to_owned()).collect(),
@@ -173,7 +173,7 @@ async fn scrapes_switch_with_every_snmp_version() {
     let snmp = Snmp::new(config, 2);
     let users = PROTOCOLS.iter().map(|(name, ..)| *name);
     for auth in ["v1", "v2"].into_iter().chain(users) {
-        let page = ask(&snmp, &device, &["if_mib", "system"], auth).await;
+        let page = fetch(&snmp, &device, &["if_mib", "system"], auth).await;
         let page = page.unwrap_or_else(|why| panic!("{auth}: {why}"));
         for line in [
             "ifNumber 2".to_owned(),
@@ -199,7 +199,7 @@ async fn silent_device_fails_before_scrape_timeout() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let device = silent.local_addr().unwrap().to_string();
     let begun = Instant::now();
-    let why = ask(&Snmp::new(communities(), 1), &device, &["if_mib"], "v2").await;
+    let why = fetch(&Snmp::new(communities(), 1), &device, &["if_mib"], "v2").await;
     assert!(
         why.clone().unwrap_err().contains("no response within 9s"),
         "{why:?}"
@@ -228,7 +228,9 @@ async fn filters_rows_and_isolates_failing_module() {
             metrics: []"
     )));
     let snmp = Snmp::new(config, 1);
-    let page = ask(&snmp, &device, &["some", "late"], "v2").await.unwrap();
+    let page = fetch(&snmp, &device, &["some", "late"], "v2")
+        .await
+        .unwrap();
     for line in [
         "ifNumber 2",
         r#"ifDescr{ifIndex="2",ifDescr="port 2"} 1"#,
@@ -289,7 +291,7 @@ modules:
     ]);
     let mut exposition = Exposition::new();
     let mut page = Page::new(&mut exposition);
-    config.modules["all"].show(&found, &mut Written::default(), &mut page);
+    config.modules["all"].write_metrics(&found, &mut SeenSeries::default(), &mut page);
     let page = exposition.finish();
     for line in [
         r#"state{state="down"} 1"#,
@@ -359,14 +361,14 @@ fn config_errors_omit_values() {
 #[tokio::test]
 async fn unknown_name_error_lists_known_names() {
     let snmp = Snmp::new(Config::built_in(&compile).unwrap(), 1);
-    let why = ask(&snmp, "127.0.0.1", &["mikrotik"], "public_v2")
+    let why = fetch(&snmp, "127.0.0.1", &["mikrotik"], "public_v2")
         .await
         .unwrap_err();
     assert!(
         why.contains("if_mib") && why.contains("snmp_exporter/releases"),
         "{why}"
     );
-    let why = ask(&snmp, "127.0.0.1", &["if_mib"], "mine")
+    let why = fetch(&snmp, "127.0.0.1", &["if_mib"], "mine")
         .await
         .unwrap_err();
     assert!(why.contains("public_v1, public_v2"), "{why}");

@@ -75,7 +75,7 @@ impl Type {
 
 /// The encoding of an index component.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Form<'a> {
+pub(super) struct IndexEncoding<'a> {
     /// 0 if the component has a length prefix.
     pub(super) fixed_size: usize,
     /// Whether the component consumes the rest of the index.
@@ -84,7 +84,7 @@ pub(super) struct Form<'a> {
 }
 
 /// Consumes one index component from `rest`. Returns its text and the consumed sub-identifiers.
-pub(super) fn take(rest: &mut &[u32], kind: Type, form: Form) -> (String, Vec<u32>) {
+pub(super) fn take(rest: &mut &[u32], kind: Type, form: IndexEncoding) -> (String, Vec<u32>) {
     match kind {
         Type::Number => {
             let used = split(rest, 1);
@@ -109,14 +109,14 @@ pub(super) fn take(rest: &mut &[u32], kind: Type, form: Form) -> (String, Vec<u3
         Type::OctetString | Type::DisplayString => {
             let mut used = Vec::new();
             let length = match form {
-                Form {
+                IndexEncoding {
                     is_implied: true, ..
                 } => rest.len(),
-                Form { fixed_size: 0, .. } => {
+                IndexEncoding { fixed_size: 0, .. } => {
                     used = split(rest, 1);
                     used[0] as usize
                 }
-                Form { fixed_size, .. } => fixed_size,
+                IndexEncoding { fixed_size, .. } => fixed_size,
             };
             let content = split(rest, length);
             used.extend(&content);
@@ -131,14 +131,14 @@ pub(super) fn take(rest: &mut &[u32], kind: Type, form: Form) -> (String, Vec<u3
             };
             let mut used = split(rest, before);
             if let Some(kind) = kind.by_number(used[0].into()) {
-                let (text, content) = take(rest, kind, Form::default());
+                let (text, content) = take(rest, kind, IndexEncoding::default());
                 used.extend(content);
                 return (text, used);
             }
             *rest = whole;
             let is_implied = kind == Type::InetAddressMissingSize;
             let fixed_size = used.get(1).map_or(0, |length| *length as usize + 2);
-            let form = Form {
+            let form = IndexEncoding {
                 fixed_size,
                 is_implied,
                 names: None,
@@ -230,7 +230,7 @@ pub(super) fn value_text(value: &Value, kind: Type, display_hint: &str) -> Strin
         // Decode the bytes like an index.
         kind => {
             let parts: Vec<u32> = bytes.iter().map(|byte| u32::from(*byte)).collect();
-            take(&mut &*parts, kind, Form::default()).0
+            take(&mut &*parts, kind, IndexEncoding::default()).0
         }
     }
 }
@@ -361,68 +361,68 @@ mod tests {
     use super::*;
 
     /// Type, encoding, index, expected text, and expected remainder of the index.
-    type Case<'a> = (&'a str, Form<'a>, &'a [u32], &'a str, &'a [u32]);
+    type Case<'a> = (&'a str, IndexEncoding<'a>, &'a [u32], &'a str, &'a [u32]);
 
     #[test]
     fn formats_indexes() {
-        let fixed = |fixed_size| Form {
+        let fixed = |fixed_size| IndexEncoding {
             fixed_size,
-            ..Form::default()
+            ..IndexEncoding::default()
         };
-        let implied = Form {
+        let implied = IndexEncoding {
             is_implied: true,
-            ..Form::default()
+            ..IndexEncoding::default()
         };
-        let usual = Form::default();
+        let default = IndexEncoding::default();
         let v6 = [2, 16, 32, 1, 13, 184, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
         let table: &[Case] = &[
-            ("gauge", usual, &[4, 5], "4", &[5]),
-            ("gauge", usual, &[], "0", &[]),
+            ("gauge", default, &[4, 5], "4", &[5]),
+            ("gauge", default, &[], "0", &[]),
             (
                 "PhysAddress48",
-                usual,
+                default,
                 &[1, 2, 3, 4, 5, 255, 7],
                 "01:02:03:04:05:FF",
                 &[7],
             ),
-            ("OctetString", usual, &[2, 65, 66, 9], "0x4142", &[9]),
-            ("OctetString", usual, &[0, 9], "", &[9]),
-            ("DisplayString", usual, &[2, 65, 66, 9], "AB", &[9]),
+            ("OctetString", default, &[2, 65, 66, 9], "0x4142", &[9]),
+            ("OctetString", default, &[0, 9], "", &[9]),
+            ("DisplayString", default, &[2, 65, 66, 9], "AB", &[9]),
             ("DisplayString", fixed(1), &[65, 66], "A", &[66]),
             ("DisplayString", implied, &[65, 66], "AB", &[]),
-            ("InetAddressIPv4", usual, &[10, 0, 0, 1], "10.0.0.1", &[]),
+            ("InetAddressIPv4", default, &[10, 0, 0, 1], "10.0.0.1", &[]),
             (
                 "InetAddress",
-                usual,
+                default,
                 &[1, 4, 10, 0, 0, 1, 3],
                 "10.0.0.1",
                 &[3],
             ),
             (
                 "InetAddress",
-                usual,
+                default,
                 &v6,
                 "2001:0DB8:0000:0000:0000:0000:0000:0001",
                 &[],
             ),
             (
                 "InetAddress",
-                usual,
+                default,
                 &[16, 2, 65, 66, 3],
                 "0x10024142",
                 &[3],
             ),
             (
                 "InetAddressMissingSize",
-                usual,
+                default,
                 &[1, 10, 0, 0, 1],
                 "10.0.0.1",
                 &[],
             ),
-            ("InetAddressMissingSize", usual, &[16, 10], "0x100A", &[]),
+            ("InetAddressMissingSize", default, &[16, 10], "0x100A", &[]),
             (
                 "InetAddress",
-                usual,
+                default,
                 &[3, 8, 10, 0, 0, 1, 0, 0, 1, 2, 7],
                 "10.0.0.1%258",
                 &[7],
@@ -536,7 +536,7 @@ mod tests {
                 "EnumAsInfo", "InetAddress", "InetAddressMissingSize", "LldpPortId",
             ] {
                 let kind = Type::of(name).unwrap();
-                let form = Form { fixed_size, is_implied, names: None };
+                let form = IndexEncoding { fixed_size, is_implied, names: None };
                 let (text, _) = take(&mut &*parts, kind, form);
                 prop_assert!(text.len() <= 4 * PARTS_MAX);
                 let text = value_text(&Value::OctetString(bytes.clone().into()), kind, &hint);

@@ -29,7 +29,7 @@ impl<'a> Node<'a> {
     }
 
     /// Builds an error message prefixed with the path.
-    pub(super) fn wrong(&self, why: impl AsRef<str>) -> String {
+    pub(super) fn invalid(&self, why: impl AsRef<str>) -> String {
         format!("{} {}", self.place, why.as_ref())
     }
 
@@ -42,7 +42,7 @@ impl<'a> Node<'a> {
     pub(super) fn fields(&self, known: &[&str]) -> Result<Fields<'_, 'a>, String> {
         let all = self.entries()?;
         if let Some((name, _)) = all.iter().find(|(name, _)| !known.contains(&&**name)) {
-            return Err(self.wrong(format!(
+            return Err(self.invalid(format!(
                 "has the unknown field {name:?}: expected one of {}",
                 known.join(", ")
             )));
@@ -58,7 +58,7 @@ impl<'a> Node<'a> {
                 .iter()
                 .map(|(name, value)| (name.clone(), self.inner(value, name)))
                 .collect()),
-            _ => Err(self.wrong("must be a map")),
+            _ => Err(self.invalid("must be a map")),
         }
     }
 
@@ -71,7 +71,7 @@ impl<'a> Node<'a> {
                     .map(|(index, value)| self.inner(value, &format!("[{index}]")))
                     .collect())
             }
-            _ => Err(self.wrong("must be a list")),
+            _ => Err(self.invalid("must be a list")),
         }
     }
 
@@ -80,7 +80,7 @@ impl<'a> Node<'a> {
         match self.value {
             Value::Null => Ok(String::new()),
             Value::String(text) => Ok(text.to_string()),
-            _ => Err(self.wrong("must be a string")),
+            _ => Err(self.invalid("must be a string")),
         }
     }
 
@@ -89,20 +89,20 @@ impl<'a> Node<'a> {
     }
 
     /// Parses a scalar, or returns `usual` if it is absent.
-    pub(super) fn parse<T: FromStr>(&self, what: &str, usual: T) -> Result<T, String> {
+    pub(super) fn parse<T: FromStr>(&self, what: &str, default: T) -> Result<T, String> {
         if self.is_absent() {
-            return Ok(usual);
+            return Ok(default);
         }
         let parsed = self.text()?.parse();
-        parsed.map_err(|_| self.wrong(format!("must be {what}")))
+        parsed.map_err(|_| self.invalid(format!("must be {what}")))
     }
 
-    pub(super) fn duration(&self, usual: Duration) -> Result<Duration, String> {
+    pub(super) fn duration(&self, default: Duration) -> Result<Duration, String> {
         if self.is_absent() {
-            return Ok(usual);
+            return Ok(default);
         }
         let parsed = parse_duration(&self.text()?);
-        parsed.map_err(|_| self.wrong("must be a duration, such as 5s"))
+        parsed.map_err(|_| self.invalid("must be a duration, such as 5s"))
     }
 
     /// Parses a map from integers to names.
@@ -110,7 +110,7 @@ impl<'a> Node<'a> {
         let entries = self.entries()?.into_iter();
         let named = entries.map(|(number, name)| {
             let number = number.parse();
-            let number = number.map_err(|_| self.wrong("must have numbers as keys"))?;
+            let number = number.map_err(|_| self.invalid("must have numbers as keys"))?;
             Ok((number, name.text()?))
         });
         named.collect()

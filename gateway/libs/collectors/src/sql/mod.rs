@@ -7,9 +7,9 @@ mod testing;
 
 use protos::prometheus::{MetricKind, exposition::Exposition, format_float};
 
-pub(crate) use crate::said::Said;
+pub(crate) use crate::log_once::LogOnce;
 pub(crate) use pool::{Lease, Pool};
-pub(crate) use server::{Answer, Ask, Connection, Fault, PING, Query, Server};
+pub(crate) use server::{Connection, PING, PlannedQuery, Query, QueryError, QueryResult, Server};
 #[cfg(test)]
 pub(crate) use testing::missing;
 

@@ -11,19 +11,19 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Connection, Fault, PING, Query, Rows};
+use super::{Connection, PING, Query, QueryError, Rows};
 
 /// Timeouts for logging in and for checking an idle connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Query timeout. Generous, because these queries read whole catalogs in the background.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pool of connections to one server.
 pub(crate) struct Pool<C: Connection> {
     source: C::Source,
-    places: Semaphore,
+    permits: Semaphore,
     idle: Mutex<Vec<C>>,
 }
 
@@ -32,7 +32,7 @@ impl<C: Connection> Pool<C> {
     pub(crate) fn new(source: C::Source, connections: usize) -> Self {
         Self {
             source,
-            places: Semaphore::new(connections),
+            permits: Semaphore::new(connections),
             idle: Mutex::default(),
         }
     }
@@ -51,10 +51,10 @@ impl<C: Connection> Pool<C> {
         if let Some(connection) = kept {
             let mut lease = self.leased(connection, place, true);
             let deadline = Instant::now() + PING_TIMEOUT;
-            if lease.ask_until(PING, deadline).await.is_ok() {
+            if lease.query_until(PING, deadline).await.is_ok() {
                 return Ok(lease);
             }
-            lease.is_whole = false;
+            lease.is_reusable = false;
             drop(lease);
             let place = self.place().await?;
             return self.open(&self.source, place, true).await;
@@ -76,14 +76,20 @@ impl<C: Connection> Pool<C> {
     ///
     /// # Errors
     /// If connecting or the query fails.
-    pub(crate) async fn ask(&self, sql: impl FnOnce(&C) -> String + Send) -> Result<Rows, String> {
+    pub(crate) async fn run_query(
+        &self,
+        sql: impl FnOnce(&C) -> String + Send,
+    ) -> Result<Rows, String> {
         let mut lease = self.lease().await?;
         let sql = sql(lease.connection());
-        lease.ask(&sql).await.map_err(|fault| fault.to_string())
+        lease
+            .run_query(&sql)
+            .await
+            .map_err(|fault| fault.to_string())
     }
 
     async fn place(&self) -> Result<SemaphorePermit<'_>, String> {
-        let place = self.places.acquire().await;
+        let place = self.permits.acquire().await;
         place.map_err(|error| error.to_string())
     }
 
@@ -101,7 +107,7 @@ impl<C: Connection> Pool<C> {
         Lease {
             pool: self,
             connection: Some(connection),
-            is_whole: true,
+            is_reusable: true,
             is_kept: keep,
             _place: place,
         }
@@ -124,7 +130,7 @@ pub(crate) struct Lease<'p, C: Connection> {
     /// `Some` until the lease is dropped.
     connection: Option<C>,
     /// False if an abandoned query may still be running, which rules out reuse.
-    is_whole: bool,
+    is_reusable: bool,
     is_kept: bool,
     _place: SemaphorePermit<'p>,
 }
@@ -142,21 +148,21 @@ impl<C: Connection> Lease<'_, C> {
     ///
     /// # Errors
     /// If the query fails or times out.
-    pub(crate) async fn ask(&mut self, sql: &str) -> Result<Rows, Fault> {
-        self.ask_until(sql, Instant::now() + ANSWER_TIMEOUT).await
+    pub(crate) async fn run_query(&mut self, sql: &str) -> Result<Rows, QueryError> {
+        self.query_until(sql, Instant::now() + QUERY_TIMEOUT).await
     }
 
-    async fn ask_until(&mut self, sql: &str, deadline: Instant) -> Result<Rows, Fault> {
+    async fn query_until(&mut self, sql: &str, deadline: Instant) -> Result<Rows, QueryError> {
         let query = Query {
             sql: sql.to_owned(),
             ..Query::default()
         };
         let Some(connection) = &mut self.connection else {
-            return Err(Fault::Broken("connection closed".to_owned()));
+            return Err(QueryError::Connection("connection closed".to_owned()));
         };
-        self.is_whole = false;
+        self.is_reusable = false;
         let result = connection.query(&query, deadline).await;
-        self.is_whole = !matches!(result, Err(Fault::Slow | Fault::Broken(_)));
+        self.is_reusable = !matches!(result, Err(QueryError::Timeout | QueryError::Connection(_)));
         result
     }
 }
@@ -164,20 +170,10 @@ impl<C: Connection> Lease<'_, C> {
 impl<C: Connection> Drop for Lease<'_, C> {
     fn drop(&mut self) {
         if let Some(connection) = self.connection.take()
-            && self.is_whole
+            && self.is_reusable
             && self.is_kept
         {
             self.pool.idle(|idle| idle.push(connection));
-        }
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Slow => formatter.write_str("query timed out"),
-            Self::Absent => formatter.write_str("not supported by this server"),
-            Self::Broken(why) | Self::Refused(why) => formatter.write_str(why),
         }
     }
 }
@@ -194,26 +190,26 @@ mod tests {
     use super::*;
 
     /// A mock connection that counts logins and hangs or breaks on request.
-    struct Toy;
+    struct MockConnection;
 
     #[derive(Debug, Default)]
-    struct Place(AtomicUsize);
+    struct LoginCounter(AtomicUsize);
 
-    impl Connection for Toy {
-        type Source = Arc<Place>;
+    impl Connection for MockConnection {
+        type Source = Arc<LoginCounter>;
 
-        async fn open(place: &Arc<Place>, _: Instant) -> Result<Self, String> {
+        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, String> {
             place.0.fetch_add(1, Ordering::Relaxed);
             Ok(Self)
         }
 
-        async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
+        async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
             match query.sql.as_str() {
                 "hang" => {
                     sleep_until(deadline).await;
-                    Err(Fault::Slow)
+                    Err(QueryError::Timeout)
                 }
-                "break" => Err(Fault::Broken("gone".to_owned())),
+                "break" => Err(QueryError::Connection("gone".to_owned())),
                 sql => Ok(Rows::of(&[sql], &[])),
             }
         }
@@ -221,13 +217,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hung_query_does_not_block_other_queries() {
-        let place = Arc::new(Place::default());
-        let pool = Pool::<Toy>::new(place.clone(), 2);
-        let ask = |sql: &'static str| pool.ask(move |_| sql.to_owned());
+        let place = Arc::new(LoginCounter::default());
+        let pool = Pool::<MockConnection>::new(place.clone(), 2);
+        let run_query = |sql: &'static str| pool.run_query(move |_| sql.to_owned());
         let opened = || place.0.load(Ordering::Relaxed);
-        let (hung, answered) = tokio::join!(ask("hang"), async {
+        let (hung, answered) = tokio::join!(run_query("hang"), async {
             for _ in 0..3 {
-                ask("a").await.unwrap();
+                run_query("a").await.unwrap();
             }
             opened()
         });
@@ -236,14 +232,14 @@ mod tests {
             ("query timed out", 2)
         );
         // The hung connection is discarded and the other is reused.
-        ask("a").await.unwrap();
+        run_query("a").await.unwrap();
         assert_eq!(opened(), 2);
-        assert_eq!(ask("break").await.unwrap_err(), "gone");
-        ask("a").await.unwrap();
+        assert_eq!(run_query("break").await.unwrap_err(), "gone");
+        run_query("a").await.unwrap();
         assert_eq!(opened(), 3);
         // A cancelled query's connection is not reused.
-        let _ = timeout(Duration::from_secs(1), ask("hang")).await;
-        ask("a").await.unwrap();
+        let _ = timeout(Duration::from_secs(1), run_query("hang")).await;
+        run_query("a").await.unwrap();
         assert_eq!(opened(), 4);
     }
 }

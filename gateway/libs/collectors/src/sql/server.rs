@@ -33,7 +33,7 @@ pub(crate) trait Connection: Sized + Send {
         &mut self,
         query: &Query,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Rows, Fault>> + Send;
+    ) -> impl Future<Output = Result<Rows, QueryError>> + Send;
 }
 
 /// A SQL query and its options.
@@ -49,21 +49,25 @@ pub(crate) struct Query {
 }
 
 /// The reason a query failed.
-#[derive(Debug)]
-pub(crate) enum Fault {
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QueryError {
     /// The query timed out.
-    Slow,
+    #[error("query timed out")]
+    Timeout,
     /// The connection was lost.
-    Broken(String),
+    #[error("{0}")]
+    Connection(String),
     /// The server rejected the query.
-    Refused(String),
+    #[error("{0}")]
+    Rejected(String),
     /// The server lacks the queried table or feature.
-    Absent,
+    #[error("not supported by this server")]
+    Unsupported,
 }
 
 /// A query to run during a scrape. `part` tells the caller how to handle the result.
 #[derive(Debug)]
-pub(crate) struct Ask<P> {
+pub(crate) struct PlannedQuery<P> {
     pub part: P,
     /// Identifies the query in logs.
     pub name: String,
@@ -72,7 +76,7 @@ pub(crate) struct Ask<P> {
 
 /// The result of one query.
 #[derive(Debug)]
-pub(crate) struct Answer<P> {
+pub(crate) struct QueryResult<P> {
     pub part: P,
     pub name: String,
     pub result: Result<Rows, String>,
@@ -116,36 +120,41 @@ impl<C: Connection> Server<C> {
     ///
     /// # Errors
     /// If connecting or logging in fails.
-    pub(crate) async fn look<P: Send, T: Send>(
+    pub(crate) async fn run_queries<P: Send, T: Send>(
         &self,
-        plan: impl FnOnce(&C) -> (T, Vec<Ask<P>>) + Send,
+        plan: impl FnOnce(&C) -> (T, Vec<PlannedQuery<P>>) + Send,
         deadline: Instant,
-    ) -> Result<(T, Vec<Answer<P>>), String> {
+    ) -> Result<(T, Vec<QueryResult<P>>), String> {
         let first = self.connect(deadline).await?;
-        let (about, mut asks) = plan(&first);
+        let (about, mut planned_queries) = plan(&first);
         let mut connection = Ok(first);
         let slow = self.state(|state| std::mem::take(&mut state.slow));
-        asks.sort_by_key(|ask| slow.contains(&ask.name));
-        let mut answers = Vec::with_capacity(asks.len());
-        for Ask { part, name, query } in asks {
+        planned_queries.sort_by_key(|run_query| slow.contains(&run_query.name));
+        let mut answers = Vec::with_capacity(planned_queries.len());
+        for PlannedQuery { part, name, query } in planned_queries {
             let begun = Instant::now();
             let result = match &mut connection {
-                Ok(connection) => self.ask(connection, &query, half(begun, deadline)).await,
-                Err(why) => Err(Fault::Broken(String::clone(why))),
+                Ok(connection) => {
+                    self.run_query(connection, &query, half(begun, deadline))
+                        .await
+                }
+                Err(why) => Err(QueryError::Connection(String::clone(why))),
             };
-            if matches!(result, Err(Fault::Slow | Fault::Broken(_))) && connection.is_ok() {
+            if matches!(result, Err(QueryError::Timeout | QueryError::Connection(_)))
+                && connection.is_ok()
+            {
                 connection = C::open(&self.source, half(Instant::now(), deadline)).await;
             }
             let result = match result {
                 Ok(rows) => Ok(rows),
-                Err(Fault::Absent) => Ok(Rows::default()),
-                Err(Fault::Slow) => {
+                Err(QueryError::Unsupported) => Ok(Rows::default()),
+                Err(QueryError::Timeout) => {
                     self.state(|state| state.slow.insert(name.clone()));
                     Err("query timed out".to_owned())
                 }
-                Err(Fault::Broken(why) | Fault::Refused(why)) => Err(why),
+                Err(QueryError::Connection(why) | QueryError::Rejected(why)) => Err(why),
             };
-            answers.push(Answer {
+            answers.push(QueryResult {
                 part,
                 name,
                 result,
@@ -172,12 +181,12 @@ impl<C: Connection> Server<C> {
         C::open(&self.source, half(Instant::now(), deadline)).await
     }
 
-    async fn ask(
+    async fn run_query(
         &self,
         connection: &mut C,
         query: &Query,
         deadline: Instant,
-    ) -> Result<Rows, Fault> {
+    ) -> Result<Rows, QueryError> {
         let now = Instant::now();
         let cached = self.state(|state| state.cached.get(&query.sql).cloned());
         if let Some((_, rows)) = cached.filter(|(until, _)| *until > now) {
@@ -217,26 +226,26 @@ mod tests {
     use super::*;
 
     /// A mock connection that echoes queries, hangs on `hang`, and counts logins.
-    struct Toy;
+    struct MockConnection;
 
     #[derive(Debug, Default)]
-    struct Place(AtomicUsize);
+    struct LoginCounter(AtomicUsize);
 
-    impl Connection for Toy {
-        type Source = Arc<Place>;
+    impl Connection for MockConnection {
+        type Source = Arc<LoginCounter>;
 
-        async fn open(place: &Arc<Place>, _: Instant) -> Result<Self, String> {
+        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, String> {
             place.0.fetch_add(1, Ordering::Relaxed);
             Ok(Self)
         }
 
-        async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
+        async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
             match query.sql.as_str() {
                 "hang" => {
                     sleep_until(deadline).await;
-                    Err(Fault::Slow)
+                    Err(QueryError::Timeout)
                 }
-                "refuse" => Err(Fault::Refused("no".to_owned())),
+                "refuse" => Err(QueryError::Rejected("no".to_owned())),
                 sql => {
                     sleep(Duration::from_millis(10)).await;
                     Ok(Rows::of(&[sql], &[]))
@@ -245,8 +254,8 @@ mod tests {
         }
     }
 
-    fn asks(names: &[&str]) -> Vec<Ask<()>> {
-        let ask = |name: &&str| Ask {
+    fn planned_queries(names: &[&str]) -> Vec<PlannedQuery<()>> {
+        let run_query = |name: &&str| PlannedQuery {
             part: (),
             name: (*name).to_owned(),
             query: Query {
@@ -254,18 +263,18 @@ mod tests {
                 ..Query::default()
             },
         };
-        names.iter().map(ask).collect()
+        names.iter().map(run_query).collect()
     }
 
     #[tokio::test(start_paused = true)]
     async fn hung_query_does_not_starve_others() {
-        let place = Arc::new(Place::default());
-        let server = Server::<Toy>::new(place.clone());
-        let look = async || {
+        let place = Arc::new(LoginCounter::default());
+        let server = Server::<MockConnection>::new(place.clone());
+        let run_queries = async || {
             let begun = Instant::now();
             let deadline = begun + Duration::from_secs(8);
-            let plan = |_: &Toy| ((), asks(&["hang", "a", "refuse", "b"]));
-            let ((), answers) = server.look(plan, deadline).await.unwrap();
+            let plan = |_: &MockConnection| ((), planned_queries(&["hang", "a", "refuse", "b"]));
+            let ((), answers) = server.run_queries(plan, deadline).await.unwrap();
             assert!(begun.elapsed() < Duration::from_secs(8));
             let answers = answers.into_iter();
             answers
@@ -274,11 +283,11 @@ mod tests {
         };
         let named = |answers: [(&str, bool); 4]| answers.map(|(name, is)| (name.to_owned(), is));
         assert_eq!(
-            look().await,
+            run_queries().await,
             named([("hang", false), ("a", true), ("refuse", false), ("b", true)])
         );
         assert_eq!(
-            look().await,
+            run_queries().await,
             named([("a", true), ("refuse", false), ("b", true), ("hang", false)])
         );
         // Only a hung query costs a new connection.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::page::Page;
 
 /// Counts by label value, such as an event type or an error reason.
-type By = BTreeMap<&'static str, f64>;
+type CountsByLabel = BTreeMap<&'static str, f64>;
 
 /// Counters since startup.
 #[derive(Clone, Debug, Default)]
@@ -30,18 +30,18 @@ pub struct Counts {
     pub(super) lookups: f64,
     pub(super) remembered: f64,
     /// Invalid samples by reason.
-    pub(super) wrong: By,
-    pub(super) events: By,
-    pub(super) actions: By,
-    pub(super) conflicts: By,
-    pub(super) errors: By,
+    pub(super) invalid: CountsByLabel,
+    pub(super) events: CountsByLabel,
+    pub(super) actions: CountsByLabel,
+    pub(super) conflicts: CountsByLabel,
+    pub(super) errors: CountsByLabel,
     /// Metrics by type.
-    pub(super) metrics: By,
+    pub(super) metrics: CountsByLabel,
 }
 
 impl Counts {
-    pub(super) fn wrong(&mut self, reason: &'static str) {
-        *self.wrong.entry(reason).or_default() += 1.0;
+    pub(super) fn invalid(&mut self, reason: &'static str) {
+        *self.invalid.entry(reason).or_default() += 1.0;
     }
 
     pub(super) fn write(&self, mappings: usize, page: &mut Page) {
@@ -121,7 +121,7 @@ impl Counts {
                 "sample_errors_total",
                 "reason",
                 "Number of samples that failed to parse.",
-                &self.wrong,
+                &self.invalid,
             ),
         ] {
             for (word, count) in counts {

@@ -52,18 +52,18 @@ pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
         .and_then(|line| line.split_once(':'))
         .filter(|(name, _)| !name.is_empty())
     else {
-        counts.wrong("malformed_line");
+        counts.invalid("malformed_line");
         return Vec::new();
     };
     let mut labels = BTreeMap::new();
     let name = tags.of_name(name, &mut labels, counts);
     let has_own_tags = rest.contains("|#");
     if has_own_tags && !labels.is_empty() {
-        counts.wrong("mixed_tagging_styles");
+        counts.invalid("mixed_tagging_styles");
         return Vec::new();
     }
     let Some((values, suffix)) = rest.split_once('|') else {
-        counts.wrong("not_enough_parts_after_colon");
+        counts.invalid("not_enough_parts_after_colon");
         return Vec::new();
     };
     let kind = suffix.split('|').next().unwrap_or_default();
@@ -71,7 +71,7 @@ pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
     // everything but the name (`name:1|c:2|c`).
     let samples: Vec<(&str, &str)> = if values.contains(':') {
         if !matches!(kind, "ms" | "h" | "d") {
-            counts.wrong("invalid_extended_aggregate_type");
+            counts.invalid("invalid_extended_aggregate_type");
             return Vec::new();
         }
         values.split(':').map(|value| (value, suffix)).collect()
@@ -88,7 +88,7 @@ pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
         counts.samples += 1.0;
         match tags.sample(&name, value, suffix, &mut labels, counts) {
             Ok(event) => events.extend(event),
-            Err(reason) => counts.wrong(reason),
+            Err(reason) => counts.invalid(reason),
         }
     }
     events
@@ -117,7 +117,7 @@ impl Tags {
                     Ok(rate) if rate > 0.0 && rate.is_finite() => rate,
                     Ok(0.0) => 1.0,
                     _ => {
-                        counts.wrong("invalid_sample_factor");
+                        counts.invalid("invalid_sample_factor");
                         1.0
                     }
                 };
@@ -134,7 +134,7 @@ impl Tags {
                     add(list, ':', labels, counts);
                 }
             } else {
-                counts.wrong("invalid_sample_factor");
+                counts.invalid("invalid_sample_factor");
             }
         }
         if !labels.is_empty() {
@@ -213,9 +213,11 @@ fn add<'a>(
         match tag.split_once(separator) {
             // The `__` prefix is reserved by Prometheus.
             Some((name, value))
-                if !name.is_empty() && !value.is_empty() && !legal(name).starts_with("__") =>
+                if !name.is_empty()
+                    && !value.is_empty()
+                    && !sanitize_name(name).starts_with("__") =>
             {
-                labels.insert(legal(name), value.to_owned());
+                labels.insert(sanitize_name(name), value.to_owned());
             }
             _ => counts.tag_errors += 1.0,
         }
@@ -223,21 +225,21 @@ fn add<'a>(
 }
 
 /// Replaces invalid characters with underscores, collapsing consecutive dashes.
-pub(super) fn legal(name: &str) -> String {
-    let mut legal = String::with_capacity(name.len() + 1);
+pub(super) fn sanitize_name(name: &str) -> String {
+    let mut sanitize_name = String::with_capacity(name.len() + 1);
     if name.starts_with(|first: char| first.is_ascii_digit()) {
-        legal.push('_');
+        sanitize_name.push('_');
     }
     let mut last = ' ';
     for letter in name.chars() {
         if letter.is_ascii_alphanumeric() || letter == '_' {
-            legal.push(letter);
+            sanitize_name.push(letter);
         } else if letter != '-' || last != '-' {
-            legal.push('_');
+            sanitize_name.push('_');
         }
         last = letter;
     }
-    legal
+    sanitize_name
 }
 
 #[cfg(test)]
@@ -252,7 +254,7 @@ mod tests {
     };
 
     /// Formats events as `name{labels} kind value`, followed by `* times` if repeated.
-    fn shown(line: &str, tags: Tags) -> (Vec<String>, Counts) {
+    fn render(line: &str, tags: Tags) -> (Vec<String>, Counts) {
         let mut counts = Counts::default();
         let events = read(line.as_bytes(), tags, &mut counts)
             .into_iter()
@@ -298,7 +300,7 @@ mod tests {
             ("a[x=y].b:1|c", vec!["a.b{x=y} Counter 1"]),
             ("a[x=y,z]:1|c", vec!["a{x=y} Counter 1"]),
         ] {
-            assert_eq!(shown(line, ALL).0, events, "{line}");
+            assert_eq!(render(line, ALL).0, events, "{line}");
         }
         let none = Tags {
             dogstatsd: false,
@@ -306,7 +308,7 @@ mod tests {
             librato: false,
             signalfx: false,
         };
-        assert_eq!(shown("a,x=y:1|c|#x:y", none).0, ["a,x=y{} Counter 1"]);
+        assert_eq!(render("a,x=y:1|c|#x:y", none).0, ["a,x=y{} Counter 1"]);
     }
 
     #[test]
@@ -324,11 +326,11 @@ mod tests {
             ("a:1|s", "illegal_event"),
             ("a:1|c|@x", "invalid_sample_factor"),
         ] {
-            let (_, counts) = shown(line, ALL);
-            assert_eq!(counts.wrong.get(reason), Some(&1.0), "{line}: {counts:?}");
+            let (_, counts) = render(line, ALL);
+            assert_eq!(counts.invalid.get(reason), Some(&1.0), "{line}: {counts:?}");
         }
         for (line, errors) in [("a[x:1|c", 1.0), ("a]x[:1|c", 1.0), ("a:1|c|#x,:y,z:", 3.0)] {
-            assert_eq!(shown(line, ALL).1.tag_errors, errors, "{line}");
+            assert_eq!(render(line, ALL).1.tag_errors, errors, "{line}");
         }
     }
 
@@ -340,7 +342,7 @@ mod tests {
             ("1.é", "_1__"),
             ("a_b", "a_b"),
         ] {
-            assert_eq!(legal(name), expected);
+            assert_eq!(sanitize_name(name), expected);
         }
     }
 }

@@ -30,7 +30,7 @@ const AGE_STEPS: usize = 5;
 
 /// How observations are aggregated.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Shape {
+pub(super) enum Aggregation {
     Histogram(Vec<f64>),
     Summary {
         quantiles: Vec<Target>,
@@ -49,7 +49,7 @@ pub(super) struct Mapped {
     pub(super) help: String,
     pub(super) ttl: Duration,
     pub(super) scale: f64,
-    pub(super) shape: Shape,
+    pub(super) shape: Aggregation,
 }
 
 /// The result of looking up a name in the mappings.
@@ -74,7 +74,7 @@ struct Rule {
 pub struct Mappings {
     rules: Vec<Rule>,
     ttl: Duration,
-    shape: Shape,
+    shape: Aggregation,
 }
 
 impl Default for Mappings {
@@ -190,7 +190,7 @@ impl Defaults {
         observer: Option<Observer>,
         buckets: Option<&[f64]>,
         summary: Option<&SummaryOptions>,
-    ) -> Shape {
+    ) -> Aggregation {
         if observer.or(self.observer_type) == Some(Observer::Histogram) {
             let given: [&[f64]; 3] = [
                 buckets.unwrap_or_default(),
@@ -202,7 +202,7 @@ impl Defaults {
             buckets.retain(|bound| bound.is_finite());
             buckets.sort_by(f64::total_cmp);
             buckets.dedup();
-            return Shape::Histogram(buckets);
+            return Aggregation::Histogram(buckets);
         }
         let own = summary.cloned().unwrap_or_default();
         let of_all = &self.summary_options;
@@ -216,7 +216,7 @@ impl Defaults {
         };
         let steps = [own.age_buckets, of_all.age_buckets];
         let steps = steps.into_iter().find(|steps| *steps > 0);
-        Shape::Summary {
+        Aggregation::Summary {
             quantiles: quantiles.map_or(QUANTILES.to_vec(), |quantiles| {
                 let quantiles = quantiles.iter();
                 quantiles
@@ -402,7 +402,7 @@ mappings:
         ];
         let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(first.labels, labels);
-        assert_eq!(first.shape, Shape::Histogram(vec![0.5, 1.0]));
+        assert_eq!(first.shape, Aggregation::Histogram(vec![0.5, 1.0]));
         assert_eq!(first.ttl, Duration::from_secs(5400));
 
         let second = mapped(&mappings, "web.signup.a.b", Kind::Counter);
@@ -411,7 +411,7 @@ mappings:
             ("signup_web", "Signups", 0.001)
         );
         assert!(second.honors_labels && second.ttl == Duration::from_secs(5));
-        let Shape::Summary {
+        let Aggregation::Summary {
             quantiles,
             age,
             steps,

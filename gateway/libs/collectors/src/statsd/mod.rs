@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use crate::page::Page;
 use line::{Event, Kind};
 use mapping::Outcome;
-use store::{Refusal, Store};
+use store::{Store, StoreError};
 
 /// The aggregated state of all events received so far.
 #[derive(Debug)]
@@ -62,11 +62,11 @@ impl Statsd {
         let mut state = self.state();
         state.mappings = mappings;
         state.remembered.clear();
-        state.store.begin_anew();
+        state.store.next_generation();
     }
 
     /// Processes newline-separated lines. The final newline is optional.
-    pub fn take(&self, lines: &[u8]) {
+    pub fn ingest(&self, lines: &[u8]) {
         let now = Instant::now();
         let mut state = self.state();
         state.counts.flushes += 1.0;
@@ -80,7 +80,7 @@ impl Statsd {
     }
 
     /// Updates the transport counters, such as datagrams and connections.
-    pub fn note(&self, change: impl FnOnce(&mut Counts)) {
+    pub fn update_counts(&self, change: impl FnOnce(&mut Counts)) {
         change(&mut self.state().counts);
     }
 
@@ -129,8 +129,8 @@ impl Statsd {
         let (kind, metric) = match (event.kind, &mapped.shape) {
             (Kind::Counter, _) => ("counter", "counter"),
             (Kind::Gauge | Kind::Change, _) => ("gauge", "gauge"),
-            (Kind::Observer, mapping::Shape::Histogram(_)) => ("observer", "histogram"),
-            (Kind::Observer, mapping::Shape::Summary { .. }) => ("observer", "summary"),
+            (Kind::Observer, mapping::Aggregation::Histogram(_)) => ("observer", "histogram"),
+            (Kind::Observer, mapping::Aggregation::Summary { .. }) => ("observer", "summary"),
         };
         match state.store.add(event, mapped, now) {
             Ok(is_new) => {
@@ -139,8 +139,8 @@ impl Statsd {
                     *state.counts.metrics.entry(metric).or_default() += 1.0;
                 }
             }
-            Err(Refusal::Conflict) => *state.counts.conflicts.entry(kind).or_default() += times,
-            Err(Refusal::Full) => {
+            Err(StoreError::Conflict) => *state.counts.conflicts.entry(kind).or_default() += times,
+            Err(StoreError::Full) => {
                 *state.counts.errors.entry("too_many_series").or_default() += times;
             }
         }
@@ -183,13 +183,13 @@ mod tests {
         Statsd::new(tags, Mappings::parse(file).unwrap(), 2)
     }
 
-    fn shown(statsd: &Statsd) -> String {
+    fn render(statsd: &Statsd) -> String {
         let mut page = Exposition::new();
         statsd.collect(&mut page);
         page.finish()
     }
 
-    fn assert_shows(text: &str, lines: &[&str]) {
+    fn assert_has_lines(text: &str, lines: &[&str]) {
         for line in lines {
             assert!(
                 text.contains(&format!("{line}\n")),
@@ -205,10 +205,11 @@ mod tests {
             "mappings:\n- {match: 'http.*', name: http_seconds, observer_type: histogram, \
                              histogram_options: {buckets: [0.1, 1]}, labels: {path: $1}}",
         );
-        statsd.take(b"hits:1|c|#a:b\nhits:2|c|#a:b\nhits:1|c\nload:5|g\nload:-2|g\nwait:320|ms\n");
-        statsd.take(b"http.x:50|ms\nhttp.x:200|ms|@0.5\nhttp.x:7000|ms\nhits:1|g\nbad");
-        let text = shown(&statsd);
-        assert_shows(
+        statsd
+            .ingest(b"hits:1|c|#a:b\nhits:2|c|#a:b\nhits:1|c\nload:5|g\nload:-2|g\nwait:320|ms\n");
+        statsd.ingest(b"http.x:50|ms\nhttp.x:200|ms|@0.5\nhttp.x:7000|ms\nhits:1|g\nbad");
+        let text = render(&statsd);
+        assert_has_lines(
             &text,
             &[
                 "# TYPE hits counter",
@@ -240,48 +241,48 @@ mod tests {
     async fn series_expire_after_ttl() {
         let statsd =
             statsd("defaults: {ttl: 1m}\nmappings:\n- {match: 'kept', name: kept, ttl: 1h}");
-        statsd.take(b"kept:1|c\ngone:1|c\nback:1|c");
+        statsd.ingest(b"kept:1|c\ngone:1|c\nback:1|c");
         tokio::time::advance(Duration::from_secs(61)).await;
-        statsd.take(b"back:1|c");
-        let text = shown(&statsd);
-        assert_shows(&text, &["kept 1", "back 1"]);
+        statsd.ingest(b"back:1|c");
+        let text = render(&statsd);
+        assert_has_lines(&text, &["kept 1", "back 1"]);
         assert!(!text.contains("gone"), "{text}");
         // The expired name can be reused with another type.
-        statsd.take(b"gone:7|g");
-        assert_shows(&shown(&statsd), &["# TYPE gone gauge", "gone 7"]);
+        statsd.ingest(b"gone:7|g");
+        assert_has_lines(&render(&statsd), &["# TYPE gone gauge", "gone 7"]);
     }
 
     #[test]
     fn new_mappings_apply_to_later_events() {
         let one = "mappings: [{match: 'a.*', name: a, observer_type: histogram, buckets: [1]}]";
         let statsd = statsd(one);
-        statsd.take(b"a.b:1|h\nkept:1|c");
+        statsd.ingest(b"a.b:1|h\nkept:1|c");
         statsd.map(Mappings::parse(&one.replace("[1]", "[2]")).unwrap());
-        statsd.take(b"a.b:1|h\nkept:1|c");
-        let text = shown(&statsd);
-        assert_shows(&text, &["a_bucket{le=\"2\"} 1", "a_count 1", "kept 2"]);
+        statsd.ingest(b"a.b:1|h\nkept:1|c");
+        let text = render(&statsd);
+        assert_has_lines(&text, &["a_bucket{le=\"2\"} 1", "a_count 1", "kept 2"]);
         // Without an observer type, the metric becomes a summary.
         statsd.map(Mappings::parse("mappings: [{match: 'a.*', name: a}]").unwrap());
-        statsd.take(b"a.b:1|h\na.b:3|c");
-        assert_shows(&shown(&statsd), &["# TYPE a summary", "a_count 1"]);
+        statsd.ingest(b"a.b:1|h\na.b:3|c");
+        assert_has_lines(&render(&statsd), &["# TYPE a summary", "a_count 1"]);
     }
 
     #[test]
     fn empty_metric_name_is_an_error() {
         let statsd = statsd("mappings: [{match: 'a.*', name: '${2}'}]");
-        statsd.take(b"#x=y:1|c\n,x=y:1|c\na.b:1|c");
-        let text = shown(&statsd);
+        statsd.ingest(b"#x=y:1|c\n,x=y:1|c\na.b:1|c");
+        let text = render(&statsd);
         let line = "statsd_exporter_events_error_total{reason=\"empty_metric_name\"} 3";
-        assert_shows(&text, &[line]);
+        assert_has_lines(&text, &[line]);
         assert!(!text.lines().any(|line| line.starts_with('_')), "{text}");
     }
 
     #[test]
     fn colliding_series_names_are_conflicts() {
         let statsd = statsd("");
-        statsd.take(b"a:1|ms\na_sum:1|c\nb_count:1|c\nb:1|ms\nc:1|ms|#quantile:x");
-        assert_shows(
-            &shown(&statsd),
+        statsd.ingest(b"a:1|ms\na_sum:1|c\nb_count:1|c\nb:1|ms\nc:1|ms|#quantile:x");
+        assert_has_lines(
+            &render(&statsd),
             &[
                 "statsd_exporter_events_conflict_total{type=\"counter\"} 1",
                 "statsd_exporter_events_conflict_total{type=\"observer\"} 2",

@@ -39,7 +39,7 @@ impl Quantiles {
     }
 
     pub(super) fn observe(&mut self, value: f64, times: u64, targets: &[Target], now: Instant) {
-        self.move_on(now);
+        self.rotate(now);
         for sketch in &mut self.sketches {
             sketch.add(value, times as f64, targets);
         }
@@ -47,14 +47,14 @@ impl Quantiles {
 
     /// Returns the estimate for `quantile`, or NaN if the window is empty.
     pub(super) fn get(&mut self, quantile: f64, targets: &[Target], now: Instant) -> f64 {
-        self.move_on(now);
+        self.rotate(now);
         match self.sketches.front_mut() {
             Some(sketch) => sketch.get(quantile, targets),
             None => f64::NAN,
         }
     }
 
-    fn move_on(&mut self, now: Instant) {
+    fn rotate(&mut self, now: Instant) {
         for _ in 0..self.sketches.len() {
             if now < self.until {
                 return;

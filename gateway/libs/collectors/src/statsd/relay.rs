@@ -22,7 +22,7 @@ impl Relay {
         let lines = lines.split(|byte| *byte == b'\n');
         for line in lines.filter(|line| !line.is_empty() && line.len() < max) {
             if self.waiting.len() + line.len() + 1 > max {
-                full.push(self.rest());
+                full.push(self.flush());
             }
             self.waiting.extend_from_slice(line);
             self.waiting.push(b'\n');
@@ -31,7 +31,7 @@ impl Relay {
     }
 
     /// Takes the partly filled datagram, for periodic flushing.
-    pub fn rest(&mut self) -> Vec<u8> {
+    pub fn flush(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.waiting)
     }
 }
@@ -45,7 +45,7 @@ mod tests {
         let mut relay = Relay::new(10);
         assert!(relay.add(b"a:1|c\n").is_empty());
         assert_eq!(relay.add(b"b:1|c\n0123456789"), [b"a:1|c\n"]);
-        assert_eq!(relay.rest(), b"b:1|c\n");
-        assert!(relay.rest().is_empty());
+        assert_eq!(relay.flush(), b"b:1|c\n");
+        assert!(relay.flush().is_empty());
     }
 }

@@ -9,8 +9,8 @@ use protos::prometheus::MetricKind;
 use tokio::time::Instant;
 
 use super::{
-    line::{Event, Kind, legal},
-    mapping::{Mapped, Shape},
+    line::{Event, Kind, sanitize_name},
+    mapping::{Aggregation, Mapped},
     quantiles::Quantiles,
 };
 use crate::page::{Page, number_label};
@@ -69,7 +69,7 @@ enum Value {
 
 /// The reason an event was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum StoreError {
     /// The name collides with a metric of another type.
     Conflict,
     /// The series limit was reached.
@@ -78,7 +78,7 @@ pub(super) enum Refusal {
 
 impl Store {
     /// Allows existing metrics to change their type after the mappings were replaced.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn next_generation(&mut self) {
         self.generation += 1;
     }
 
@@ -88,8 +88,8 @@ impl Store {
         event: Event,
         mapped: Mapped,
         now: Instant,
-    ) -> Result<bool, Refusal> {
-        let name = legal(&mapped.name);
+    ) -> Result<bool, StoreError> {
+        let name = sanitize_name(&mapped.name);
         let mut labels = event.labels;
         for (name, value) in mapped.labels {
             if !mapped.honors_labels || !labels.contains_key(&name) {
@@ -105,7 +105,7 @@ impl Store {
             self.families.remove(&name);
         }
         if self.is_taken(&name, kind, &labels) {
-            return Err(Refusal::Conflict);
+            return Err(StoreError::Conflict);
         }
         let is_known = self
             .families
@@ -114,7 +114,7 @@ impl Store {
         if is_known.is_none() && self.series >= SERIES_MAX {
             self.forget(now);
             if self.series >= SERIES_MAX {
-                return Err(Refusal::Full);
+                return Err(StoreError::Full);
             }
         }
         let family = self.families.entry(name).or_insert_with(|| Family {
@@ -191,24 +191,24 @@ impl Store {
     }
 }
 
-fn kind_of(kind: Kind, shape: &Shape) -> MetricKind {
+fn kind_of(kind: Kind, shape: &Aggregation) -> MetricKind {
     match (kind, shape) {
         (Kind::Counter, _) => MetricKind::Counter,
         (Kind::Gauge | Kind::Change, _) => MetricKind::Gauge,
-        (Kind::Observer, Shape::Histogram(_)) => MetricKind::Histogram,
-        (Kind::Observer, Shape::Summary { .. }) => MetricKind::Summary,
+        (Kind::Observer, Aggregation::Histogram(_)) => MetricKind::Histogram,
+        (Kind::Observer, Aggregation::Summary { .. }) => MetricKind::Summary,
     }
 }
 
 impl Value {
-    fn new(kind: MetricKind, shape: &Shape, now: Instant) -> Self {
+    fn new(kind: MetricKind, shape: &Aggregation, now: Instant) -> Self {
         match shape {
-            Shape::Histogram(bounds) if kind == MetricKind::Histogram => Self::Histogram {
+            Aggregation::Histogram(bounds) if kind == MetricKind::Histogram => Self::Histogram {
                 counts: vec![0; bounds.len() + 1],
                 bounds: bounds.clone(),
                 sum: 0.0,
             },
-            Shape::Summary {
+            Aggregation::Summary {
                 quantiles,
                 age,
                 steps,
@@ -223,10 +223,10 @@ impl Value {
     }
 
     /// Whether the buckets or quantiles match `shape`.
-    fn fits(&self, shape: &Shape) -> bool {
+    fn fits(&self, shape: &Aggregation) -> bool {
         match (self, shape) {
-            (Self::Histogram { bounds, .. }, Shape::Histogram(wanted)) => bounds == wanted,
-            (Self::Summary { targets, .. }, Shape::Summary { quantiles, .. }) => {
+            (Self::Histogram { bounds, .. }, Aggregation::Histogram(wanted)) => bounds == wanted,
+            (Self::Summary { targets, .. }, Aggregation::Summary { quantiles, .. }) => {
                 targets == quantiles
             }
             _ => true,

@@ -1,8 +1,8 @@
 //! Collects statistics of bcache, the block layer cache.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, number},
+    files::{Directory, number},
     page::Page,
 };
 
@@ -61,7 +61,7 @@ const WRITEBACK: [(&str, &str); 5] = [
 
 const HELP: &str = "A bcache statistic from sysfs.";
 
-pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     // As in `node_exporter`, having no caches is not a failure, which could trigger alerts on
     // failing collectors.
     for set in unix.options.paths.sys("fs/bcache").unwrap_or_default() {
@@ -76,11 +76,11 @@ pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 false => page.gauge(&name, HELP, &[of], value / unit),
             }
         }
-        for folder in set.folders("") {
-            if let Some(number_of) = folder.behind("bdev") {
+        for folder in set.subdirectories("") {
+            if let Some(number_of) = folder.strip_name_prefix("bdev") {
                 backing(page, of, &folder, &format!("bdev{number_of}"));
             } else if folder
-                .behind("cache")
+                .strip_name_prefix("cache")
                 .is_some_and(|number| number.parse::<u32>().is_ok())
             {
                 cache(unix, page, of, &folder);
@@ -90,7 +90,7 @@ pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-fn backing(page: &mut Page, of: (&str, &str), folder: &Folder, name: &str) {
+fn backing(page: &mut Page, of: (&str, &str), folder: &Directory, name: &str) {
     let labels = [of, ("backing_device", name)];
     if let Some(dirty) = folder.text("dirty_data").as_deref().and_then(size) {
         page.gauge("node_bcache_dirty_data_bytes", HELP, &labels, dirty);
@@ -124,7 +124,7 @@ fn backing(page: &mut Page, of: (&str, &str), folder: &Folder, name: &str) {
     }
 }
 
-fn cache(unix: &Unix, page: &mut Page, of: (&str, &str), folder: &Folder) {
+fn cache(unix: &Unix, page: &mut Page, of: (&str, &str), folder: &Directory) {
     let labels = [of, ("cache_device", &*folder.name)];
     let value = |file: &str| folder.text(file).as_deref().and_then(size);
     if let Some(errors) = value("io_errors") {

@@ -2,29 +2,29 @@
 
 use std::fs;
 
-use super::{Fault, Unix, bcache::size};
-use crate::{files::Folder, page::Page};
+use super::{CollectError, Unix, bcache::size};
+use crate::{files::Directory, page::Page};
 
-pub(super) fn bcachefs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn bcachefs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut systems = unix.options.paths.sys("fs/bcachefs")?;
     // A symlink would duplicate a filesystem.
     systems.retain(|system| !system.path.is_symlink());
     if systems.is_empty() {
-        return Err(Fault::Absent);
+        return Err(CollectError::NoData);
     }
     for system in &systems {
-        show_system(page, system);
-        show_counters(page, system);
-        for device in system.folders("") {
-            if let Some(index) = device.behind("dev-") {
-                show_device(page, [("uuid", &system.name), ("device", index)], &device);
+        write_filesystem(page, system);
+        write_counters(page, system);
+        for device in system.subdirectories("") {
+            if let Some(index) = device.strip_name_prefix("dev-") {
+                write_device(page, [("uuid", &system.name), ("device", index)], &device);
             }
         }
     }
     Ok(())
 }
 
-fn show_system(page: &mut Page, system: &Folder) {
+fn write_filesystem(page: &mut Page, system: &Directory) {
     let uuid = ("uuid", &*system.name);
     let get = |file| system.text(file).unwrap_or_default();
     page.info(
@@ -79,8 +79,8 @@ fn pair(line: &str) -> Option<(&str, f64)> {
     Some((key.trim(), size(value.trim())?))
 }
 
-fn show_counters(page: &mut Page, system: &Folder) {
-    let counters = Folder::new(system.path.join("counters"));
+fn write_counters(page: &mut Page, system: &Directory) {
+    let counters = Directory::new(system.path.join("counters"));
     for file in fs::read_dir(&counters.path).into_iter().flatten().flatten() {
         let counter = file.file_name().to_string_lossy().into_owned();
         let text = counters.text(&counter).unwrap_or_default();
@@ -93,7 +93,7 @@ fn show_counters(page: &mut Page, system: &Folder) {
     }
 }
 
-fn show_device(page: &mut Page, labels: [(&str, &str); 2], device: &Folder) {
+fn write_device(page: &mut Page, labels: [(&str, &str); 2], device: &Directory) {
     let [uuid, index] = labels;
     let get = |file| device.text(file).unwrap_or_default();
     let (label, state) = (get("label"), get("state"));
@@ -148,11 +148,11 @@ fn show_device(page: &mut Page, labels: [(&str, &str); 2], device: &Folder) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
     fn exposes_filesystem_and_devices() {
-        let text = shown(
+        let text = collect_from_files(
             bcachefs,
             &[
                 ("sys/fs/bcachefs/u/btree_cache_size", "1.5M\n"),

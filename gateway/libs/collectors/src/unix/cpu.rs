@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, number},
+    files::{Directory, number},
     page::Page,
 };
 
@@ -23,9 +23,9 @@ const IDLE: usize = 3;
 const GUESTS: [&str; 2] = ["user", "nice"];
 
 /// The last exposed seconds per mode, by CPU.
-pub(super) type Seen = BTreeMap<u32, Vec<f64>>;
+pub(super) type CpuTimes = BTreeMap<u32, Vec<f64>>;
 
-pub(super) fn cpu(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn cpu(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     if unix.options.cpu_info {
         info(unix, page)?;
     }
@@ -36,7 +36,7 @@ pub(super) fn cpu(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-fn times(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+fn times(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let stat = unix.options.paths.proc("stat")?;
     let mut seen = unix
         .cpu
@@ -84,7 +84,7 @@ fn times(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-fn info(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+fn info(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("cpuinfo")?;
     let processors = text.split("\n\n").map(|block| {
         let lines = block.lines().filter_map(|line| line.split_once(':'));
@@ -145,22 +145,22 @@ fn info(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 }
 
 /// Returns the CPUs' sysfs directories, sorted by number.
-fn processors(unix: &Unix) -> Vec<(u32, Folder)> {
-    let folders = unix
+fn processors(unix: &Unix) -> Vec<(u32, Directory)> {
+    let subdirectories = unix
         .options
         .paths
         .sys("devices/system/cpu")
         .unwrap_or_default();
-    let mut found: Vec<_> = folders
+    let mut found: Vec<_> = subdirectories
         .into_iter()
-        .filter_map(|folder| Some((folder.behind("cpu")?.parse().ok()?, folder)))
+        .filter_map(|folder| Some((folder.strip_name_prefix("cpu")?.parse().ok()?, folder)))
         .collect();
     found.sort_by_key(|(cpu, _)| *cpu);
     found
 }
 
 fn isolated(unix: &Unix, page: &mut Page) {
-    let folder = Folder::new(unix.options.paths.sys.join("devices/system/cpu"));
+    let folder = Directory::new(unix.options.paths.sys.join("devices/system/cpu"));
     for cpu in range(&folder.text("isolated").unwrap_or_default()) {
         let help = "Marks a CPU that is isolated from the scheduler.";
         page.info("node_cpu_isolated", help, &[("cpu", &cpu.to_string())]);
@@ -266,10 +266,10 @@ const FREQUENCIES: [(&str, &str, &str); 7] = [
     ),
 ];
 
-pub(super) fn frequencies(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn frequencies(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for (number, cpu) in processors(unix) {
         // Virtual machines have no `cpufreq`, which is not a failure.
-        let cpufreq = Folder::new(cpu.path.join("cpufreq"));
+        let cpufreq = Directory::new(cpu.path.join("cpufreq"));
         if !cpufreq.path.is_dir() {
             continue;
         }
@@ -296,15 +296,15 @@ pub(super) fn frequencies(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn vulnerabilities(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn vulnerabilities(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let folder = unix
         .options
         .paths
         .sys
         .join("devices/system/cpu/vulnerabilities");
     for entry in std::fs::read_dir(&folder)? {
-        let file = Folder::new(entry?.path());
-        let Some(text) = Folder::new(folder.clone()).text(&file.name) else {
+        let file = Directory::new(entry?.path());
+        let Some(text) = Directory::new(folder.clone()).text(&file.name) else {
             continue;
         };
         let (state, mitigation) = match text.split_once(": ") {

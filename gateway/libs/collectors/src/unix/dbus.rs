@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 use zbus::{Connection, OwnedVariant, Type};
 
-use super::Fault;
+use super::CollectError;
 
 /// A connection to one service on the bus.
 pub(super) struct BusClient {
@@ -13,10 +13,10 @@ pub(super) struct BusClient {
 
 impl BusClient {
     /// Connects to `DBUS_SYSTEM_BUS_ADDRESS`, or to the default socket of the system bus.
-    pub(super) async fn system(service: &'static str) -> Result<Self, Fault> {
+    pub(super) async fn system(service: &'static str) -> Result<Self, CollectError> {
         let connection = Connection::system()
             .await
-            .map_err(|error| Fault::at("failed to connect to the system D-Bus", &error))?;
+            .map_err(|error| CollectError::at("failed to connect to the system D-Bus", &error))?;
         Ok(Self {
             connection,
             service,
@@ -29,14 +29,14 @@ impl BusClient {
         path: &str,
         interface: &str,
         method: &str,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, CollectError> {
         let reply = self
             .connection
             .call_method(Some(self.service), path, Some(interface), method, &())
             .await;
         reply
             .and_then(|reply| reply.body().deserialize())
-            .map_err(|error| Fault::at(format_args!("{interface}.{method}"), &error))
+            .map_err(|error| CollectError::at(format_args!("{interface}.{method}"), &error))
     }
 
     /// Reads a property. Returns `None` if the object is gone, or if this version of the service
@@ -46,7 +46,7 @@ impl BusClient {
         path: &str,
         interface: &str,
         name: &str,
-    ) -> Result<Option<T>, Fault> {
+    ) -> Result<Option<T>, CollectError> {
         let properties = Some("org.freedesktop.DBus.Properties");
         let reply = self
             .connection
@@ -61,7 +61,7 @@ impl BusClient {
         match reply.and_then(|reply| reply.body().deserialize::<OwnedVariant>()) {
             Ok(value) => Ok(T::try_from(value).ok()),
             Err(zbus::Error::MethodError(..)) => Ok(None),
-            Err(error) => Err(Fault::at(format_args!("{interface}.{name}"), &error)),
+            Err(error) => Err(CollectError::at(format_args!("{interface}.{name}"), &error)),
         }
     }
 }

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use protos::prometheus::MetricKind::{self, Counter, Gauge};
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{self, Folder, number},
+    files::{self, Directory, number},
     page::Page,
 };
 
@@ -131,7 +131,7 @@ const ATA: [(&str, &str, &str); 3] = [
     ),
 ];
 
-pub(super) fn diskstats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn diskstats(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let options = &unix.options;
     for line in options.paths.proc("diskstats")?.lines() {
         let mut fields = line.split_ascii_whitespace();
@@ -140,7 +140,7 @@ pub(super) fn diskstats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         else {
             continue;
         };
-        if !options.disks.takes(device) {
+        if !options.disks.matches(device) {
             continue;
         }
         let known = files::text(&options.paths.udev.join(format!("b{major}:{minor}")));
@@ -173,7 +173,7 @@ fn info(
     // Prefer the serial number that is printed on the disk.
     let serials = ["SCSI_IDENT_SERIAL", "ID_SERIAL_SHORT", "ID_SERIAL"].map(get);
     let serial = serials.into_iter().find(|serial| !serial.is_empty());
-    let block = Folder::new(unix.options.paths.sys.join("block").join(device));
+    let block = Directory::new(unix.options.paths.sys.join("block").join(device));
     let rotates = block
         .text("queue/rotational")
         .is_some_and(|text| text == "1");

@@ -1,6 +1,6 @@
 //! Collects statistics of DRBD devices, in the format of DRBD 8.4 and earlier.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::number, page::Page};
 
 /// The keys of `/proc/drbd`, their metrics, and their scale factors.
@@ -26,8 +26,12 @@ const STATES: [(&str, &str, &str); 2] = [
     ("ds", "node_drbd_disk_state_is_up_to_date", "UpToDate"),
 ];
 
-pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let text = unix.options.paths.proc("drbd").map_err(Fault::failed)?;
+pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let text = unix
+        .options
+        .paths
+        .proc("drbd")
+        .map_err(CollectError::failed)?;
     let mut device = None;
     for (key, value) in text
         .split_ascii_whitespace()
@@ -36,13 +40,13 @@ pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         if value.is_empty() && key.parse::<u32>().is_ok() {
             device = Some(format!("drbd{key}"));
         } else if let Some(device) = &device {
-            show(page, ("device", device), key, value);
+            write_metrics(page, ("device", device), key, value);
         }
     }
     Ok(())
 }
 
-fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
+fn write_metrics(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
     if key == "cs" {
         let help = "Whether the device is connected to its peer.";
         page.gauge(
@@ -77,7 +81,7 @@ fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
     fn exposes_states_and_counters_per_device() {
@@ -86,7 +90,7 @@ mod tests {
                     ns:2 nr:3 dw:4 dr:5 al:6 bm:7 lo:0 pe:1 ua:0 ap:0 ep:1 wo:f oos:8\n \
                     4: cs:Unconfigured\n";
         assert_lines(
-            &shown(drbd, &[("proc/drbd", file)]),
+            &collect_from_files(drbd, &[("proc/drbd", file)]),
             &[
                 r#"node_drbd_connected{device="drbd0"} 1"#,
                 r#"node_drbd_connected{device="drbd4"} 0"#,

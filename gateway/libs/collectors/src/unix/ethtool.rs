@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, io, sync::LazyLock};
 use regex::Regex;
 
 use super::{
-    Fault, Filter, Unix,
+    CollectError, Filter, Unix, block_on,
     netlink::{Family, NLA_F_NESTED, attribute, encode, records, string, unsigned, value},
-    output, wait_for,
+    output,
 };
 use crate::{
     files::{count, number},
@@ -59,13 +59,13 @@ const TOTALS: [&str; 7] = [
 static ILLEGAL: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("_*[^0-9A-Za-z_]+_*").expect("the pattern is valid"));
 
-pub(super) fn ethtool(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn ethtool(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let options = &unix.options;
     let mut devices = options
         .paths
         .sys("class/net")
-        .map_err(|error| Fault::at("class/net", &error))?;
-    devices.retain(|device| options.ethtool_devices.takes(&device.name));
+        .map_err(|error| CollectError::at("class/net", &error))?;
+    devices.retain(|device| options.ethtool_devices.matches(&device.name));
     // Kernels before 5.6 lack this netlink family.
     let family = Family::open("ethtool");
     for device in &devices {
@@ -73,20 +73,20 @@ pub(super) fn ethtool(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         if let Ok(family) = &family
             && let Ok(modes) = link_modes(family, &device.name)
         {
-            show_modes(page, &device.name, &modes);
+            write_modes(page, &device.name, &modes);
         }
     }
     for device in &devices {
-        if let Some(driver) = ask("--driver", &device.name)? {
-            show_driver(page, &device.name, &driver);
+        if let Some(driver) = run_ethtool("--driver", &device.name)? {
+            write_driver(page, &device.name, &driver);
         }
-        if let Some(statistics) = ask("--statistics", &device.name)? {
-            show_statistics(page, &device.name, &statistics, &options.ethtool_metrics);
+        if let Some(statistics) = run_ethtool("--statistics", &device.name)? {
+            write_statistics(page, &device.name, &statistics, &options.ethtool_metrics);
         }
     }
     family
         .map(drop)
-        .map_err(|error| Fault::at("link modes over netlink", &error))
+        .map_err(|error| CollectError::at("link modes over netlink", &error))
 }
 
 fn link_modes(family: &Family, device: &str) -> io::Result<Vec<u8>> {
@@ -98,15 +98,15 @@ fn link_modes(family: &Family, device: &str) -> io::Result<Vec<u8>> {
 }
 
 /// Runs `ethtool` and returns its output, or `None` if the driver does not support the option.
-fn ask(option: &str, device: &str) -> Result<Option<String>, Fault> {
-    let output = wait_for(output("ethtool", &[option, device]))?;
+fn run_ethtool(option: &str, device: &str) -> Result<Option<String>, CollectError> {
+    let output = block_on(output("ethtool", &[option, device]))?;
     Ok(output
         .status
         .success()
         .then(|| String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
-fn show_modes(page: &mut Page, device: &str, message: &[u8]) {
+fn write_modes(page: &mut Page, device: &str, message: &[u8]) {
     let device = ("device", device);
     // The kernel lists the supported modes and flags the advertised ones.
     let bits = attribute(message, LINKMODES_OURS).and_then(|ours| attribute(ours, BITSET_BITS));
@@ -167,7 +167,7 @@ fn show_modes(page: &mut Page, device: &str, message: &[u8]) {
     );
 }
 
-fn show_driver(page: &mut Page, device: &str, text: &str) {
+fn write_driver(page: &mut Page, device: &str, text: &str) {
     let fields: BTreeMap<&str, &str> = text
         .lines()
         .filter_map(|line| line.split_once(": "))
@@ -181,7 +181,7 @@ fn show_driver(page: &mut Page, device: &str, text: &str) {
     );
 }
 
-fn show_statistics(page: &mut Page, device: &str, text: &str, filter: &Filter) {
+fn write_statistics(page: &mut Page, device: &str, text: &str, filter: &Filter) {
     // Names may contain colons, and leading spaces beyond `ethtool`'s indent of five.
     let lines = text
         .lines()
@@ -189,7 +189,7 @@ fn show_statistics(page: &mut Page, device: &str, text: &str, filter: &Filter) {
     let mut metrics: BTreeMap<String, Option<f64>> = BTreeMap::new();
     for (statistic, value) in lines {
         let statistic = ILLEGAL.replace_all(statistic, "_");
-        if filter.takes(&statistic) {
+        if filter.matches(&statistic) {
             // Drop statistics whose names collide, since the value would be ambiguous.
             metrics
                 .entry(metric(&statistic))
@@ -232,7 +232,7 @@ fn metric(statistic: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, written};
+    use crate::unix::testing::{assert_lines, render_page};
 
     #[test]
     fn exposes_supported_and_advertised_modes() {
@@ -250,7 +250,7 @@ mod tests {
             bit("Pause", false),
         ];
         let message = [encode(2, &[1]), encode(3, &encode(3, &bits.concat()))].concat();
-        let text = written(|page| show_modes(page, "a", &message));
+        let text = render_page(|page| write_modes(page, "a", &message));
         assert_lines(
             &text,
             &[
@@ -273,9 +273,9 @@ mod tests {
             exclude: None,
             include: Regex::new("x|a_b").ok(),
         };
-        let text = written(|page| {
-            show_statistics(page, "a", printed, &filter);
-            show_driver(
+        let text = render_page(|page| {
+            write_statistics(page, "a", printed, &filter);
+            write_driver(
                 page,
                 "a",
                 "driver: e1000\nversion: 7\nfirmware-version: \nbus-info: 0000:00:03.0\n",

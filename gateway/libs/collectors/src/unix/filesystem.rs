@@ -4,20 +4,20 @@ use std::collections::HashSet;
 
 use rustix::fs::StatVfs;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
     files::count,
     mounts::{Mount, mounts},
     page::{Labels, Page},
 };
 
-pub(super) fn filesystem(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn filesystem(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let options = &unix.options;
     let mut seen = HashSet::new();
     let chosen = mounts(&options.paths)?
         .into_iter()
-        .filter(|mount| options.mount_points.takes(&mount.point))
-        .filter(|mount| options.filesystem_types.takes(&mount.kind))
+        .filter(|mount| options.mount_points.matches(&mount.point))
+        .filter(|mount| options.filesystem_types.matches(&mount.kind))
         .filter(|mount| {
             seen.insert((
                 mount.device.clone(),
@@ -26,12 +26,12 @@ pub(super) fn filesystem(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ))
         });
     for (mount, size) in unix.mounts.sizes(chosen, options.mount_timeout) {
-        show(page, &mount, size.as_ref().map_err(|error| &**error));
+        write_metrics(page, &mount, size.as_ref().map_err(|error| &**error));
     }
     Ok(())
 }
 
-fn show(page: &mut Page, mount: &Mount, answer: Result<&StatVfs, &str>) {
+fn write_metrics(page: &mut Page, mount: &Mount, answer: Result<&StatVfs, &str>) {
     let labels = [
         ("device", &*mount.device),
         ("mountpoint", &*mount.point),

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, number},
+    files::{Directory, number},
     page::Page,
 };
 
@@ -32,15 +32,15 @@ const DMI: [(&str, &str); 20] = [
     ("sys_vendor", "system_vendor"),
 ];
 
-pub(super) fn dmi(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let folder = Folder::new(unix.options.paths.sys.join("class/dmi/id"));
+pub(super) fn dmi(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let folder = Directory::new(unix.options.paths.sys.join("class/dmi/id"));
     // Only root can read the serial numbers.
     let found = DMI
         .iter()
         .filter_map(|(file, label)| Some((*label, folder.text(file)?)));
     let found: Vec<(&str, String)> = found.collect();
     if found.is_empty() {
-        return Err(Fault::Absent);
+        return Err(CollectError::NoData);
     }
     let labels: Vec<_> = found
         .iter()
@@ -54,36 +54,36 @@ pub(super) fn dmi(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn edac(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn edac(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let controllers = unix
         .options
         .paths
         .sys("devices/system/edac/mc")
         .unwrap_or_default();
     for controller in controllers {
-        let Some(number_of) = controller.behind("mc") else {
+        let Some(number_of) = controller.strip_name_prefix("mc") else {
             continue;
         };
         let of_controller = ("controller", number_of);
         for (short, kind) in [("ce", "correctable"), ("ue", "uncorrectable")] {
             let help = "Number of memory errors.";
-            if let Some(faults) = controller.number(&format!("{short}_count")) {
+            if let Some(errors) = controller.number(&format!("{short}_count")) {
                 let name = format!("node_edac_{kind}_errors_total");
-                page.counter(&name, help, &[of_controller], faults);
+                page.counter(&name, help, &[of_controller], errors);
             }
             let name = format!("node_edac_csrow_{kind}_errors_total");
-            if let Some(faults) = controller.number(&format!("{short}_noinfo_count")) {
-                page.counter(&name, help, &[of_controller, ("csrow", "unknown")], faults);
+            if let Some(errors) = controller.number(&format!("{short}_noinfo_count")) {
+                page.counter(&name, help, &[of_controller, ("csrow", "unknown")], errors);
             }
-            for row in controller.folders("") {
-                let Some(csrow) = row.behind("csrow") else {
+            for row in controller.subdirectories("") {
+                let Some(csrow) = row.strip_name_prefix("csrow") else {
                     continue;
                 };
-                if let Some(faults) = row.number(&format!("{short}_count")) {
-                    page.counter(&name, help, &[of_controller, ("csrow", csrow)], faults);
+                if let Some(errors) = row.number(&format!("{short}_count")) {
+                    page.counter(&name, help, &[of_controller, ("csrow", csrow)], errors);
                 }
                 for channel in 0..16 {
-                    let Some(faults) = row.number(&format!("ch{channel}_{short}_count")) else {
+                    let Some(errors) = row.number(&format!("ch{channel}_{short}_count")) else {
                         continue;
                     };
                     let label = row.text(&format!("ch{channel}_dimm_label"));
@@ -99,7 +99,7 @@ pub(super) fn edac(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                         ("dimm_label", &*label),
                     ];
                     let name = format!("node_edac_channel_{kind}_errors_total");
-                    page.counter(&name, help, &labels, faults);
+                    page.counter(&name, help, &labels, errors);
                 }
             }
         }
@@ -107,10 +107,10 @@ pub(super) fn edac(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn thermal_zones(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn thermal_zones(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/thermal")? {
         let kind = device.text("type").unwrap_or_default();
-        if let Some(zone) = device.behind("thermal_zone") {
+        if let Some(zone) = device.strip_name_prefix("thermal_zone") {
             if let Some(temperature) = device.number("temp") {
                 let labels = [("zone", zone), ("type", &*kind)];
                 let help = "Temperature of the thermal zone in degrees Celsius.";
@@ -121,7 +121,7 @@ pub(super) fn thermal_zones(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     temperature / 1000.0,
                 );
             }
-        } else if let Some(name) = device.behind("cooling_device") {
+        } else if let Some(name) = device.strip_name_prefix("cooling_device") {
             let labels = [("name", name), ("type", &*kind)];
             for (file, metric, help) in [
                 (
@@ -144,7 +144,7 @@ pub(super) fn thermal_zones(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn rapl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn rapl(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut used: HashMap<String, u32> = HashMap::new();
     for zone in unix.options.paths.sys("class/powercap")? {
         let Some(name) = zone.text("name") else {
@@ -161,7 +161,7 @@ pub(super) fn rapl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         used.insert(name.clone(), index + 1);
         // Readable only by root, because it is a side channel.
         let Some(energy) = zone.number("energy_uj") else {
-            return Err(Fault::Absent);
+            return Err(CollectError::NoData);
         };
         let letters = name
             .chars()
@@ -254,9 +254,9 @@ const SUPPLY_INFO: [&str; 11] = [
     "scope",
 ];
 
-pub(super) fn power_supplies(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn power_supplies(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for supply in unix.options.paths.sys("class/power_supply")? {
-        if !unix.options.power_supplies.takes(&supply.name) {
+        if !unix.options.power_supplies.matches(&supply.name) {
             continue;
         }
         let of_supply = ("power_supply", &*supply.name);
@@ -295,7 +295,7 @@ const WATCHDOG: [(&str, &str); 7] = [
     ("access_cs0", "access_cs0"),
 ];
 
-pub(super) fn watchdogs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn watchdogs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for watchdog in unix.options.paths.sys("class/watchdog")? {
         let of_watchdog = ("name", &*watchdog.name);
         for (file, name) in WATCHDOG {

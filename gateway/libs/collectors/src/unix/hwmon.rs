@@ -7,9 +7,9 @@ use std::{
     path::Path,
 };
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, number},
+    files::{Directory, number},
     page::Page,
 };
 
@@ -34,43 +34,43 @@ const KINDS: [&str; 14] = [
 /// The files of a sensor, by property.
 type Sensor = BTreeMap<String, String>;
 
-pub(super) fn hwmon(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let chips: Vec<(String, String, Folder)> = unix
+pub(super) fn hwmon(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let chips: Vec<(String, String, Directory)> = unix
         .options
         .paths
         .sys("class/hwmon")?
         .into_iter()
-        .filter_map(|chip| Some((place(&chip)?, chip.text("name").unwrap_or_default(), chip)))
+        .filter_map(|chip| Some((chip_id(&chip)?, chip.text("name").unwrap_or_default(), chip)))
         .collect();
-    let (mut places, mut names) = (HashMap::new(), HashMap::new());
-    for (place, name, _) in &chips {
-        *places.entry(place.clone()).or_insert(0) += 1;
-        *names.entry((place.clone(), name.clone())).or_insert(0) += 1;
+    let (mut chip_ids, mut names) = (HashMap::new(), HashMap::new());
+    for (chip_id, name, _) in &chips {
+        *chip_ids.entry(chip_id.clone()).or_insert(0) += 1;
+        *names.entry((chip_id.clone(), name.clone())).or_insert(0) += 1;
     }
-    for (place, name, folder) in chips {
-        let mut chip = place.clone();
+    for (chip_id, name, folder) in chips {
+        let mut chip = chip_id.clone();
         // Several chips on one device are distinguished by name.
-        if places[&place] > 1 {
-            let called = clean(&name);
-            let suffix = match called.is_empty() || names[&(place, name)] > 1 {
-                true => clean(&folder.name),
+        if chip_ids[&chip_id] > 1 {
+            let called = sanitize(&name);
+            let suffix = match called.is_empty() || names[&(chip_id, name)] > 1 {
+                true => sanitize(&folder.name),
                 false => called,
             };
             chip = format!("{chip}_{suffix}");
         }
-        if unix.options.chips.takes(&chip) {
-            show_chip(page, &chip, &folder);
+        if unix.options.chips.matches(&chip) {
+            write_chip(page, &chip, &folder);
         }
     }
     Ok(())
 }
 
 /// Identifies a chip by its device path, falling back to its own name.
-fn place(chip: &Folder) -> Option<String> {
+fn chip_id(chip: &Directory) -> Option<String> {
     if let Ok(device) = fs::canonicalize(chip.path.join("device")) {
         let part = |path: Option<&Path>| {
             let name = path.and_then(Path::file_name).unwrap_or_default();
-            clean(&name.to_string_lossy())
+            sanitize(&name.to_string_lossy())
         };
         match (part(device.parent()), part(Some(&device))) {
             (_, name) if name.is_empty() => {}
@@ -78,14 +78,14 @@ fn place(chip: &Folder) -> Option<String> {
             (bus, name) => return Some(format!("{bus}_{name}")),
         }
     }
-    let real = fs::canonicalize(&chip.path).ok().map(Folder::new);
+    let real = fs::canonicalize(&chip.path).ok().map(Directory::new);
     let names = [chip.text("name"), real.map(|folder| folder.name)];
-    let mut names = names.into_iter().flatten().map(|name| clean(&name));
+    let mut names = names.into_iter().flatten().map(|name| sanitize(&name));
     names.find(|name| !name.is_empty())
 }
 
 /// Sanitizes `name` for use in a metric name.
-fn clean(name: &str) -> String {
+fn sanitize(name: &str) -> String {
     let letters = name
         .chars()
         .map(|letter| match letter.to_ascii_lowercase() {
@@ -95,11 +95,11 @@ fn clean(name: &str) -> String {
     letters.collect::<String>().trim_matches('_').to_owned()
 }
 
-fn show_chip(page: &mut Page, chip: &str, folder: &Folder) {
+fn write_chip(page: &mut Page, chip: &str, folder: &Directory) {
     let mut sensors = BTreeMap::new();
     read(&folder.path, &mut sensors);
     read(&folder.path.join("device"), &mut sensors);
-    let name = clean(&folder.text("name").unwrap_or_default());
+    let name = sanitize(&folder.text("name").unwrap_or_default());
     if !name.is_empty() {
         let labels = [("chip", chip), ("chip_name", &*name)];
         page.info(
@@ -109,7 +109,7 @@ fn show_chip(page: &mut Page, chip: &str, folder: &Folder) {
         );
     }
     for ((kind, id), sensor) in &sensors {
-        show_sensor(page, chip, kind, &format!("{kind}{id}"), sensor);
+        write_sensor(page, chip, kind, &format!("{kind}{id}"), sensor);
     }
 }
 
@@ -117,7 +117,7 @@ fn read(folder: &Path, sensors: &mut BTreeMap<(&'static str, u32), Sensor>) {
     let Ok(entries) = fs::read_dir(folder) else {
         return;
     };
-    let folder = Folder::new(folder.to_owned());
+    let folder = Directory::new(folder.to_owned());
     for entry in entries.flatten() {
         let file = entry.file_name().to_string_lossy().into_owned();
         if let Some((kind, id, property)) = parts(&file)
@@ -158,7 +158,7 @@ fn parts(file: &str) -> Option<(&'static str, u32, &str)> {
     Some((kind, id.parse().ok()?, property))
 }
 
-fn show_sensor(page: &mut Page, chip: &str, kind: &str, id: &str, sensor: &Sensor) {
+fn write_sensor(page: &mut Page, chip: &str, kind: &str, id: &str, sensor: &Sensor) {
     let labels = [("chip", chip), ("sensor", id)];
     let label = sensor.get("label");
     if let Some(label) = label {
@@ -180,7 +180,7 @@ fn show_sensor(page: &mut Page, chip: &str, kind: &str, id: &str, sensor: &Senso
             "" | "input" => {}
             property => {
                 name.push('_');
-                name.push_str(&clean(property));
+                name.push_str(&sanitize(property));
             }
         }
         let help = "A hardware sensor reading.";
@@ -212,7 +212,7 @@ fn show_sensor(page: &mut Page, chip: &str, kind: &str, id: &str, sensor: &Senso
             // GPU clocks are identified by their labels.
             ("freq", "input") => {
                 if let Some(label) = label {
-                    let labels = [labels[0], ("sensor", &*clean(label))];
+                    let labels = [labels[0], ("sensor", &*sanitize(label))];
                     page.gauge(&(name + suffix), help, &labels, value);
                 }
             }

@@ -5,13 +5,13 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{self, Folder, count, number},
+    files::{self, Directory, count, number},
     page::Page,
 };
 
-pub(super) fn loadavg(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn loadavg(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("loadavg")?;
     for (name, load) in ["node_load1", "node_load5", "node_load15"]
         .iter()
@@ -23,7 +23,7 @@ pub(super) fn loadavg(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn stat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn stat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("stat")?.lines() {
         let mut fields = line.split_ascii_whitespace();
         let name = fields.next().unwrap_or_default();
@@ -31,7 +31,12 @@ pub(super) fn stat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             continue;
         };
         match name {
-            "intr" => page.counter("node_intr_total", "Number of interrupts serviced.", &[], value),
+            "intr" => page.counter(
+                "node_intr_total",
+                "Number of interrupts serviced.",
+                &[],
+                value,
+            ),
             "ctxt" => page.counter(
                 "node_context_switches_total",
                 "Number of context switches.",
@@ -68,7 +73,7 @@ pub(super) fn stat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn entropy(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn entropy(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for (file, name, help) in [
         (
             "entropy_avail",
@@ -92,11 +97,11 @@ pub(super) fn entropy(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn filefd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn filefd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("sys/fs/file-nr")?;
     let fields: Vec<f64> = text.split_ascii_whitespace().filter_map(number).collect();
     let &[allocated, _, maximum] = fields.as_slice() else {
-        return Err(Fault::Failed(format!(
+        return Err(CollectError::Failed(format!(
             "invalid sys/fs/file-nr: expected three numbers, got {text:?}"
         )));
     };
@@ -115,7 +120,7 @@ pub(super) fn filefd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn hung_tasks(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn hung_tasks(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths
@@ -127,7 +132,7 @@ pub(super) fn hung_tasks(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn schedstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn schedstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("schedstat")?.lines() {
         let mut fields = line.split_ascii_whitespace();
         let Some(cpu) = fields.next().and_then(|name| name.strip_prefix("cpu")) else {
@@ -158,8 +163,8 @@ pub(super) fn schedstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn selinux(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let folder = Folder::new(unix.options.paths.sys.join("fs/selinux"));
+pub(super) fn selinux(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let folder = Directory::new(unix.options.paths.sys.join("fs/selinux"));
     let enforces = folder.number("enforce");
     let enabled = f64::from(u8::from(enforces.is_some()));
     page.gauge(
@@ -196,7 +201,7 @@ pub(super) fn selinux(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -224,7 +229,7 @@ pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         .sys("devices/system/clocksource")
         .unwrap_or_default()
     {
-        let Some(device) = source.behind("clocksource") else {
+        let Some(device) = source.strip_name_prefix("clocksource") else {
             continue;
         };
         for name in source
@@ -251,7 +256,7 @@ pub(super) fn time(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn uname(_: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn uname(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let uname = rustix::system::uname();
     let text = |value: &std::ffi::CStr| value.to_string_lossy().into_owned();
     let parts = [
@@ -287,7 +292,7 @@ const RELEASE: [(&str, &str); 12] = [
     ("version_id", "VERSION_ID"),
 ];
 
-pub(super) fn os(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn os(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let root = &unix.options.paths.root;
     let text = files::text(&root.join("etc/os-release"))
         .or_else(|_| files::text(&root.join("usr/lib/os-release")))?;
@@ -331,7 +336,7 @@ pub(super) fn os(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn interrupts(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn interrupts(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     table(
         unix,
         "interrupts",
@@ -366,7 +371,7 @@ pub(super) fn interrupts(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     )
 }
 
-pub(super) fn softirqs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn softirqs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     table(
         unix,
         "softirqs",
@@ -387,9 +392,9 @@ pub(super) fn softirqs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 fn table(
     unix: &Unix,
     file: &str,
-    mut show: impl FnMut(&mut Page, &str, &str, f64, &str),
+    mut write_metrics: impl FnMut(&mut Page, &str, &str, f64, &str),
     page: &mut Page,
-) -> Result<(), Fault> {
+) -> Result<(), CollectError> {
     let text = unix.options.paths.proc(file)?;
     let mut lines = text.lines();
     let head = lines.next().unwrap_or_default().split_ascii_whitespace();
@@ -409,13 +414,13 @@ fn table(
             rest = &trimmed[end..];
         }
         for (cpu, value) in cpus.iter().zip(values) {
-            show(page, cpu, kind, value, rest.trim());
+            write_metrics(page, cpu, kind, value, rest.trim());
         }
     }
     Ok(())
 }
 
-pub(super) fn cgroups(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn cgroups(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("cgroups")?.lines() {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let &[name, _, groups, enabled] = fields.as_slice() else {
@@ -440,7 +445,7 @@ pub(super) fn cgroups(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn sysctl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn sysctl(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     // Either "kernel.threads-max", or "fs.file-nr:total,current,max" to name multiple values.
     let read = |name: &str| {
         unix.options
@@ -456,7 +461,7 @@ pub(super) fn sysctl(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let keys: Vec<&str> = keys.split(',').filter(|key| !key.is_empty()).collect();
         for (index, value) in values.iter().enumerate() {
             let Some(value) = number(value) else {
-                return Err(Fault::Failed(format!(
+                return Err(CollectError::Failed(format!(
                     "sysctl {name} is not numeric: list it in include_info instead"
                 )));
             };

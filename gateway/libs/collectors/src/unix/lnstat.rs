@@ -2,18 +2,18 @@
 
 use std::fs;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
     files::{count, text},
     page::Page,
 };
 
-pub(super) fn lnstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn lnstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     // Only the root network namespace has all of these files, so finding none is not a failure.
     let files = fs::read_dir(unix.options.paths.proc.join("net/stat"));
     for file in files.into_iter().flatten().flatten() {
         let subsystem = file.file_name().to_string_lossy().into_owned();
-        let table = text(&file.path()).map_err(Fault::failed)?;
+        let table = text(&file.path()).map_err(CollectError::failed)?;
         let mut lines = table.lines();
         let head = lines.next().unwrap_or_default().split_ascii_whitespace();
         let names: Vec<String> = head
@@ -39,13 +39,13 @@ pub(super) fn lnstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
     fn parses_hexadecimal_counters_per_cpu() {
         let table = "entries  hits\n00000010 000000ff\n00000010 0000001a\n";
         assert_lines(
-            &shown(lnstat, &[("proc/net/stat/arp_cache", table)]),
+            &collect_from_files(lnstat, &[("proc/net/stat/arp_cache", table)]),
             &[
                 r#"node_lnstat_entries_total{subsystem="arp_cache",cpu="0"} 16"#,
                 r#"node_lnstat_hits_total{subsystem="arp_cache",cpu="0"} 255"#,

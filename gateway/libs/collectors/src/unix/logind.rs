@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use zbus::OwnedObjectPath;
 
-use super::{Fault, Unix, dbus::BusClient, wait_for};
+use super::{CollectError, Unix, block_on, dbus::BusClient};
 use crate::{files::count, page::Page};
 
 const SERVICE: &str = "org.freedesktop.login1";
@@ -29,13 +29,13 @@ type Sessions = BTreeMap<(bool, &'static str, &'static str), u64>;
 /// An entry of `ListSessions`: ID, user ID, user name, seat and object path.
 type ListedSession = (String, u32, String, String, OwnedObjectPath);
 
-pub(super) fn logind(_: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let seats = wait_for(async { count_sessions(&BusClient::system(SERVICE).await?).await })?;
+pub(super) fn logind(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let seats = block_on(async { count_sessions(&BusClient::system(SERVICE).await?).await })?;
     write_sessions(page, &seats);
     Ok(())
 }
 
-async fn count_sessions(bus: &BusClient) -> Result<BTreeMap<String, Sessions>, Fault> {
+async fn count_sessions(bus: &BusClient) -> Result<BTreeMap<String, Sessions>, CollectError> {
     let listed: Vec<(String, OwnedObjectPath)> =
         bus.call(MANAGER_PATH, MANAGER, "ListSeats").await?;
     // Remote sessions have an empty seat name.
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::unix::{
         dbus::testing::{mock, path},
-        testing::{assert_lines, written},
+        testing::{assert_lines, render_page},
     };
 
     #[tokio::test]
@@ -124,7 +124,7 @@ mod tests {
             },
         );
         let seats = count_sessions(&bus.await).await.unwrap();
-        let text = written(|page| write_sessions(page, &seats));
+        let text = render_page(|page| write_sessions(page, &seats));
         assert_lines(
             &text,
             &[

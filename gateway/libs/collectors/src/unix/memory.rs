@@ -1,12 +1,12 @@
 //! Collects memory usage and pressure metrics.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, folders, number},
+    files::{Directory, number, subdirectories},
     page::Page,
 };
 
-pub(super) fn meminfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn meminfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("meminfo")?.lines() {
         if let Some((name, value)) = field(line) {
             let name = format!("node_memory_{name}");
@@ -29,10 +29,10 @@ fn field(line: &str) -> Option<(String, f64)> {
     Some((name, amount))
 }
 
-pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for node in unix.options.paths.sys("devices/system/node")? {
         let Some(number_of) = node
-            .behind("node")
+            .strip_name_prefix("node")
             .filter(|rest| rest.parse::<u32>().is_ok())
         else {
             continue;
@@ -64,10 +64,10 @@ pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn vmstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn vmstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("vmstat")?.lines() {
         if let Some((name, value)) = line.split_once(' ')
-            && unix.options.vmstat_fields.takes(name)
+            && unix.options.vmstat_fields.matches(name)
             && let Some(value) = number(value)
         {
             let name = format!("node_vmstat_{name}");
@@ -117,7 +117,7 @@ const PRESSURES: [(&str, &str, &str, &str); 6] = [
     ),
 ];
 
-pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut found = false;
     for (file, kind, name, help) in PRESSURES {
         // Unreadable if the kernel was booted without PSI.
@@ -133,10 +133,14 @@ pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             found = true;
         }
     }
-    if found { Ok(()) } else { Err(Fault::Absent) }
+    if found {
+        Ok(())
+    } else {
+        Err(CollectError::NoData)
+    }
 }
 
-pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("buddyinfo")?.lines() {
         // "Node 0, zone   Normal   4381 1093 185"
         let Some((node, rest)) = line
@@ -176,10 +180,10 @@ const KSM: [(&str, &str, bool); 10] = [
     ("sleep_millisecs", "node_ksmd_sleep_seconds", false),
 ];
 
-pub(super) fn ksmd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn ksmd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let path = unix.options.paths.sys.join("kernel/mm/ksm");
-    folders(&path)?;
-    let ksm = Folder::new(path);
+    subdirectories(&path)?;
+    let ksm = Directory::new(path);
     for (file, name, is_counter) in KSM {
         let Some(value) = ksm.number(file) else {
             continue;

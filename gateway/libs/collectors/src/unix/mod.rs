@@ -154,7 +154,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    fn takes(&self, name: &str) -> bool {
+    fn matches(&self, name: &str) -> bool {
         let is = |pattern: &Regex| pattern.is_match(name);
         !self.exclude.as_ref().is_some_and(is) && self.include.as_ref().is_none_or(is)
     }
@@ -162,14 +162,14 @@ impl Filter {
 
 /// The reason a collector produced no metrics.
 #[derive(Debug)]
-enum Fault {
+enum CollectError {
     /// The host lacks the kernel module or hardware. This is not logged.
-    Absent,
+    NoData,
     /// An unexpected failure.
     Failed(String),
 }
 
-impl Fault {
+impl CollectError {
     /// Reports any error as a failure, including a missing file. For collectors that were enabled
     /// explicitly.
     fn failed(why: impl Display) -> Self {
@@ -182,35 +182,37 @@ impl Fault {
     }
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for CollectError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::NotFound => Self::Absent,
+            io::ErrorKind::NotFound => Self::NoData,
             _ => Self::Failed(error.to_string()),
         }
     }
 }
 
 /// Blocks until `answer` completes or times out.
-fn wait_for<T>(answer: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+fn block_on<T>(answer: impl Future<Output = Result<T, CollectError>>) -> Result<T, CollectError> {
     Handle::try_current()
-        .map_err(Fault::failed)?
-        .block_on(in_time(answer))
+        .map_err(CollectError::failed)?
+        .block_on(with_timeout(answer))
 }
 
 /// Runs a program and captures its output. The program is killed if the future is dropped.
-async fn output(program: &str, arguments: &[&str]) -> Result<Output, Fault> {
+async fn output(program: &str, arguments: &[&str]) -> Result<Output, CollectError> {
     let mut command = Command::new(program);
     let output = command.args(arguments).kill_on_drop(true).output().await;
-    output.map_err(|error| Fault::at(format_args!("failed to run {program}"), &error))
+    output.map_err(|error| CollectError::at(format_args!("failed to run {program}"), &error))
 }
 
-async fn in_time<T>(answer: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-    let late = |_| Fault::Failed(format!("timed out after {LIMIT:?}"));
+async fn with_timeout<T>(
+    answer: impl Future<Output = Result<T, CollectError>>,
+) -> Result<T, CollectError> {
+    let late = |_| CollectError::Failed(format!("timed out after {LIMIT:?}"));
     timeout(LIMIT, answer).await.map_err(late)?
 }
 
-type Collect = fn(&Unix, &mut Page) -> Result<(), Fault>;
+type Collect = fn(&Unix, &mut Page) -> Result<(), CollectError>;
 
 /// An entry of the collector table.
 struct Collector {
@@ -333,7 +335,7 @@ pub fn default_collectors() -> impl Iterator<Item = &'static str> {
 pub struct Unix {
     options: Options,
     /// The last CPU times, which keep counters monotonic when the kernel's go backwards.
-    cpu: Mutex<cpu::Seen>,
+    cpu: Mutex<cpu::CpuTimes>,
     /// How often the kernel has reported an impossible clock offset.
     clock_overflows: AtomicU64,
     /// The end of the day of the last leap second announced to `ntp`, in Unix seconds.
@@ -377,16 +379,16 @@ impl Unix {
                 &labels,
                 f64::from(u8::from(result.is_ok())),
             );
-            self.say(collector.name, result.err());
+            self.log_error(collector.name, result.err());
         }
     }
 
-    fn say(&self, collector: &'static str, fault: Option<Fault>) {
+    fn log_error(&self, collector: &'static str, error: Option<CollectError>) {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        match fault {
+        match error {
             None => drop(said.remove(collector)),
-            Some(Fault::Absent) => {}
-            Some(Fault::Failed(why)) => {
+            Some(CollectError::NoData) => {}
+            Some(CollectError::Failed(why)) => {
                 if said.get(collector) != Some(&why) {
                     tracing::warn!(collector, "collector failed: {why}");
                     said.insert(collector, why);
@@ -402,8 +404,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hung_program_times_out() {
-        let fault = in_time(output("sleep", &["3600"])).await.unwrap_err();
-        assert!(matches!(fault, Fault::Failed(why) if why == "timed out after 4s"));
+        let error = with_timeout(output("sleep", &["3600"])).await.unwrap_err();
+        assert!(matches!(error, CollectError::Failed(why) if why == "timed out after 4s"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
     files::count,
     page::{Labels, Page},
@@ -83,8 +83,8 @@ const TRANSPORT: [(&str, usize, Merge); 10] = [
 /// Counters wrap here, so that an `f64` still represents every increment.
 const EXACT: u64 = 1 << 53;
 
-pub(super) fn mountstats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let read = |file| unix.options.paths.proc(file).map_err(Fault::failed);
+pub(super) fn mountstats(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let read = |file| unix.options.paths.proc(file).map_err(CollectError::failed);
     let (statistics, mounts) = (read("self/mountstats")?, read("self/mountinfo")?);
     let addresses: BTreeMap<_, _> = mounts.lines().filter_map(server_address).collect();
     let mut seen = BTreeSet::new();
@@ -115,8 +115,8 @@ pub(super) fn mountstats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 ("protocol", protocol),
                 ("mountaddr", address),
             ];
-            show_mount(page, &labels, body);
-            show_transports(page, &labels, &transports);
+            write_mount(page, &labels, body);
+            write_transports(page, &labels, &transports);
         }
     }
     Ok(())
@@ -153,7 +153,7 @@ fn transport(line: &str) -> Option<(&str, Vec<u64>)> {
 }
 
 /// With `nconnect` a mount has several transports, which are combined.
-fn show_transports(page: &mut Page, labels: Labels, transports: &[(&str, Vec<u64>)]) {
+fn write_transports(page: &mut Page, labels: Labels, transports: &[(&str, Vec<u64>)]) {
     for (part, place, merge) in TRANSPORT {
         let values = transports
             .iter()
@@ -169,7 +169,7 @@ fn show_transports(page: &mut Page, labels: Labels, transports: &[(&str, Vec<u64
     }
 }
 
-fn show_mount(page: &mut Page, labels: Labels, body: &str) {
+fn write_mount(page: &mut Page, labels: Labels, body: &str) {
     let (general, operations) = body.split_once("per-op statistics").unwrap_or((body, ""));
     for (key, values) in general
         .lines()
@@ -204,7 +204,7 @@ fn show_mount(page: &mut Page, labels: Labels, body: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     fn mount(point: &str, transports: &str) -> String {
         let events: Vec<String> = (1..=27).map(|event| event.to_string()).collect();
@@ -218,7 +218,7 @@ mod tests {
     fn page(statistics: &str) -> String {
         let mounts = "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:9 / /x rw shared:1 - nfs4 s:/a rw,clientaddr=c,addr=h\n\
                       3 1 0:9 / /y rw - nfs4 s:/a rw,addr=h\n";
-        let text = shown(
+        let text = collect_from_files(
             mountstats,
             &[
                 ("proc/self/mountstats", statistics),

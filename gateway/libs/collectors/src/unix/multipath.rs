@@ -1,32 +1,32 @@
 //! Collects the state of device mapper multipath devices and their paths.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, count},
+    files::{Directory, count},
     page::Page,
 };
 
 /// The kernel reports sizes in 512-byte sectors regardless of the disk's sector size.
 const SECTOR_BYTES: f64 = 512.0;
 
-pub(super) fn multipath(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn multipath(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for disk in unix.options.paths.sys("block")? {
-        let mapper = Folder::new(disk.path.join("dm"));
+        let mapper = Directory::new(disk.path.join("dm"));
         let uuid = mapper.text("uuid").unwrap_or_default();
         if uuid.starts_with("mpath-") {
-            show(page, &disk, &mapper, &uuid);
+            write_metrics(page, &disk, &mapper, &uuid);
         }
     }
     Ok(())
 }
 
-fn show(page: &mut Page, disk: &Folder, mapper: &Folder, uuid: &str) {
+fn write_metrics(page: &mut Page, disk: &Directory, mapper: &Directory, uuid: &str) {
     let name = mapper.text("name").unwrap_or_default();
     let labels = [("device", &*name), ("sysfs_name", &*disk.name)];
     let info = [labels[0], labels[1], ("uuid", uuid)];
     let help = "Names and UUID of the multipath device.";
     page.info("node_dmmultipath_device_info", help, &info);
-    let ways = disk.folders("slaves");
+    let ways = disk.subdirectories("slaves");
     let mut open = 0;
     for way in &ways {
         let state = way.text("device/state").unwrap_or_default();

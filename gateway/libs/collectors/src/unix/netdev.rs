@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, number},
+    files::{Directory, number},
     page::Page,
 };
 
@@ -31,26 +31,26 @@ const FIELDS: [&str; 16] = [
     "transmit_compressed",
 ];
 
-pub(super) fn netdev(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn netdev(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("net/dev")?.lines() {
         let Some((device, values)) = line.rsplit_once(':') else {
             continue;
         };
         let device = device.trim();
-        if !unix.options.netdev.takes(device) {
+        if !unix.options.netdev.matches(device) {
             continue;
         }
-        let mut show = |field: &str, value: f64| {
+        let mut write_metrics = |field: &str, value: f64| {
             let name = format!("node_network_{field}_total");
             let help = "A network device statistic from /proc/net/dev.";
             page.counter(&name, help, &[("device", device)], value);
         };
         for (field, value) in FIELDS.iter().zip(values.split_ascii_whitespace()) {
-            show(field, number(value).unwrap_or_default());
+            write_metrics(field, number(value).unwrap_or_default());
         }
         let class = unix.options.paths.sys.join("class/net").join(device);
-        if let Some(value) = Folder::new(class).number("statistics/rx_nohandler") {
-            show("receive_nohandler", value);
+        if let Some(value) = Directory::new(class).number("statistics/rx_nohandler") {
+            write_metrics("receive_nohandler", value);
         }
     }
     if unix.options.netdev_address_info {
@@ -60,13 +60,13 @@ pub(super) fn netdev(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 }
 
 /// As in node_exporter, the device filter does not apply to addresses.
-fn write_addresses(page: &mut Page) -> Result<(), Fault> {
+fn write_addresses(page: &mut Page) -> Result<(), CollectError> {
     let ip = |address: Option<SockaddrStorage>| {
         let address = address?;
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
     };
-    for interface in getifaddrs().map_err(|error| Fault::at("getifaddrs", &error))? {
+    for interface in getifaddrs().map_err(|error| CollectError::at("getifaddrs", &error))? {
         let (Some(address), Some(netmask)) = (ip(interface.address), ip(interface.netmask)) else {
             continue;
         };
@@ -128,10 +128,10 @@ const PROPERTIES: [(&str, &str); 16] = [
 /// `IFF_UP`: the device is administratively up.
 const IS_UP: u64 = 1;
 
-pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/net")? {
         let name = &*device.name;
-        if !unix.options.netclass.takes(name) {
+        if !unix.options.netclass.matches(name) {
             continue;
         }
         let labels = [("device", name)];
@@ -188,13 +188,13 @@ pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::{Options, testing::collected};
+    use crate::unix::{Options, testing::collect_with};
 
     #[test]
     fn address_info_is_opt_in() {
         let loopback = r#"node_network_address_info{device="lo",address="127.0.0.1",netmask="8",scope="link-local"} 1"#;
         for netdev_address_info in [false, true] {
-            let text = collected(
+            let text = collect_with(
                 netdev,
                 Options {
                     netdev_address_info,

@@ -59,7 +59,7 @@ impl Netlink {
 
     /// Dumps all objects of a kind. `header` is the length of that kind's fixed header.
     pub(super) fn dump(&self, kind: u16, header: usize) -> io::Result<Messages> {
-        self.ask(kind, NLM_F_DUMP, &vec![0; header])
+        self.send_request(kind, NLM_F_DUMP, &vec![0; header])
     }
 
     /// Returns the names of the network devices by index.
@@ -75,7 +75,7 @@ impl Netlink {
             .collect())
     }
 
-    fn ask(&self, kind: u16, flags: u16, payload: &[u8]) -> io::Result<Messages> {
+    fn send_request(&self, kind: u16, flags: u16, payload: &[u8]) -> io::Result<Messages> {
         let request = message(kind, NLM_F_REQUEST | flags, payload);
         retry_on_intr(|| net::send(&self.0, &request, SendFlags::empty()))?;
         let mut datagram = vec![0; DATAGRAM_BYTES];
@@ -116,19 +116,19 @@ impl Family {
 
     /// Sends a command and returns its single reply.
     pub(super) fn get(&self, command: u8, attributes: &[u8]) -> io::Result<Vec<u8>> {
-        self.ask(command, 0, attributes)?
+        self.send_request(command, 0, attributes)?
             .pop()
             .ok_or_else(malformed)
     }
 
     /// Sends a dump command and returns all replies.
     pub(super) fn dump(&self, command: u8, attributes: &[u8]) -> io::Result<Messages> {
-        self.ask(command, NLM_F_DUMP, attributes)
+        self.send_request(command, NLM_F_DUMP, attributes)
     }
 
-    fn ask(&self, command: u8, flags: u16, attributes: &[u8]) -> io::Result<Messages> {
+    fn send_request(&self, command: u8, flags: u16, attributes: &[u8]) -> io::Result<Messages> {
         let payload = [&[command, 1, 0, 0], attributes].concat();
-        let mut messages = self.netlink.ask(self.id, flags, &payload)?;
+        let mut messages = self.netlink.send_request(self.id, flags, &payload)?;
         for message in &mut messages {
             message.drain(..GENL_HDRLEN.min(message.len()));
         }

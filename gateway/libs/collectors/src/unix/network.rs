@@ -5,20 +5,20 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, count, number, page_size},
+    files::{Directory, count, number, page_size},
     page::Page,
 };
 
-pub(super) fn arp(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn arp(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/arp")?;
     let mut entries: BTreeMap<&str, f64> = BTreeMap::new();
     let devices = text.lines().skip(1);
     for device in devices.filter_map(|line| line.split_ascii_whitespace().nth(5)) {
         *entries.entry(device).or_default() += 1.0;
     }
-    entries.retain(|device, _| unix.options.arp.takes(device));
+    entries.retain(|device, _| unix.options.arp.matches(device));
     for (device, entries) in entries {
         let help = "Number of ARP entries of the device.";
         page.gauge("node_arp_entries", help, &[("device", device)], entries);
@@ -26,11 +26,11 @@ pub(super) fn arp(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn bonding(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let class = Folder::new(unix.options.paths.sys.join("class/net"));
-    let masters = class.text("bonding_masters").ok_or(Fault::Absent)?;
+pub(super) fn bonding(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let class = Directory::new(unix.options.paths.sys.join("class/net"));
+    let masters = class.text("bonding_masters").ok_or(CollectError::NoData)?;
     for master in masters.split_ascii_whitespace() {
-        let folder = Folder::new(class.path.join(master));
+        let folder = Directory::new(class.path.join(master));
         let slaves = folder.text("bonding/slaves").unwrap_or_default();
         let is_up = |slave: &&str| {
             // Older kernels use a different prefix.
@@ -66,7 +66,7 @@ const CONNTRACK: [&str; 8] = [
     "search_restart",
 ];
 
-pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for (file, name, help) in [
         (
             "count",
@@ -104,10 +104,10 @@ pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let mut show = |protocol: &str, field: &str, value: &str| {
+pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let mut write_metrics = |protocol: &str, field: &str, value: &str| {
         let field = format!("{protocol}_{field}");
-        if unix.options.netstat_fields.takes(&field)
+        if unix.options.netstat_fields.matches(&field)
             && let Some(value) = number(value)
         {
             let name = format!("node_netstat_{field}");
@@ -125,7 +125,7 @@ pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             );
             let protocol = pair[0].split(':').next().unwrap_or_default();
             for (name, value) in names.zip(values).skip(1) {
-                show(protocol, name, value);
+                write_metrics(protocol, name, value);
             }
         }
     }
@@ -136,13 +136,13 @@ pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         if let (Some(name), Some(value)) = (fields.next(), fields.next())
             && let Some(end) = name.find('6').map(|at| at + 1)
         {
-            show(&name[..end], &name[end..], value);
+            write_metrics(&name[..end], &name[end..], value);
         }
     }
     Ok(())
 }
 
-pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let page_size = page_size();
     for file in ["net/sockstat", "net/sockstat6"] {
         // Each file is missing if its protocol is disabled.
@@ -212,7 +212,7 @@ const SOFTNET: [(usize, &str, &str); 6] = [
     ),
 ];
 
-pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/softnet_stat")?;
     for (index, line) in text.lines().enumerate() {
         let hexadecimal = |text| u64::from_str_radix(text, 16).unwrap_or_default();
@@ -247,7 +247,7 @@ fn sockets(text: &str) -> impl Iterator<Item = (u64, u64, u64)> {
     })
 }
 
-pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut found = false;
     for (file, ip) in [("net/udp", "v4"), ("net/udp6", "v6")] {
         let Ok(text) = unix.options.paths.proc(file) else {
@@ -269,7 +269,11 @@ pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             );
         }
     }
-    if found { Ok(()) } else { Err(Fault::Absent) }
+    if found {
+        Ok(())
+    } else {
+        Err(CollectError::NoData)
+    }
 }
 
 /// TCP states, numbered from 1.
@@ -288,7 +292,7 @@ const STATES: [&str; 12] = [
     "new_syn_recv",
 ];
 
-pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     let text = unix.options.paths.proc("net/tcp")?;
     let of_v6 = unix.options.paths.proc("net/tcp6").unwrap_or_default();
@@ -323,7 +327,7 @@ const IPVS: [(&str, &str); 5] = [
     ("outgoing_bytes_total", "Number of bytes sent."),
 ];
 
-pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/ip_vs_stats")?;
     let values = text
         .lines()

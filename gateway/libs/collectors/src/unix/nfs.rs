@@ -1,6 +1,6 @@
 //! Collects NFS client and server statistics.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::number, page::Page};
 
 /// NFSv2 procedures in the kernel's order, spelled as in `node_exporter`.
@@ -150,7 +150,7 @@ fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<f64>)> {
     })
 }
 
-pub(super) fn client(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn client(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for (line, values) in lines(&unix.options.paths.proc("net/rpc/nfs")?) {
         let mut requests = |version: &str, names: &[&str]| {
             // Procedures that the kernel does not know yet count as zero.
@@ -209,7 +209,7 @@ pub(super) fn client(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for (line, values) in lines(&unix.options.paths.proc("net/rpc/nfsd")?) {
         let mut requests = |version: &str, names: &[&str], values: &[f64]| {
             let values = values.iter().copied().chain(std::iter::repeat(0.0));
@@ -244,7 +244,7 @@ pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 let help = "Number of stale file handle errors.";
                 page.counter("node_nfsd_file_handles_stale_total", help, &[], stale);
             }
-            ("io", &[read, written]) => {
+            ("io", &[read, render_page]) => {
                 page.counter(
                     "node_nfsd_disk_bytes_read_total",
                     "Number of bytes read.",
@@ -255,7 +255,7 @@ pub(super) fn server(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     "node_nfsd_disk_bytes_written_total",
                     "Number of bytes written.",
                     &[],
-                    written,
+                    render_page,
                 );
             }
             ("th", &[threads, ..]) => {

@@ -9,7 +9,7 @@ use std::{
 
 use rustix::net::sockopt::set_ipv6_unicast_hops;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::page::Page;
 
 const PORT: u16 = 123;
@@ -49,17 +49,17 @@ struct Exchange {
     received: u64,
 }
 
-pub(super) fn ntp(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn ntp(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let options = &unix.options.ntp;
-    let exchange = ask(options).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => Fault::at(&options.server, &"timed out after 1s"),
-        _ => Fault::at(&options.server, &error),
+    let exchange = send_request(options).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => CollectError::at(&options.server, &"timed out after 1s"),
+        _ => CollectError::at(&options.server, &error),
     })?;
     let mut midnight = unix
         .leap_midnight
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
-    show(page, options, &exchange, &mut midnight);
+    write_metrics(page, options, &exchange, &mut midnight);
     Ok(())
 }
 
@@ -73,7 +73,7 @@ fn resolve(server: &str) -> io::Result<SocketAddr> {
         .ok_or_else(|| io::Error::other("host name resolves to no address"))
 }
 
-fn ask(options: &NtpOptions) -> io::Result<Exchange> {
+fn send_request(options: &NtpOptions) -> io::Result<Exchange> {
     let server = resolve(&options.server)?;
     let socket = match server {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
@@ -146,7 +146,12 @@ impl Exchange {
     }
 }
 
-fn show(page: &mut Page, options: &NtpOptions, exchange: &Exchange, leap_midnight: &mut f64) {
+fn write_metrics(
+    page: &mut Page,
+    options: &NtpOptions,
+    exchange: &Exchange,
+    leap_midnight: &mut f64,
+) {
     let (leap, stratum) = (exchange.packet[0] >> 6, exchange.packet[1]);
     let (delay, dispersion) = (exchange.short(4), exchange.short(8));
     let (reference, transmitted) = (exchange.timestamp(16), exchange.timestamp(40));
@@ -210,7 +215,7 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use crate::unix::testing::{assert_lines, written};
+    use crate::unix::testing::{assert_lines, render_page};
 
     /// A time after the rollover in 2036.
     const TIME: u64 = EPOCH.wrapping_add(2_100_000_000 << 32);
@@ -256,7 +261,7 @@ mod tests {
             sent: TIME,
             received: TIME + 2 * QUARTER,
         };
-        written(|page| show(page, options, &exchange, midnight))
+        render_page(|page| write_metrics(page, options, &exchange, midnight))
     }
 
     #[test]
@@ -315,11 +320,14 @@ mod tests {
             }
             server
         });
-        assert_eq!(ask(&options).unwrap().packet[1], 5);
-        assert_eq!(ask(&options).err().unwrap().kind(), io::ErrorKind::Other);
+        assert_eq!(send_request(&options).unwrap().packet[1], 5);
+        assert_eq!(
+            send_request(&options).err().unwrap().kind(),
+            io::ErrorKind::Other
+        );
         let _silent = serving.join().unwrap();
         assert_eq!(
-            ask(&options).err().unwrap().kind(),
+            send_request(&options).err().unwrap().kind(),
             io::ErrorKind::WouldBlock
         );
     }

@@ -1,8 +1,8 @@
 //! Collects the state of NVMe subsystems and their controllers.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, count},
+    files::{Directory, count},
     page::Page,
 };
 
@@ -16,15 +16,15 @@ const STATES: [&str; 7] = [
     "unknown",
 ];
 
-pub(super) fn nvmesubsystem(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn nvmesubsystem(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let subsystems = unix.options.paths.sys("class/nvme-subsystem");
-    for subsystem in subsystems.map_err(|error| Fault::at("class/nvme-subsystem", &error))? {
-        show(page, &subsystem);
+    for subsystem in subsystems.map_err(|error| CollectError::at("class/nvme-subsystem", &error))? {
+        write_metrics(page, &subsystem);
     }
     Ok(())
 }
 
-fn show(page: &mut Page, subsystem: &Folder) {
+fn write_metrics(page: &mut Page, subsystem: &Directory) {
     let name = ("subsystem", &*subsystem.name);
     let get = |file| subsystem.text(file).unwrap_or_default();
     let info = [
@@ -41,12 +41,12 @@ fn show(page: &mut Page, subsystem: &Folder) {
     );
     let is_index = |text: &str| text.parse::<u32>().is_ok();
     let (mut paths, mut live) = (0, 0);
-    for part in subsystem.folders("") {
+    for part in subsystem.subdirectories("") {
         // A controller is `nvme0`, and a namespace `nvme0n1`.
-        let index = part.behind("nvme").unwrap_or_default();
+        let index = part.strip_name_prefix("nvme").unwrap_or_default();
         if is_index(index) {
             paths += 1;
-            live += u64::from(show_controller(page, name, &part) == "live");
+            live += u64::from(write_controller(page, name, &part) == "live");
         } else if index
             .split_once('n')
             .is_some_and(|(a, b)| is_index(a) && is_index(b))
@@ -74,7 +74,11 @@ fn show(page: &mut Page, subsystem: &Folder) {
 }
 
 /// Returns the controller's state.
-fn show_controller(page: &mut Page, subsystem: (&str, &str), controller: &Folder) -> &'static str {
+fn write_controller(
+    page: &mut Page,
+    subsystem: (&str, &str),
+    controller: &Directory,
+) -> &'static str {
     let told = controller.text("state").unwrap_or_default();
     let told = told.trim_end_matches(" (no IO)");
     let state = STATES
@@ -101,11 +105,11 @@ fn show_controller(page: &mut Page, subsystem: (&str, &str), controller: &Folder
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
     fn counts_controllers_but_not_namespaces() {
-        let text = shown(
+        let text = collect_from_files(
             nvmesubsystem,
             &[
                 ("sys/class/nvme-subsystem/nvme-subsys2/model", "Array   \n"),

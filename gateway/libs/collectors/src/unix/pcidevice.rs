@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, number},
+    files::{Directory, number},
     page::Page,
 };
 
@@ -51,13 +51,13 @@ const NUMBERS: [(&str, &str, f64, f64); 9] = [
 
 const POWER_STATES: [&str; 7] = ["D0", "D1", "D2", "D3hot", "D3cold", "unknown", "error"];
 
-pub(super) fn pcidevice(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn pcidevice(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let devices = unix.options.paths.sys("bus/pci/devices");
-    for device in devices.map_err(|error| Fault::at("bus/pci/devices", &error))? {
+    for device in devices.map_err(|error| CollectError::at("bus/pci/devices", &error))? {
         if let Some(address) = address(&device.name) {
             let labels: Vec<_> = ADDRESS.into_iter().zip(address).collect();
-            show_info(page, &device, &labels);
-            show_values(page, &device, &labels);
+            write_info(page, &device, &labels);
+            write_values(page, &device, &labels);
         }
     }
     Ok(())
@@ -68,7 +68,7 @@ fn address(name: &str) -> Option<[&str; 4]> {
     name.split([':', '.']).collect::<Vec<_>>().try_into().ok()
 }
 
-fn show_info(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
+fn write_info(page: &mut Page, device: &Directory, labels: &[(&str, &str)]) {
     let target = fs::read_link(&device.path).unwrap_or_default();
     let parent = target
         .parent()
@@ -84,7 +84,7 @@ fn show_info(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
     );
 }
 
-fn show_values(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
+fn write_values(page: &mut Page, device: &Directory, labels: &[(&str, &str)]) {
     for (file, part, factor, unknown) in NUMBERS {
         let text = device.text(file).unwrap_or_default();
         let value = text.split(' ').next().and_then(number);
@@ -121,7 +121,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::unix::testing::{assert_lines, collected, rooted, tree};
+    use crate::unix::testing::{assert_lines, collect_with, rooted, tree};
 
     #[test]
     fn exposes_parent_bridge_and_link() {
@@ -153,7 +153,7 @@ mod tests {
         let bridge = "../../../devices/pci0000:00/0000:00:02.1";
         symlink(bridge, links.join("0000:00:02.1")).unwrap();
         symlink(format!("{bridge}/0000:3b:00.0"), links.join("0000:3b:00.0")).unwrap();
-        let text = collected(pcidevice, rooted(root.path()));
+        let text = collect_with(pcidevice, rooted(root.path()));
         assert_lines(
             &text,
             &[

@@ -8,9 +8,9 @@ use perf_event::{
 };
 use rustix::io::Errno;
 
-use super::{Fault, Paths, Unix};
+use super::{CollectError, Paths, Unix};
 use crate::{
-    files::{Folder, count},
+    files::{Directory, count},
     page::Page,
 };
 
@@ -137,12 +137,12 @@ pub(super) struct Counters {
     /// The metric name, the CPU and the counter.
     open: Vec<(String, String, Counter)>,
     /// Errors of the counters that failed to open.
-    faults: Vec<String>,
+    errors: Vec<String>,
     /// Whether opening them hit the file descriptor limit.
     are_too_many: bool,
 }
 
-pub(super) fn perf(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn perf(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut counters = unix.perf.lock().unwrap_or_else(PoisonError::into_inner);
     // Retry, because permission may have been granted since.
     if counters.open.is_empty() && !counters.are_too_many {
@@ -159,9 +159,9 @@ pub(super) fn perf(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             );
         }
     }
-    match counters.faults.is_empty() {
+    match counters.errors.is_empty() {
         true => Ok(()),
-        false => Err(Fault::Failed(counters.faults.join("; "))),
+        false => Err(CollectError::Failed(counters.errors.join("; "))),
     }
 }
 
@@ -170,8 +170,8 @@ impl Counters {
         options: &PerfOptions,
         paths: &Paths,
         mut open: impl FnMut(Event, usize) -> io::Result<Counter>,
-    ) -> Result<Self, Fault> {
-        let sys = Folder::new(paths.sys.clone());
+    ) -> Result<Self, CollectError> {
+        let sys = Directory::new(paths.sys.clone());
         let cpus = match options.cpus.is_empty() {
             true => sys
                 .text("devices/system/cpu/online")
@@ -179,10 +179,10 @@ impl Counters {
             false => Some(options.cpus.clone()),
         };
         let cpus = cpus.ok_or_else(|| {
-            Fault::failed("failed to read the CPU list from devices/system/cpu/online")
+            CollectError::failed("failed to read the CPU list from devices/system/cpu/online")
         })?;
         let mut counters = Self::default();
-        for (group, events) in groups(options, &sys, &mut counters.faults) {
+        for (group, events) in groups(options, &sys, &mut counters.errors) {
             let (before, mut refusal) = (counters.open.len(), None);
             for (name, event) in &events {
                 for cpu in &cpus {
@@ -191,10 +191,10 @@ impl Counters {
                         // Release all counters, because the rest of the process needs the
                         // descriptors more.
                         Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => {
-                            let faults = vec![format!("{error}: select fewer CPUs or profilers")];
+                            let errors = vec![format!("{error}: select fewer CPUs or profilers")];
                             return Ok(Self {
                                 open: Vec::new(),
-                                faults,
+                                errors,
                                 are_too_many: true,
                             });
                         }
@@ -205,7 +205,7 @@ impl Counters {
             // Few CPUs support every event, so only a group without any counter is a failure.
             if let Some(error) = refusal.filter(|_| counters.open.len() == before) {
                 counters
-                    .faults
+                    .errors
                     .push(format!("{group}: {}", explain(&error)));
             }
         }
@@ -216,8 +216,8 @@ impl Counters {
 /// Returns the selected events and their metric names, grouped by profiler kind or tracepoint.
 fn groups(
     options: &PerfOptions,
-    sys: &Folder,
-    faults: &mut Vec<String>,
+    sys: &Directory,
+    errors: &mut Vec<String>,
 ) -> Vec<(String, Vec<(String, Event)>)> {
     let mut groups = Vec::new();
     for (kind, profilers, chosen) in options.kinds() {
@@ -244,7 +244,7 @@ fn groups(
                     Event::Tracepoint(id),
                 )],
             )),
-            None => faults.push(format!("{group}: not readable in tracefs")),
+            None => errors.push(format!("{group}: not readable in tracefs")),
         }
     }
     groups
@@ -288,7 +288,7 @@ mod tests {
     use super::*;
     use crate::unix::{
         Options,
-        testing::{rooted, tree, written},
+        testing::{render_page, rooted, tree},
     };
 
     #[test]
@@ -329,7 +329,7 @@ mod tests {
         });
         assert_eq!(asked, [0, 2, 0, 2]);
         assert_eq!(
-            counters.unwrap().faults,
+            counters.unwrap().errors,
             [
                 "tracepoint irq:none: not readable in tracefs",
                 "cache profilers: not supported by this host, which is common in virtual \
@@ -352,16 +352,16 @@ mod tests {
             ..Options::default()
         });
         let mut result = Ok(());
-        written(|page| result = perf(&unix, page));
-        if let Err(fault) = result {
+        render_page(|page| result = perf(&unix, page));
+        if let Err(error) = result {
             assert!(
-                format!("{fault:?}").contains("software profilers: "),
-                "{fault:?}"
+                format!("{error:?}").contains("software profilers: "),
+                "{error:?}"
             );
             return;
         }
         std::thread::sleep(std::time::Duration::from_millis(5));
-        let text = written(|page| perf(&unix, page).unwrap());
+        let text = render_page(|page| perf(&unix, page).unwrap());
         let samples = text
             .lines()
             .filter(|line| line.starts_with("node_perf_context_switches_total{cpu="));

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
     files::{self, count, number},
     page::Page,
 };
 
-pub(super) fn processes(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn processes(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let proc = &unix.options.paths.proc;
     let (mut processes, mut threads) = (BTreeMap::new(), BTreeMap::new());
     let (mut pids, mut all_threads) = (0, 0.0);
@@ -26,8 +26,18 @@ pub(super) fn processes(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             }
         }
     }
-    page.gauge("node_processes_threads", "Number of threads.", &[], all_threads);
-    page.gauge("node_processes_pids", "Number of processes.", &[], count(pids));
+    page.gauge(
+        "node_processes_threads",
+        "Number of threads.",
+        &[],
+        all_threads,
+    );
+    page.gauge(
+        "node_processes_pids",
+        "Number of processes.",
+        &[],
+        count(pids),
+    );
     for (states, name, help) in [
         (
             processes,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Fault, Unix,
+    CollectError, Unix,
     netlink::{Netlink, attribute, string, u32_at, u64_at, unsigned},
 };
 use crate::{files::count, page::Page};
@@ -32,16 +32,16 @@ const QUEUE: [(&str, &str); 5] = [
     ),
 ];
 
-pub(super) fn qdisc(_: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn qdisc(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let netlink = Netlink::route()?;
     let links = netlink.links()?;
     for message in netlink.dump(RTM_GETQDISC, TCMSG_LEN)? {
-        show(page, &links, &message);
+        write_metrics(page, &links, &message);
     }
     Ok(())
 }
 
-fn show(page: &mut Page, links: &BTreeMap<u32, String>, message: &[u8]) -> Option<()> {
+fn write_metrics(page: &mut Page, links: &BTreeMap<u32, String>, message: &[u8]) -> Option<()> {
     let device = links.get(&u32_at(message, 4)?)?;
     u32_at(message, 12).filter(|parent| *parent == TC_H_ROOT)?;
     let attributes = message.get(TCMSG_LEN..)?;
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
     use crate::unix::{
         netlink::encode,
-        testing::{assert_lines, written},
+        testing::{assert_lines, render_page},
     };
 
     fn message(device: u32, parent: u32, more: &[u8]) -> Vec<u8> {
@@ -91,10 +91,10 @@ mod tests {
     fn exposes_only_root_qdiscs() {
         let links = BTreeMap::from([(2, "a".to_owned()), (3, "b".to_owned())]);
         let wide = encode(8, &5_000_000_000_u64.to_ne_bytes());
-        let text = written(|page| {
-            show(page, &links, &message(2, TC_H_ROOT, &[]));
-            show(page, &links, &message(2, 0x1_0001, &[]));
-            show(page, &links, &message(3, TC_H_ROOT, &wide));
+        let text = render_page(|page| {
+            write_metrics(page, &links, &message(2, TC_H_ROOT, &[]));
+            write_metrics(page, &links, &message(2, 0x1_0001, &[]));
+            write_metrics(page, &links, &message(3, TC_H_ROOT, &wide));
         });
         assert_lines(
             &text,

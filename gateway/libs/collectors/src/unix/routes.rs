@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    Fault, Unix,
+    CollectError, Unix,
     netlink::{Netlink, attribute, records, u32_at, unsigned},
 };
 use crate::{files::count, page::Page};
@@ -34,9 +34,9 @@ struct Route {
     weight: Option<u16>,
 }
 
-pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let netlink = Netlink::route()?;
-    show(
+    write_metrics(
         page,
         &netlink.links()?,
         &netlink.dump(RTM_GETROUTE, RTMSG_LEN)?,
@@ -44,7 +44,7 @@ pub(super) fn routes(_: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-fn show(page: &mut Page, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
+fn write_metrics(page: &mut Page, links: &BTreeMap<u32, String>, messages: &[Vec<u8>]) {
     let device = |route: &Route| links.get(&route.link).map_or("", String::as_str);
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     // There is no table label, so a route in several tables yields one series.
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
     use crate::unix::{
         netlink::encode,
-        testing::{assert_lines, written},
+        testing::{assert_lines, render_page},
     };
 
     fn message(bits: u8, kind: u8, attributes: &[Vec<u8>]) -> Vec<u8> {
@@ -202,7 +202,9 @@ mod tests {
             message(32, 2, &near),
             message(0, RTN_UNICAST, &[encode(9, &hops)]),
         ];
-        let text = written(|page| show(page, &BTreeMap::from([(2, "a".to_owned())]), &messages));
+        let text = render_page(|page| {
+            write_metrics(page, &BTreeMap::from([(2, "a".to_owned())]), &messages)
+        });
         assert_lines(&text, &[r#"node_network_routes{device="a"} 4"#]);
         for part in [
             r#"src="10.1.0.5",dest="10.1.0.0/16""#,

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{count, folders},
+    files::{count, subdirectories},
     page::Page,
 };
 
@@ -15,9 +15,11 @@ const TAI64_EPOCH: u64 = (1 << 62) + 10;
 const WANTED: usize = 17;
 const STATE: usize = 19;
 
-pub(super) fn runit(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn runit(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let directory = &unix.options.runit_directory;
-    for service in folders(directory).map_err(|error| Fault::at(directory.display(), &error))? {
+    for service in
+        subdirectories(directory).map_err(|error| CollectError::at(directory.display(), &error))?
+    {
         // A service that `runsv` has not seen yet has no status.
         let status = fs::read(service.path.join("supervise/status")).unwrap_or_default();
         let (Some(changed), Some(state)) = (status.first_chunk(), status.get(STATE)) else {
@@ -60,7 +62,7 @@ mod tests {
     use super::*;
     use crate::unix::{
         Options,
-        testing::{assert_lines, collected, tree},
+        testing::{assert_lines, collect_with, tree},
     };
 
     #[test]
@@ -78,7 +80,7 @@ mod tests {
             runit_directory: root.path().to_owned(),
             ..Options::default()
         };
-        let text = collected(runit, options);
+        let text = collect_with(runit, options);
         assert_lines(
             &text,
             &[

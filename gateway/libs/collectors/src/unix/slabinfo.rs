@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::number, page::Page};
 
 /// The columns after a cache's name.
@@ -20,8 +20,12 @@ const COLUMNS: [(&str, &str); 5] = [
     ("node_slabinfo_pages_per_slab", "Number of pages per slab."),
 ];
 
-pub(super) fn slabinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let text = unix.options.paths.proc("slabinfo").map_err(Fault::failed)?;
+pub(super) fn slabinfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let text = unix
+        .options
+        .paths
+        .proc("slabinfo")
+        .map_err(CollectError::failed)?;
     let mut caches: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     // Skip the version and header lines.
     for (slab, values) in text.lines().skip(2).filter_map(|line| line.split_once(' ')) {
@@ -44,7 +48,7 @@ pub(super) fn slabinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
     fn indexes_caches_with_the_same_name() {
@@ -53,7 +57,7 @@ mod tests {
                     dentry 30 42 192 21 2 : tunables 0 0 0 : slabdata 2 2 0\n\
                     card   5  6 64 8 1 : tunables 0 0 0 : slabdata 1 1 0\n";
         assert_lines(
-            &shown(slabinfo, &[("proc/slabinfo", file)]),
+            &collect_from_files(slabinfo, &[("proc/slabinfo", file)]),
             &[
                 r#"node_slabinfo_active_objects{slab="dentry"} 30"#,
                 r#"node_slabinfo_object_size_bytes{slab="dentry"} 192"#,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, count, number},
+    files::{Directory, count, number},
     page::Page,
 };
 
@@ -17,7 +17,7 @@ const ARRAY_STATES: [(&str, &str); 5] = [
     ("check", "check"),
 ];
 
-pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("mdstat")?;
     let mut lines = text.lines().peekable();
     while let Some(head) = lines.next() {
@@ -34,10 +34,10 @@ pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         while let Some(line) = lines.next_if(|line| line.starts_with(' ')) {
             details.push(line.trim());
         }
-        show_array(page, device.trim(), about, &details);
+        write_array(page, device.trim(), about, &details);
     }
     for array in unix.options.paths.sys("block").unwrap_or_default() {
-        let array_state = Folder::new(array.path.join("md"));
+        let array_state = Directory::new(array.path.join("md"));
         let labels = [("device", &*array.name)];
         if let Some(degraded) = array_state.number("degraded") {
             page.gauge(
@@ -72,7 +72,7 @@ pub(super) fn mdadm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-fn show_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
+fn write_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
     let of = ("device", device);
     let status = details.first().copied().unwrap_or_default();
     let blocks = status
@@ -158,7 +158,7 @@ fn show_array(page: &mut Page, device: &str, about: &str, details: &[&str]) {
     );
 }
 
-pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for system in unix.options.paths.sys("fs/btrfs")? {
         // Skip the "features" directory, which also has a "metadata_uuid" file.
         let uuid = system.text("metadata_uuid");
@@ -180,7 +180,7 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 size,
             );
         }
-        let devices = system.folders("devices");
+        let devices = system.subdirectories("devices");
         for device in &devices {
             // In 512-byte sectors.
             let size = device.number("size").unwrap_or_default() * 512.0;
@@ -193,7 +193,7 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             );
         }
         for group in ["data", "metadata", "system"] {
-            let folder = Folder::new(system.path.join("allocation").join(group));
+            let folder = Directory::new(system.path.join("allocation").join(group));
             let labels = [of, ("block_group_type", group)];
             if let Some(reserved) = folder.number("bytes_reserved") {
                 page.gauge(
@@ -203,7 +203,7 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     reserved,
                 );
             }
-            for layout in folder.folders("") {
+            for layout in folder.subdirectories("") {
                 let labels = [of, ("block_group_type", group), ("mode", &*layout.name)];
                 for (file, name, help) in [
                     (
@@ -236,7 +236,12 @@ pub(super) fn btrfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let value = number(value.trim()).unwrap_or_default();
             let labels = [of];
             match key {
-                "commits" => page.counter("node_btrfs_commits_total", "Number of commits.", &labels, value),
+                "commits" => page.counter(
+                    "node_btrfs_commits_total",
+                    "Number of commits.",
+                    &labels,
+                    value,
+                ),
                 "last_commit_ms" => page.gauge(
                     "node_btrfs_last_commit_seconds",
                     "Duration of the last commit in seconds.",
@@ -274,7 +279,7 @@ fn copies(layout: &str, devices: f64) -> f64 {
     }
 }
 
-pub(super) fn nvme(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn nvme(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/nvme")? {
         let get = |file: &str| device.text(file).unwrap_or_default();
         let of = ("device", &*device.name);
@@ -293,10 +298,10 @@ pub(super) fn nvme(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             "Identity and state of the NVMe device.",
             &labels,
         );
-        for namespace in device.folders("") {
+        for namespace in device.subdirectories("") {
             // Either "nvme0c0n1", a path to a namespace, or "nvme0n1".
             let path = namespace
-                .behind("nvme")
+                .strip_name_prefix("nvme")
                 .and_then(|name| name.split_once('n'));
             let Some((_, id)) = path.filter(|(_, id)| id.parse::<u32>().is_ok()) else {
                 continue;
@@ -357,17 +362,17 @@ const TAPE: [(&str, &str, f64); 9] = [
     ("write_ns", "write_time_seconds_total", 1e9),
 ];
 
-pub(super) fn tapestats(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn tapestats(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for tape in unix.options.paths.sys("class/scsi_tape")? {
         // "nst0" and "st0a" are the same drive in other modes.
         let is_plain = tape
-            .behind("st")
+            .strip_name_prefix("st")
             .is_some_and(|number| number.parse::<u32>().is_ok());
-        if !is_plain || !unix.options.tapes.takes(&tape.name) {
+        if !is_plain || !unix.options.tapes.matches(&tape.name) {
             continue;
         }
         let labels = [("device", &*tape.name)];
-        let stats = Folder::new(tape.path.join("stats"));
+        let stats = Directory::new(tape.path.join("stats"));
         for (file, name, unit) in TAPE {
             if let Some(value) = stats.number(file) {
                 let name = format!("node_tape_{name}");
@@ -422,7 +427,7 @@ const FIBRE_CHANNEL_INFO: [&str; 10] = [
     "dev_loss_tmo",
 ];
 
-pub(super) fn fibrechannel(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn fibrechannel(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for host in unix.options.paths.sys("class/fc_host")? {
         let of = ("fc_host", &*host.name);
         let texts = FIBRE_CHANNEL_INFO.map(|file| {
@@ -639,7 +644,7 @@ const INFINIBAND: &[(&str, &str)] = &[
     ("hw_counters/rx_write_requests", "rx_write_requests_total"),
 ];
 
-pub(super) fn infiniband(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn infiniband(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/infiniband")? {
         let of = ("device", &*device.name);
         let get = |file: &str| device.text(file).unwrap_or_default();
@@ -655,7 +660,7 @@ pub(super) fn infiniband(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             "Identifying information about the InfiniBand device.",
             &labels,
         );
-        for port in device.folders("ports") {
+        for port in device.subdirectories("ports") {
             let labels = [of, ("port", &*port.name)];
             // "4: ACTIVE"
             let state = |file| {

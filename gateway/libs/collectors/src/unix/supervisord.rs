@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use url::{Position, Url};
 
-use super::{Fault, Unix, wait_for};
+use super::{CollectError, Unix, block_on};
 use crate::{
     dial::{Dialer, LIMIT},
     files::number,
@@ -24,7 +24,7 @@ const CALL: &str = "<?xml version=\"1.0\"?><methodCall><methodName>supervisor.ge
                     <params></params></methodCall>";
 
 /// Maximum response size, enough for ten thousand processes.
-const ANSWER_BYTES: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// The states in which a process exists: starting, running and stopping.
 const UP: [f64; 3] = [10.0, 20.0, 40.0];
@@ -81,7 +81,7 @@ impl Supervisor {
         })
     }
 
-    async fn ask(&self) -> Result<Bytes, Fault> {
+    async fn fetch_processes(&self) -> Result<Bytes, CollectError> {
         let host = if self.place.starts_with('/') {
             "localhost"
         } else {
@@ -95,30 +95,30 @@ impl Supervisor {
         }
         let request = request
             .body(Full::new(Bytes::from(CALL)))
-            .map_err(Fault::failed)?;
+            .map_err(CollectError::failed)?;
         let stream = self
             .dialer
             .dial(&self.place, LIMIT)
             .await
-            .map_err(Fault::Failed)?;
-        let broken = |error: hyper::Error| Fault::at(&self.place, &error);
+            .map_err(CollectError::Failed)?;
+        let broken = |error: hyper::Error| CollectError::at(&self.place, &error);
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(broken)?;
         let exchange = async {
             let answer = sender.send_request(request).await.map_err(broken)?;
             if answer.status() != StatusCode::OK {
-                return Err(Fault::Failed(format!(
+                return Err(CollectError::Failed(format!(
                     "{} returned HTTP status {}",
                     self.place,
                     answer.status()
                 )));
             }
-            let body = Limited::new(answer.into_body(), ANSWER_BYTES)
+            let body = Limited::new(answer.into_body(), MAX_RESPONSE_BYTES)
                 .collect()
                 .await;
             Ok(body
-                .map_err(|error| Fault::at(&self.place, &error))?
+                .map_err(|error| CollectError::at(&self.place, &error))?
                 .to_bytes())
         };
         tokio::select! {
@@ -203,20 +203,24 @@ impl Struct {
     }
 }
 
-pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let supervisor = unix.options.supervisor.as_ref().ok_or(Fault::Absent)?;
-    show(page, &wait_for(supervisor.ask())?)
+pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let supervisor = unix
+        .options
+        .supervisor
+        .as_ref()
+        .ok_or(CollectError::NoData)?;
+    write_metrics(page, &block_on(supervisor.fetch_processes())?)
 }
 
-fn show(page: &mut Page, answer: &[u8]) -> Result<(), Fault> {
+fn write_metrics(page: &mut Page, answer: &[u8]) -> Result<(), CollectError> {
     let response: Response = quick_xml::de::from_reader(answer)
-        .map_err(|error| Fault::at("invalid response", &error))?;
+        .map_err(|error| CollectError::at("invalid response", &error))?;
     let Some(params) = response.params else {
         let why = response
             .fault
             .as_ref()
             .map_or("no result", |fault| fault.value.get("faultString"));
-        return Err(Fault::at("XML-RPC call failed", &why));
+        return Err(CollectError::at("XML-RPC call failed", &why));
     };
     for process in params.param.value.array.data.value {
         let labels = [
@@ -266,8 +270,8 @@ mod tests {
     use crate::{
         dial::Stream,
         unix::{
-            in_time,
-            testing::{assert_lines, written},
+            testing::{assert_lines, render_page},
+            with_timeout,
         },
     };
 
@@ -326,10 +330,10 @@ mod tests {
             process("job", 100, -1)
         );
         let answer = supervisor("http://u:p%40ss@host:9001/RPC2", Some(body))
-            .ask()
+            .fetch_processes()
             .await
             .unwrap();
-        let text = written(|page| show(page, &answer).unwrap());
+        let text = render_page(|page| write_metrics(page, &answer).unwrap());
         assert_lines(
             &text,
             &[
@@ -347,14 +351,14 @@ mod tests {
     async fn errors_omit_the_password() {
         let wrong = supervisor("http://u:secret@host/RPC2", Some(String::new()));
         assert_eq!(
-            format!("{:?}", wrong.ask().await),
+            format!("{:?}", wrong.fetch_processes().await),
             r#"Err(Failed("host:80 returned HTTP status 401 Unauthorized"))"#
         );
         assert!(format!("{wrong:?}").contains("authorization: Some(Sensitive)"));
         let silent = supervisor("unix:///run/s.sock", None);
         assert_eq!(silent.place, "/run/s.sock");
         assert_eq!(
-            format!("{:?}", in_time(silent.ask()).await),
+            format!("{:?}", with_timeout(silent.fetch_processes()).await),
             r#"Err(Failed("timed out after 4s"))"#
         );
         for url in ["u:secret@host", "http://u:secret@host:port/"] {
@@ -366,6 +370,8 @@ mod tests {
         }
         let fault = b"<methodResponse><fault><value><struct><member><name>faultString</name>\
                       <value><string>SHUTDOWN_STATE</string></value></member></struct></value></fault></methodResponse>";
-        written(|page| assert!(format!("{:?}", show(page, fault)).contains("SHUTDOWN_STATE")));
+        render_page(|page| {
+            assert!(format!("{:?}", write_metrics(page, fault)).contains("SHUTDOWN_STATE"))
+        });
     }
 }

@@ -1,10 +1,14 @@
 //! Collects the size and usage of swap areas.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::number, page::Page};
 
-pub(super) fn swap(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let text = unix.options.paths.proc("swaps").map_err(Fault::failed)?;
+pub(super) fn swap(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let text = unix
+        .options
+        .paths
+        .proc("swaps")
+        .map_err(CollectError::failed)?;
     for line in text.lines().skip(1) {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let [device, kind, size, used, priority] = fields[..] else {
@@ -42,13 +46,13 @@ pub(super) fn swap(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
     fn sizes_are_in_bytes() {
         let file = "Filename\tType\tSize\tUsed\tPriority\n/swap.img  file\t\t2048\t\t3\t\t-2\n";
         assert_lines(
-            &shown(swap, &[("proc/swaps", file)]),
+            &collect_from_files(swap, &[("proc/swaps", file)]),
             &[
                 r#"node_swap_size_bytes{device="/swap.img",swap_type="file"} 2097152"#,
                 r#"node_swap_used_bytes{device="/swap.img",swap_type="file"} 3072"#,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, TryStreamExt, stream};
 use zbus::{OwnedObjectPath, OwnedVariant};
 
-use super::{Fault, Options, Unix, dbus::BusClient, wait_for};
+use super::{CollectError, Options, Unix, block_on, dbus::BusClient};
 use crate::{
     files::{count, number},
     page::Page,
@@ -115,11 +115,15 @@ struct Unit<'a> {
     values: Vec<(&'static UnitMetric, f64)>,
 }
 
-pub(super) fn systemd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    wait_for(async { collect(&BusClient::system(SERVICE).await?, &unix.options, page).await })
+pub(super) fn systemd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    block_on(async { collect(&BusClient::system(SERVICE).await?, &unix.options, page).await })
 }
 
-async fn collect(bus: &BusClient, options: &Options, page: &mut Page<'_>) -> Result<(), Fault> {
+async fn collect(
+    bus: &BusClient,
+    options: &Options,
+    page: &mut Page<'_>,
+) -> Result<(), CollectError> {
     let listed: Vec<ListedUnit> = bus.call(MANAGER_PATH, MANAGER, "ListUnits").await?;
     write_manager(bus, page).await?;
 
@@ -139,7 +143,7 @@ async fn collect(bus: &BusClient, options: &Options, page: &mut Page<'_>) -> Res
 
     let mut units = stream::iter(&listed)
         .filter(|(name, _, load, ..)| {
-            std::future::ready(load == "loaded" && options.units.takes(name))
+            std::future::ready(load == "loaded" && options.units.matches(name))
         })
         .map(|listed| read_unit(bus, options, listed))
         .buffered(CONCURRENT_UNITS);
@@ -162,7 +166,7 @@ async fn collect(bus: &BusClient, options: &Options, page: &mut Page<'_>) -> Res
     Ok(())
 }
 
-async fn write_manager(bus: &BusClient, page: &mut Page<'_>) -> Result<(), Fault> {
+async fn write_manager(bus: &BusClient, page: &mut Page<'_>) -> Result<(), CollectError> {
     let property = |name| bus.property::<String>(MANAGER_PATH, MANAGER, name);
     if let Some(state) = property("SystemState").await? {
         let help = "Whether the system has finished booting and has no failed units.";
@@ -211,7 +215,7 @@ async fn read_unit<'a>(
     bus: &BusClient,
     options: &Options,
     listed: &'a ListedUnit,
-) -> Result<Unit<'a>, Fault> {
+) -> Result<Unit<'a>, CollectError> {
     let (name, _, _, state, _, _, path, ..) = listed;
     let unit_type = name.rsplit('.').next().unwrap_or_default();
     let property = async |interface: &str, property: &str| {
@@ -275,7 +279,7 @@ mod tests {
         testing::assert_lines,
     };
 
-    async fn collected(options: Options) -> String {
+    async fn collect_with(options: Options) -> String {
         let bus = mock(
             |_, reply| {
                 let units = [
@@ -324,7 +328,7 @@ mod tests {
 
     #[tokio::test]
     async fn exposes_manager_and_loaded_units() {
-        let text = collected(Options::default()).await;
+        let text = collect_with(Options::default()).await;
         assert_lines(
             &text,
             &[
@@ -353,7 +357,7 @@ mod tests {
             ..Options::default()
         };
         options.units.exclude = Regex::new("ssh").ok();
-        let text = collected(options).await;
+        let text = collect_with(options).await;
         assert_lines(
             &text,
             &[

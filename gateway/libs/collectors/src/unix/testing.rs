@@ -32,20 +32,20 @@ pub(super) fn rooted(root: &Path) -> Options {
 }
 
 /// Returns the exposition that `write` produces.
-pub(super) fn written(write: impl FnOnce(&mut Page)) -> String {
+pub(super) fn render_page(write: impl FnOnce(&mut Page)) -> String {
     let mut exposition = Exposition::new();
     write(&mut Page::new(&mut exposition));
     exposition.finish()
 }
 
 /// Returns a collector's output with these options.
-pub(super) fn collected(collect: Collect, options: Options) -> String {
-    written(|page| collect(&Unix::new(options), page).unwrap())
+pub(super) fn collect_with(collect: Collect, options: Options) -> String {
+    render_page(|page| collect(&Unix::new(options), page).unwrap())
 }
 
 /// Returns a collector's output for a host with these files.
-pub(super) fn shown(collect: Collect, files: &[(&str, &str)]) -> String {
-    collected(collect, rooted(tree(files).path()))
+pub(super) fn collect_from_files(collect: Collect, files: &[(&str, &str)]) -> String {
+    collect_with(collect, rooted(tree(files).path()))
 }
 
 /// Asserts that each line occurs exactly once.

@@ -12,23 +12,23 @@ use protos::prometheus::{
     exposition::{Entry, Format, Options, Parser},
 };
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{glob, page::Page};
 
-pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let mut faults = Vec::new();
-    let mut written = HashSet::new();
-    for folder in folders(&unix.options.textfile_directories) {
-        let files = match files(&folder) {
+pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let mut errors = Vec::new();
+    let mut seen = HashSet::new();
+    for directory in expand_directories(&unix.options.textfile_directories) {
+        let files = match files(&directory) {
             Ok(files) => files,
             Err(error) => {
-                faults.push(format!("{}: {error}", folder.display()));
+                errors.push(format!("{}: {error}", directory.display()));
                 continue;
             }
         };
         for file in files {
             let name = file.to_string_lossy();
-            match show(page, &file, &mut written) {
+            match write_file(page, &file, &mut seen) {
                 Ok(changed) => {
                     let changed = changed.duration_since(UNIX_EPOCH).unwrap_or_default();
                     let help = "Unix time at which the file was last modified.";
@@ -40,27 +40,27 @@ pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                         changed.as_secs_f64(),
                     );
                 }
-                Err(why) => faults.push(format!("{name}: {why}")),
+                Err(why) => errors.push(format!("{name}: {why}")),
             }
         }
     }
-    let failed = f64::from(u8::from(!faults.is_empty()));
+    let failed = f64::from(u8::from(!errors.is_empty()));
     page.gauge(
         "node_textfile_scrape_error",
         "Whether any file or directory failed to be read.",
         &[],
         failed,
     );
-    unix.say(
+    unix.log_error(
         "textfile",
-        (!faults.is_empty()).then(|| Fault::Failed(faults.join("; "))),
+        (!errors.is_empty()).then(|| CollectError::Failed(errors.join("; "))),
     );
     // The other files were exposed, which `node_exporter` also counts as success.
     Ok(())
 }
 
 /// Expands glob patterns. A pattern without matches is kept as a literal path, so that reading it reports an error.
-fn folders(patterns: &[String]) -> BTreeSet<PathBuf> {
+fn expand_directories(patterns: &[String]) -> BTreeSet<PathBuf> {
     let mut directories = BTreeSet::new();
     for pattern in patterns.iter().filter(|pattern| !pattern.is_empty()) {
         let matches = glob::expand(pattern);
@@ -72,8 +72,8 @@ fn folders(patterns: &[String]) -> BTreeSet<PathBuf> {
     directories
 }
 
-fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(folder)?.flatten().map(|entry| entry.path());
+fn files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
     let mut files: Vec<_> = entries
         .filter(|path| {
             path.extension()
@@ -85,10 +85,10 @@ fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
 }
 
 /// Exposes all of a file's samples, or none on error. Returns its modification time.
-fn show(
+fn write_file(
     page: &mut Page,
     file: &Path,
-    written: &mut HashSet<Vec<u8>>,
+    seen: &mut HashSet<Vec<u8>>,
 ) -> Result<SystemTime, String> {
     let text = fs::read(file).map_err(|error| error.to_string())?;
     let changed = fs::metadata(file).and_then(|about| about.modified());
@@ -124,7 +124,7 @@ fn show(
     // The first occurrence of a series wins, as in node_exporter.
     samples.retain_mut(|(labels, _)| {
         let mut key = Vec::new();
-        labels.encode(&mut key).is_err() || written.insert(key)
+        labels.encode(&mut key).is_err() || seen.insert(key)
     });
     for (labels, value) in samples {
         let name = labels.get(NAME);
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
     use crate::unix::{
         Options,
-        testing::{assert_lines, collected, tree},
+        testing::{assert_lines, collect_with, tree},
     };
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
             textfile_directories: vec![format!("{}/app[0-9]/metrics", root.path().display())],
             ..Options::default()
         };
-        let text = collected(textfile, options);
+        let text = collect_with(textfile, options);
         assert_lines(
             &text,
             &[

@@ -4,7 +4,7 @@ use std::{io, sync::atomic::Ordering};
 
 use rtime_clock::adjtime::{Timex, adjtimex};
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::count, page::Page};
 
 /// The state of an unsynchronized clock (`TIME_ERROR`).
@@ -20,21 +20,21 @@ const PARTS: f64 = 1e6 * 65536.0;
 /// most half a second.
 const OFFSET_MAX: f64 = 4.0;
 
-pub(super) fn timex(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn timex(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     // With no mode bits set, the call only reads.
     let mut timex = Timex::new();
     match adjtimex(&mut timex) {
         Ok(state) => {
-            show(unix, &timex, state, page);
+            write_metrics(unix, &timex, state, page);
             Ok(())
         }
         // Some sandboxes block the system call even for reading.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(Fault::Absent),
-        Err(error) => Err(Fault::Failed(format!("adjtimex failed: {error}"))),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(CollectError::NoData),
+        Err(error) => Err(CollectError::Failed(format!("adjtimex failed: {error}"))),
     }
 }
 
-fn show(unix: &Unix, timex: &Timex, state: i32, page: &mut Page) {
+fn write_metrics(unix: &Unix, timex: &Timex, state: i32, page: &mut Page) {
     let clock = &timex.0;
     let unit = match clock.status & NANOSECONDS {
         0 => 1e6,
@@ -151,9 +151,9 @@ mod tests {
 
     use super::*;
 
-    fn shown(unix: &Unix, timex: &Timex, state: i32) -> String {
+    fn collect_from_files(unix: &Unix, timex: &Timex, state: i32) -> String {
         let mut exposition = Exposition::new();
-        show(unix, timex, state, &mut Page::new(&mut exposition));
+        write_metrics(unix, timex, state, &mut Page::new(&mut exposition));
         exposition.finish()
     }
 
@@ -165,7 +165,7 @@ mod tests {
         timex.0.freq = 65536 * 100;
         timex.0.maxerror = 16_000_000;
         timex.0.status = NANOSECONDS;
-        let text = shown(&unix, &timex, 0);
+        let text = collect_from_files(&unix, &timex, 0);
         for line in [
             "node_timex_sync_status 1\n",
             "node_timex_offset_seconds -0.0015\n",
@@ -177,7 +177,7 @@ mod tests {
         }
         timex.0.status = 0x40;
         timex.0.offset = 4_294_967;
-        let text = shown(&unix, &timex, NOT_SYNCHRONIZED);
+        let text = collect_from_files(&unix, &timex, NOT_SYNCHRONIZED);
         for line in [
             "node_timex_sync_status 0\n",
             "node_timex_offset_seconds 4.294967\n",

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::{
-    Fault, Unix,
+    CollectError, Unix,
     netlink::{Family, Messages, attribute, encode, string, unsigned},
 };
 use crate::{files::count, page::Page};
@@ -39,13 +39,18 @@ const NUMBERS: [(&str, &[u16], f64); 9] = [
     ("beacon_loss_total", &[18], 1.0),
 ];
 
-pub(super) fn wifi(_: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn wifi(_: &Unix, page: &mut Page) -> Result<(), CollectError> {
     Family::open("nl80211")
-        .and_then(|family| show(page, |command, attributes| family.dump(command, attributes)))
-        .map_err(|error| Fault::at("nl80211", &error))
+        .and_then(|family| {
+            write_metrics(page, |command, attributes| family.dump(command, attributes))
+        })
+        .map_err(|error| CollectError::at("nl80211", &error))
 }
 
-fn show(page: &mut Page, dump: impl Fn(u8, &[u8]) -> io::Result<Messages>) -> io::Result<()> {
+fn write_metrics(
+    page: &mut Page,
+    dump: impl Fn(u8, &[u8]) -> io::Result<Messages>,
+) -> io::Result<()> {
     for interface in dump(CMD_GET_INTERFACE, &[])? {
         // A peer-to-peer discovery interface has no network device.
         let (Some(name), Some(index)) = (
@@ -67,7 +72,7 @@ fn show(page: &mut Page, dump: impl Fn(u8, &[u8]) -> io::Result<Messages>) -> io
         let networks = dump(CMD_GET_SCAN, &index)?;
         networks
             .iter()
-            .find_map(|network| show_network(page, device, network));
+            .find_map(|network| write_network(page, device, network));
         let stations = match dump(CMD_GET_STATION, &index) {
             // Not every driver lists stations.
             Err(error)
@@ -81,14 +86,14 @@ fn show(page: &mut Page, dump: impl Fn(u8, &[u8]) -> io::Result<Messages>) -> io
             stations => stations?,
         };
         for station in stations {
-            show_station(page, device, &station);
+            write_station(page, device, &station);
         }
     }
     Ok(())
 }
 
 /// Exposes a network if the device has joined it. Other scan results have no status.
-fn show_network(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option<()> {
+fn write_network(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option<()> {
     let network = attribute(message, ATTR_BSS)?;
     let mode = match unsigned(network, BSS_STATUS)? {
         0 | 1 => "client",
@@ -122,10 +127,10 @@ fn ssid(mut elements: &[u8]) -> Option<&[u8]> {
     }
 }
 
-fn show_station(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option<()> {
+fn write_station(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option<()> {
     let address = mac_address(attribute(message, ATTR_MAC)?);
     let info = attribute(message, ATTR_STA_INFO)?;
-    let mut show = |part: &str, value: f64| {
+    let mut write_metrics = |part: &str, value: f64| {
         let labels = [device, ("mac_address", &address)];
         page.by_name(
             &format!("node_wifi_station_{part}"),
@@ -143,20 +148,20 @@ fn show_station(page: &mut Page, device: (&str, &str), message: &[u8]) -> Option
         )
     };
     for (part, kinds, units) in NUMBERS {
-        show(part, first(info, kinds) / units);
+        write_metrics(part, first(info, kinds) / units);
     }
     for (part, kind) in [
         ("receive_bits_per_second", STA_INFO_RX_BITRATE),
         ("transmit_bits_per_second", STA_INFO_TX_BITRATE),
     ] {
         let rate = attribute(info, kind).unwrap_or_default();
-        show(
+        write_metrics(
             part,
             first(rate, &[RATE_INFO_BITRATE32, RATE_INFO_BITRATE]) * 1e5,
         );
     }
     let signal = attribute(info, STA_INFO_SIGNAL).and_then(<[u8]>::first);
-    show(
+    write_metrics(
         "signal_dbm",
         signal.map_or(0.0, |signal| signal.cast_signed().into()),
     );
@@ -171,7 +176,7 @@ fn mac_address(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, written};
+    use crate::unix::testing::{assert_lines, render_page};
 
     const PEER: [u8; 6] = [2, 0, 0, 0, 0xab, 1];
 
@@ -211,8 +216,8 @@ mod tests {
 
     #[test]
     fn exposes_network_and_access_point() {
-        let text = written(|page| {
-            show(page, |command, attributes| Ok(kernel(command, attributes))).unwrap()
+        let text = render_page(|page| {
+            write_metrics(page, |command, attributes| Ok(kernel(command, attributes))).unwrap()
         });
         let text = text.replace(r#"{device="wl0",mac_address="02:00:00:00:ab:01"}"#, "");
         assert_lines(

@@ -1,14 +1,14 @@
 //! Counts the packets that IPsec dropped, by reason.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::number, page::Page};
 
-pub(super) fn xfrm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn xfrm(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths
         .proc("net/xfrm_stat")
-        .map_err(Fault::failed)?;
+        .map_err(CollectError::failed)?;
     for line in text.lines() {
         let mut fields = line.split_ascii_whitespace();
         let (Some(key), Some(packets)) = (fields.next(), fields.next().and_then(number)) else {
@@ -36,13 +36,13 @@ pub(super) fn xfrm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
     fn converts_keys_to_snake_case() {
         let file = "XfrmInNoPols            \t4\nXfrmAcquireError        \t9\n";
         assert_lines(
-            &shown(xfrm, &[("proc/net/xfrm_stat", file)]),
+            &collect_from_files(xfrm, &[("proc/net/xfrm_stat", file)]),
             &[
                 "node_xfrm_in_no_pols_packets_total 4",
                 "node_xfrm_acquire_error_packets_total 9",

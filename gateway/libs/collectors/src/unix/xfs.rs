@@ -1,6 +1,6 @@
 //! Collects per-filesystem XFS statistics.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::number, page::Page};
 
 /// The lines of a filesystem's `stats` file and the metric names of their values.
@@ -80,7 +80,7 @@ const LINES: [(&str, &[&str]); 8] = [
     ),
 ];
 
-pub(super) fn xfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn xfs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for system in unix.options.paths.sys("fs/xfs")? {
         let Some(stats) = system.text("stats/stats") else {
             continue;

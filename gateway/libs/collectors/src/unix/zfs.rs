@@ -2,9 +2,9 @@
 
 use std::{fs, path::Path};
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{self, Folder, folders, number},
+    files::{self, Directory, number, subdirectories},
     page::Page,
 };
 
@@ -38,9 +38,9 @@ const NUMBERS: [&str; 2] = ["3", "4"];
 
 const HELP: &str = "A ZFS statistic from kstat.";
 
-pub(super) fn zfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn zfs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let base = unix.options.paths.proc.join("spl/kstat/zfs");
-    let pools = folders(&base)?;
+    let pools = subdirectories(&base)?;
     for (file, subsystem) in SHARED {
         // Which files exist depends on the ZFS version.
         let text = files::text(&base.join(file)).unwrap_or_default();
@@ -52,7 +52,7 @@ pub(super) fn zfs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         }
     }
     for pool in pools {
-        show_pool(page, &pool);
+        write_pool(page, &pool);
     }
     Ok(())
 }
@@ -74,7 +74,7 @@ fn rows(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
         .skip(1)
 }
 
-fn show_pool(page: &mut Page, pool: &Folder) {
+fn write_pool(page: &mut Page, pool: &Directory) {
     let of_pool = ("zpool", &*pool.name);
     let io = pool.text("io").unwrap_or_default();
     let mut lines = io.lines().skip_while(|line| !line.starts_with("nread"));

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::number, page::Page};
 
-pub(super) fn zoneinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let text = unix.options.paths.proc("zoneinfo").map_err(Fault::failed)?;
+pub(super) fn zoneinfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let text = unix
+        .options
+        .paths
+        .proc("zoneinfo")
+        .map_err(CollectError::failed)?;
     for block in text.split("Node ") {
         let mut lines = block.lines();
         let Some((node, zone)) = lines.next().and_then(|head| head.split_once(", zone")) else {
@@ -75,7 +79,7 @@ fn metric(key: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
     fn zone_watermark_ignores_per_cpu_values() {
@@ -83,7 +87,7 @@ mod tests {
                     high     30\n        protection: (0, 17, 40)\n      numa_hit     9\n  pagesets\n    \
                     cpu: 0\n              high:  378\nNode 1, zone   Normal\n        managed  700\n";
         assert_lines(
-            &shown(zoneinfo, &[("proc/zoneinfo", file)]),
+            &collect_from_files(zoneinfo, &[("proc/zoneinfo", file)]),
             &[
                 r#"node_zoneinfo_nr_kernel_stacks{node="0",zone="DMA"} 11"#,
                 r#"node_zoneinfo_high_pages{node="0",zone="DMA"} 30"#,

@@ -19,7 +19,7 @@ fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-fn packed(kind: &str) -> Vec<u8> {
+fn compressed(kind: &str) -> Vec<u8> {
     let text = b"hello ".repeat(200);
     let best = Compression::best();
     match kind {
@@ -53,7 +53,7 @@ async fn site(mut stream: TcpStream) {
             answer("302 Found", &location, b"elsewhere")
         }
         "/cookie" if !has("\r\nCookie: seen=1\r\n") => answer("403 Forbidden", "", b""),
-        "/packed" => answer("200 OK", "", &packed(query)),
+        "/packed" => answer("200 OK", "", &compressed(query)),
         "/chunked" => {
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n".to_vec()
         }
@@ -185,7 +185,10 @@ async fn validates_responses() {
             "fail_if_header_matches: [{header: x-no, regexp: '2', allow_missing: true}]",
             "",
         ),
-        ("valid_http_versions: [HTTP/1.0]", "not in valid_http_versions"),
+        (
+            "valid_http_versions: [HTTP/1.0]",
+            "not in valid_http_versions",
+        ),
         ("valid_status_codes: [404]", "status 200"),
         ("fail_if_not_ssl: true", "did not use TLS"),
         (

@@ -19,13 +19,13 @@ use tokio::{
 };
 
 /// The result of a probe.
-struct Found {
+struct ProbeResult {
     /// Values by series, in exposition syntax.
     values: BTreeMap<String, f64>,
     failure: String,
 }
 
-impl Found {
+impl ProbeResult {
     #[track_caller]
     fn value(&self, series: &str) -> f64 {
         let value = self.values.get(series).copied();
@@ -54,7 +54,7 @@ impl Found {
 }
 
 /// Runs a probe with a module written in YAML flow style.
-async fn probe(module: &str, target: &str) -> Found {
+async fn probe(module: &str, target: &str) -> ProbeResult {
     let modules = Modules::read(&format!("modules: {{ test: {module} }}")).unwrap();
     let request = Request {
         module: "test",
@@ -70,7 +70,7 @@ async fn probe(module: &str, target: &str) -> Found {
         let (series, value) = line.rsplit_once(' ').unwrap();
         (series.to_owned(), value.parse().unwrap())
     });
-    Found {
+    ProbeResult {
         values: values.collect(),
         failure: failure.unwrap().unwrap_or_default(),
     }

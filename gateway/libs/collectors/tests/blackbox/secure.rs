@@ -81,7 +81,7 @@ impl Authority {
 }
 
 /// Redirects once to the same server under another name.
-async fn send_elsewhere(mut stream: TlsStream<TcpStream>) {
+async fn redirect_once(mut stream: TlsStream<TcpStream>) {
     let request = head(&mut stream).await;
     let host = request.split("Host: ").nth(1).unwrap_or_default();
     let port = host.split(['\r', ':']).nth(1).unwrap_or_default();
@@ -111,7 +111,7 @@ async fn serve_secure<F: Future<Output = ()> + Send + 'static>(
     .await
 }
 
-async fn say_hello(mut stream: TlsStream<TcpStream>) {
+async fn serve_hello(mut stream: TlsStream<TcpStream>) {
     head(&mut stream).await;
     let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
     let _ = stream.write_all(answer).await;
@@ -123,8 +123,8 @@ async fn exposes_certificate_metrics_even_if_verification_fails() {
     let authority = Authority::new();
     let good = authority.server(SERVER.0, "http/1.1");
     let expired = authority.server(EXPIRED.0, "http/1.1");
-    let good = serve_secure(good, say_hello).await;
-    let expired = serve_secure(expired, say_hello).await;
+    let good = serve_secure(good, serve_hello).await;
+    let expired = serve_secure(expired, serve_hello).await;
     let trusted = authority.trusted();
     let anybody = "preferred_ip_protocol: ip4, tls_config: { insecure_skip_verify: true }";
     let no_time = -62_135_596_800.0;
@@ -167,7 +167,7 @@ async fn exposes_certificate_metrics_even_if_verification_fails() {
 #[tokio::test]
 async fn host_header_sets_the_server_name() {
     let authority = Authority::new();
-    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), say_hello).await;
+    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), serve_hello).await;
     let trusted = authority.trusted();
     for (host, reason) in [("b.lan", ""), ("c.test", "not valid for name")] {
         let settings = format!("headers: {{ Host: {host} }}, {trusted}");
@@ -180,7 +180,7 @@ async fn host_header_sets_the_server_name() {
 #[tokio::test]
 async fn server_name_does_not_apply_after_redirect_to_another_host() {
     let authority = Authority::new();
-    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), send_elsewhere).await;
+    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), redirect_once).await;
     let trusted = authority.trusted();
     let trusted = trusted.replace("ca_file", "server_name: x.lan, ca_file");
     let module = format!("{{ prober: http, http: {{ {trusted} }} }}");
@@ -192,7 +192,7 @@ async fn server_name_does_not_apply_after_redirect_to_another_host() {
 #[tokio::test]
 async fn tunnels_through_proxy() {
     let authority = Authority::new();
-    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), say_hello).await;
+    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), serve_hello).await;
     let proxy = serve(async |mut stream: TcpStream| {
         let request = head(&mut stream).await;
         assert!(request.contains("x-who: probe\r\n"), "{request}");
@@ -265,7 +265,7 @@ async fn upgrades_with_starttls() {
 }
 
 /// A gRPC health server whose response depends on the requested service.
-async fn say_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static) {
+async fn serve_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static) {
     let answer = service_fn(async |request: http::Request<hyper::body::Incoming>| {
         let question = request.into_body().collect().await.unwrap().to_bytes();
         let (health, status): (&[u8], _) = match &question[5..] {
@@ -291,10 +291,10 @@ async fn say_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 's
 #[tokio::test]
 async fn checks_grpc_health() {
     let authority = Authority::new();
-    let plain = serve(async |stream| say_health(TokioIo::new(stream)).await).await;
+    let plain = serve(async |stream| serve_health(TokioIo::new(stream)).await).await;
     let secure = authority.server(SERVER.0, "h2");
     let secure = serve_secure(secure, async |stream| {
-        say_health(TokioIo::new(stream)).await
+        serve_health(TokioIo::new(stream)).await
     })
     .await;
     let table = [
@@ -331,7 +331,7 @@ async fn server_certificate_marked_as_ca_is_verified() {
     let is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let port = serve_secure(
         authority.server_with(is_ca, SERVER.0, "http/1.1"),
-        say_hello,
+        serve_hello,
     )
     .await;
     for (trusted, error) in [(&authority, ""), (&Authority::new(), "UnknownIssuer")] {

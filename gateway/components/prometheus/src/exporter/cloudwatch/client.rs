@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use collectors::cloudwatch::{Api, Aws, Question, Role};
+use collectors::cloudwatch::{Api, Aws, AwsRequest, Role};
 use common::{
     blocks::http_client::HttpClientArguments,
     sigv4::{Scope, Signer, Sigv4, endpoint},
@@ -61,7 +61,7 @@ impl Endpoints {
         });
         Ok(Aws::new(move |question| {
             let shared = shared.clone();
-            Box::pin(async move { shared.ask(question).await })
+            Box::pin(async move { shared.send_signed(question).await })
         }))
     }
 
@@ -88,7 +88,7 @@ impl Endpoints {
 }
 
 impl Shared {
-    async fn ask(&self, question: Question) -> Result<Response<Bytes>, String> {
+    async fn send_signed(&self, question: AwsRequest) -> Result<Response<Bytes>, String> {
         let variable = |name: &str| env::var(name).ok();
         let (base, service, region) = self.endpoints.of(question.api, &question.region, variable);
         let url: Uri = format!("{}/", base.trim_end_matches('/'))

@@ -34,13 +34,13 @@ const CONNECTIONS_MAX: usize = 1000;
 const RELAY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The destinations of received lines.
-struct Takers {
+struct LineSinks {
     statsd: Arc<Statsd>,
-    copies: Option<Copies>,
+    copies: Option<RelaySocket>,
 }
 
 /// Relays all lines to another StatsD server.
-struct Copies {
+struct RelaySocket {
     socket: UdpSocket,
     waiting: Mutex<Relay>,
 }
@@ -65,16 +65,16 @@ pub(super) async fn run(
         // Best effort: the kernel caps the size.
         let _ = SockRef::from(socket).set_recv_buffer_size(bytes);
     }
-    let takers = Arc::new(Takers {
+    let sinks = Arc::new(LineSinks {
         statsd: statsd.clone(),
-        copies: Copies::open(arguments).await?,
+        copies: RelaySocket::open(arguments).await?,
     });
     let never = |ended: Option<Result<(), String>>| ended.unwrap_or(Ok(()));
     let (udp, tcp, unixgram, copies) = (
-        OptionFuture::from(udp.as_ref().map(|udp| datagrams(udp, &takers))),
-        OptionFuture::from(tcp.as_ref().map(|tcp| connections(tcp, &takers))),
-        OptionFuture::from(unixgram.as_ref().map(|socket| socket.receive(&takers))),
-        OptionFuture::from(takers.copies.as_ref().map(Copies::send_rests)),
+        OptionFuture::from(udp.as_ref().map(|udp| datagrams(udp, &sinks))),
+        OptionFuture::from(tcp.as_ref().map(|tcp| connections(tcp, &sinks))),
+        OptionFuture::from(unixgram.as_ref().map(|socket| socket.receive(&sinks))),
+        OptionFuture::from(sinks.copies.as_ref().map(RelaySocket::flush_periodically)),
     );
     try_join4(
         async { never(udp.await) },
@@ -99,9 +99,9 @@ async fn open(
     ctx.services().listeners().open(&address).await.map(Some)
 }
 
-impl Takers {
-    async fn take(&self, lines: &[u8]) {
-        self.statsd.take(lines);
+impl LineSinks {
+    async fn ingest(&self, lines: &[u8]) {
+        self.statsd.ingest(lines);
         if let Some(copies) = &self.copies {
             copies.add(lines).await;
         }
@@ -110,7 +110,7 @@ impl Takers {
 
 // === UDP and Unix datagram sockets ===
 
-async fn datagrams(listener: &Listener, takers: &Takers) -> Result<(), String> {
+async fn datagrams(listener: &Listener, sinks: &LineSinks) -> Result<(), String> {
     let Some(socket) = listener.datagrams() else {
         return Err("the listener is not a UDP socket".to_owned());
     };
@@ -119,8 +119,10 @@ async fn datagrams(listener: &Listener, takers: &Takers) -> Result<(), String> {
         let received = socket.recv_from(&mut buffer).await;
         let (length, _) =
             received.map_err(|error| format!("failed to receive UDP packet: {error}"))?;
-        takers.statsd.note(|counts| counts.udp_packets += 1.0);
-        takers.take(&buffer[..length]).await;
+        sinks
+            .statsd
+            .update_counts(|counts| counts.udp_packets += 1.0);
+        sinks.ingest(&buffer[..length]).await;
     }
 }
 
@@ -155,14 +157,16 @@ impl Unixgram {
         Ok(bound)
     }
 
-    async fn receive(&self, takers: &Takers) -> Result<(), String> {
+    async fn receive(&self, sinks: &LineSinks) -> Result<(), String> {
         let mut buffer = vec![0; BYTES_MAX];
         loop {
             let received = self.socket.recv(&mut buffer).await;
             let length = received
                 .map_err(|error| format!("failed to receive from the Unix socket: {error}"))?;
-            takers.statsd.note(|counts| counts.unixgram_packets += 1.0);
-            takers.take(&buffer[..length]).await;
+            sinks
+                .statsd
+                .update_counts(|counts| counts.unixgram_packets += 1.0);
+            sinks.ingest(&buffer[..length]).await;
         }
     }
 }
@@ -175,15 +179,15 @@ impl Drop for Unixgram {
 
 // === TCP ===
 
-async fn connections(listener: &Listener, takers: &Arc<Takers>) -> Result<(), String> {
+async fn connections(listener: &Listener, sinks: &Arc<LineSinks>) -> Result<(), String> {
     let mut open = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
                 Ok(stream) => {
-                    takers.statsd.note(|counts| counts.tcp_connections += 1.0);
-                    let takers = takers.clone();
-                    open.spawn(async move { connection(stream, &takers).await });
+                    sinks.statsd.update_counts(|counts| counts.tcp_connections += 1.0);
+                    let sinks = sinks.clone();
+                    open.spawn(async move { connection(stream, &sinks).await });
                 }
                 // Usually out of file descriptors, so back off.
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
@@ -193,28 +197,34 @@ async fn connections(listener: &Listener, takers: &Arc<Takers>) -> Result<(), St
     }
 }
 
-async fn connection(mut stream: Stream, takers: &Takers) {
+async fn connection(mut stream: Stream, sinks: &LineSinks) {
     let mut buffer: Vec<u8> = Vec::with_capacity(BYTES_MAX);
     loop {
         match stream.read_buf(&mut buffer).await {
             Ok(0) if buffer.is_empty() => return,
-            Ok(0) => return takers.take(&buffer).await,
+            Ok(0) => return sinks.ingest(&buffer).await,
             Ok(_) => {}
-            Err(_) => return takers.statsd.note(|counts| counts.tcp_errors += 1.0),
+            Err(_) => {
+                return sinks
+                    .statsd
+                    .update_counts(|counts| counts.tcp_errors += 1.0);
+            }
         }
         if let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') {
-            takers.take(&buffer[..end]).await;
+            sinks.ingest(&buffer[..end]).await;
             buffer.drain(..=end);
         }
         if buffer.len() >= BYTES_MAX {
-            return takers.statsd.note(|counts| counts.tcp_long_lines += 1.0);
+            return sinks
+                .statsd
+                .update_counts(|counts| counts.tcp_long_lines += 1.0);
         }
     }
 }
 
 // === relay ===
 
-impl Copies {
+impl RelaySocket {
     async fn open(arguments: &Arguments) -> Result<Option<Self>, String> {
         let place = &arguments.relay_addr;
         if place.is_empty() {
@@ -242,7 +252,7 @@ impl Copies {
         }
     }
 
-    async fn send_rests(&self) -> Result<(), String> {
+    async fn flush_periodically(&self) -> Result<(), String> {
         loop {
             tokio::time::sleep(RELAY_INTERVAL).await;
             let rest = self.waiting(Relay::rest);

@@ -6,8 +6,8 @@ use protos::prometheus::{
 };
 
 use super::super::{
-    classic::{Gathered, Part},
-    limits::Failure,
+    classic::{Part, PendingHistogram},
+    limits::ScrapeError,
 };
 use super::{Collector, Encoded};
 
@@ -16,7 +16,7 @@ use super::{Collector, Encoded};
 const GATHERED: u8 = 0xfe;
 
 impl Collector {
-    pub(super) fn histogram(&mut self, histogram: &Histogram<'_>) -> Result<(), Failure> {
+    pub(super) fn histogram(&mut self, histogram: &Histogram<'_>) -> Result<(), ScrapeError> {
         self.end_classic()?;
         self.release(None);
         self.counts.scraped += 1;
@@ -39,7 +39,7 @@ impl Collector {
         time: i64,
         start: Option<i64>,
         mut exemplars: Vec<Encoded>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ScrapeError> {
         let fit = self.settings.limits.fit(encoded)?;
         let encoded = fit.as_deref().unwrap_or(encoded);
         // Backends accept exemplars only in timestamp order.
@@ -64,7 +64,7 @@ impl Collector {
 
     /// Adds a sample to the classic histogram being converted. Returns `false` if it is not part of
     /// one, or must also be written as a classic series.
-    pub(super) fn gather(&mut self, place: u32, sample: &Sample<'_>) -> Result<bool, Failure> {
+    pub(super) fn gather(&mut self, place: u32, sample: &Sample<'_>) -> Result<bool, ScrapeError> {
         use protos::prometheus::MetricKind::Histogram;
         let part = match (self.known.kind(), self.classic.part(place)) {
             (Histogram, Some(part)) => part,
@@ -101,7 +101,7 @@ impl Collector {
     }
 
     /// Returns the histogram that a series belongs to, and its role in it.
-    fn part_of(&mut self, series: Series<'_>) -> Result<Option<(u32, Part)>, Failure> {
+    fn part_of(&mut self, series: Series<'_>) -> Result<Option<(u32, Part)>, ScrapeError> {
         self.read_labels(series)?;
         let family = self.known.name();
         let Some(part) = Part::of(self.set.get(NAME), family, self.set.get("le")) else {
@@ -130,14 +130,14 @@ impl Collector {
     }
 
     /// Writes the histogram that is being converted.
-    pub(super) fn end_classic(&mut self) -> Result<(), Failure> {
+    pub(super) fn end_classic(&mut self) -> Result<(), ScrapeError> {
         match self.classic.end() {
             Some(gathered) => self.write_gathered(gathered),
             None => Ok(()),
         }
     }
 
-    fn write_gathered(&mut self, mut gathered: Gathered) -> Result<(), Failure> {
+    fn write_gathered(&mut self, mut gathered: PendingHistogram) -> Result<(), ScrapeError> {
         let mut encoded = Vec::new();
         if !gathered.encode(&mut encoded) {
             // Drop a histogram with inconsistent series.

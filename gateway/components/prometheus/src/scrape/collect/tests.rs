@@ -63,7 +63,7 @@ fn collect(
         parser.feed(b"# EOF\n");
     }
     parser.finish();
-    let result: Result<(), Failure> = (|| {
+    let result: Result<(), ScrapeError> = (|| {
         loop {
             let entry = parser.next_expecting(collector.expected());
             let Some(entry) = entry.map_err(|error| error.to_string())? else {
@@ -353,7 +353,7 @@ fn report_series_go_stale_with_the_target() {
     let report = Report {
         is_up: true,
         seconds: 0.25,
-        extra: Some(Extra {
+        extra: Some(ExtraMetrics {
             timeout_seconds: 10.0,
             sample_limit: 5,
             body_bytes: 4.0,

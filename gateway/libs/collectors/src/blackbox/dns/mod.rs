@@ -19,7 +19,7 @@ use tokio::{
 use super::{
     address,
     report::{Gauge, Report, Step},
-    settings::{Check, Pattern, Protocol, filled},
+    settings::{Check, Pattern, Protocol, null_as_default},
     tcp::{connect, source_address, split},
     tls::{TlsSettings, encrypt},
 };
@@ -61,7 +61,7 @@ pub(super) struct DnsSettings {
     preferred_ip_protocol: String,
     ip_protocol_fallback: bool,
     dns_over_tls: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     tls_config: TlsSettings,
     source_ip_address: String,
     transport_protocol: String,
@@ -69,13 +69,13 @@ pub(super) struct DnsSettings {
     query_name: String,
     query_type: String,
     recursion_desired: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     valid_rcodes: Vec<String>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     validate_answer_rrs: Rules,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     validate_authority_rrs: Rules,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     validate_additional_rrs: Rules,
 }
 
@@ -134,7 +134,7 @@ impl DnsSettings {
         let question = self.question()?;
         self.check_transport()?;
         let begun = Instant::now();
-        let asked = self.ask(address, host, &question, report).await;
+        let asked = self.exchange(address, host, &question, report).await;
         let (answer, request) = match asked {
             Ok((answer, request)) => (Ok(answer), request),
             Err(why) => (Err(why), Duration::ZERO),
@@ -142,7 +142,7 @@ impl DnsSettings {
         let connect = begun.elapsed().saturating_sub(request);
         report.add(&DURATION, "connect", connect.as_secs_f64());
         report.add(&DURATION, "request", request.as_secs_f64());
-        self.judge(&answer?, report)
+        self.validate(&answer?, report)
     }
 
     /// Checked at probe time, as in blackbox_exporter, so that one broken module does not
@@ -182,7 +182,7 @@ impl DnsSettings {
     }
 
     /// Sends the query. Returns the response and the round-trip time, excluding connection setup.
-    async fn ask(
+    async fn exchange(
         &self,
         address: SocketAddr,
         host: &str,
@@ -193,18 +193,18 @@ impl DnsSettings {
         let question = question.to_vec().map_err(|error| error.to_string())?;
         if self.transport_protocol != "tcp" {
             report.begin(Step::Answer);
-            return ask_udp(address, &self.source_ip_address, &question, id).await;
+            return exchange_udp(address, &self.source_ip_address, &question, id).await;
         }
         let stream = connect(address, &self.source_ip_address).await?;
         report.begin(Step::Answer);
         if !self.dns_over_tls {
-            return ask_tcp(stream, &question, id).await;
+            return exchange_tcp(stream, &question, id).await;
         }
         let (stream, _) = encrypt(stream, &self.tls_config, host, &[], report).await?;
-        ask_tcp(stream, &question, id).await
+        exchange_tcp(stream, &question, id).await
     }
 
-    fn judge(&self, answer: &Message, report: &mut Report) -> Result<(), String> {
+    fn validate(&self, answer: &Message, report: &mut Report) -> Result<(), String> {
         // hickory stores the EDNS record separately, but it counts as an additional record.
         let options = usize::from(answer.edns.is_some());
         report.set(&ANSWERS, answer.answers.len() as f64);
@@ -249,14 +249,14 @@ impl DnsSettings {
         ];
         for (section, records, rules) in sections {
             rules
-                .judge(records)
+                .validate(records)
                 .map_err(|why| format!("{section} records: {why}"))?;
         }
         Ok(())
     }
 }
 
-async fn ask_udp(
+async fn exchange_udp(
     address: SocketAddr,
     source: &str,
     question: &[u8],
@@ -283,7 +283,7 @@ async fn ask_udp(
     }
 }
 
-async fn ask_tcp(
+async fn exchange_tcp(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     question: &[u8],
     id: u16,
@@ -316,23 +316,23 @@ fn read(bytes: &[u8]) -> Result<Message, String> {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Rules {
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     fail_if_matches_regexp: Vec<String>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     fail_if_all_match_regexp: Vec<String>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     fail_if_not_matches_regexp: Vec<String>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     fail_if_none_matches_regexp: Vec<String>,
 }
 
 impl Rules {
-    fn judge(&self, records: &[Record]) -> Result<(), String> {
+    fn validate(&self, records: &[Record]) -> Result<(), String> {
         let texts: Vec<String> = records.iter().map(records::text).collect();
-        self.judge_texts(&texts)
+        self.validate_records(&texts)
     }
 
-    fn judge_texts(&self, records: &[String]) -> Result<(), String> {
+    fn validate_records(&self, records: &[String]) -> Result<(), String> {
         let wanted = [
             (
                 "fail_if_not_matches_regexp",
@@ -418,7 +418,7 @@ mod tests {
                 fail_if_not_matches_regexp: not,
                 fail_if_none_matches_regexp: none,
             };
-            let judged = rules.judge_texts(&records);
+            let judged = rules.validate_records(&records);
             assert_eq!(judged.is_ok(), expected, "{rules:?}: {judged:?}");
         }
     }

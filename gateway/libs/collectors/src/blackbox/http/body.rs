@@ -38,11 +38,11 @@ pub(super) async fn read(
         length_max,
         is_kept,
     };
-    let (mut unpacker, mut trouble) = match Unpacker::new(compression, sink) {
+    let (mut unpacker, mut trouble) = match Decompressor::new(compression, sink) {
         Ok(unpacker) => (unpacker, None),
         Err(sink) => {
             let why = format!("unknown compression {compression:?}: expected gzip, br or deflate");
-            (Unpacker::Plain(sink), Some(why))
+            (Decompressor::Plain(sink), Some(why))
         }
     };
     while trouble.is_none() {
@@ -101,7 +101,7 @@ impl Write for Sink {
     }
 }
 
-enum Unpacker {
+enum Decompressor {
     Plain(Sink),
     Gzip(MultiGzDecoder<Sink>),
     /// No byte has arrived yet to tell raw deflate from zlib.
@@ -111,7 +111,7 @@ enum Unpacker {
     Brotli(Box<DecompressorWriter<Sink>>),
 }
 
-impl Unpacker {
+impl Decompressor {
     fn new(compression: &str, sink: Sink) -> Result<Self, Sink> {
         Ok(match &*compression.to_ascii_lowercase() {
             "" | "identity" => Self::Plain(sink),

@@ -88,10 +88,10 @@ impl Dialer<'_> {
             |route: &Intercept| matches!(route.uri().scheme_str(), Some("socks5" | "socks5h"));
         let forwarder = route.clone().filter(|route| !is_secure && !is_socks(route));
         let stream: Stream = match &route {
-            None => Box::new(reach(addresses, url).await?),
+            None => Box::new(connect_any(addresses, url).await?),
             Some(route) => {
                 let failed = |why: String| format!("proxy {}: {why}", route.uri());
-                let proxy = self.reach_proxy(route.uri()).await.map_err(failed)?;
+                let proxy = self.connect_proxy(route.uri()).await.map_err(failed)?;
                 match &forwarder {
                     Some(_) => proxy,
                     None => {
@@ -120,7 +120,7 @@ impl Dialer<'_> {
             Some(_) => begun.elapsed().saturating_sub(connect),
             None => Duration::ZERO,
         };
-        let (sender, driver) = speak(stream, is_http2).await?;
+        let (sender, driver) = http_handshake(stream, is_http2).await?;
         Ok(Connection {
             sender,
             handshake,
@@ -131,14 +131,14 @@ impl Dialer<'_> {
         })
     }
 
-    async fn reach_proxy(&self, proxy: &Uri) -> Result<Stream, String> {
+    async fn connect_proxy(&self, proxy: &Uri) -> Result<Stream, String> {
         let url: Url = proxy
             .to_string()
             .parse()
             .map_err(|_| "invalid URL".to_owned())?;
         let host = url.host_str().unwrap_or_default();
         let addresses = address::lookup(host.trim_matches(['[', ']'])).await?;
-        let stream = reach(&addresses, &url).await?;
+        let stream = connect_any(&addresses, &url).await?;
         if url.scheme() != "https" {
             return Ok(Box::new(stream));
         }
@@ -158,21 +158,21 @@ impl Dialer<'_> {
         is_socks: bool,
     ) -> Result<Stream, String> {
         let mut reached = Some(TokioIo::new(proxy));
-        let reach = tower::service_fn(move |_: Uri| {
+        let connect_any = tower::service_fn(move |_: Uri| {
             let reached = reached
                 .take()
                 .ok_or("the proxy connection is already in use");
             std::future::ready(reached)
         });
         if is_socks {
-            let mut socks = SocksV5::new(route.uri().clone(), reach);
+            let mut socks = SocksV5::new(route.uri().clone(), connect_any);
             if let Some((name, password)) = route.raw_auth() {
                 socks = socks.with_auth(name.to_owned(), password.to_owned());
             }
             let opened = socks.call(place).await;
             return Ok(opened.map_err(|error| error.to_string())?.into_inner());
         }
-        let mut tunnel = Tunnel::new(route.uri().clone(), reach);
+        let mut tunnel = Tunnel::new(route.uri().clone(), connect_any);
         if let Some(authorization) = route.basic_auth() {
             tunnel = tunnel.with_auth(authorization.clone());
         }
@@ -221,7 +221,7 @@ impl Connection {
 }
 
 /// Connects to the first reachable address.
-async fn reach(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStream, String> {
+async fn connect_any(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStream, String> {
     let port = url.port_or_known_default().unwrap_or(match url.scheme() {
         "socks5" | "socks5h" => 1080,
         _ => 80,
@@ -253,7 +253,7 @@ fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
 }
 
 /// Performs the HTTP handshake and spawns the task that drives the connection.
-async fn speak(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), String> {
+async fn http_handshake(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), String> {
     let failed = |error: hyper::Error| format!("HTTP handshake failed: {error}");
     let mut driver = JoinSet::new();
     let stream = TokioIo::new(stream);

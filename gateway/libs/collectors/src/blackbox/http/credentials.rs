@@ -80,12 +80,12 @@ async fn token(client: &OAuth2, agent: &HeaderValue) -> Result<String, String> {
     let encoded =
         |text: &str| -> String { form_urlencoded::byte_serialize(text.as_bytes()).collect() };
     let authorization = basic(&encoded(id), &encoded(secret))?;
-    let first = ask(client, agent, form(client, &[]), Some(authorization)).await;
+    let first = request_token(client, agent, form(client, &[]), Some(authorization)).await;
     if first.is_ok() {
         return first;
     }
     let own = [("client_id", id), ("client_secret", secret)];
-    ask(client, agent, form(client, &own), None).await
+    request_token(client, agent, form(client, &own), None).await
 }
 
 fn form(client: &OAuth2, own: &[(&str, &str)]) -> String {
@@ -99,7 +99,7 @@ fn form(client: &OAuth2, own: &[(&str, &str)]) -> String {
     form.finish()
 }
 
-async fn ask(
+async fn request_token(
     client: &OAuth2,
     agent: &HeaderValue,
     form: String,

@@ -66,14 +66,14 @@ const REDIRECTS_MAX: usize = 10;
 const AGENT: &str = concat!("Blackbox Exporter/", env!("CARGO_PKG_VERSION"));
 
 /// Headers that are removed on a redirect to another host, as Go's client does.
-const OF_ONE_HOST: [HeaderName; 3] = [
+const SAME_HOST_HEADERS: [HeaderName; 3] = [
     header::AUTHORIZATION,
     header::COOKIE,
     header::WWW_AUTHENTICATE,
 ];
 
 /// The next request to send: the initial one or a redirect.
-struct Next {
+struct NextRequest {
     url: Url,
     /// Addresses of the host. Empty if it is not resolved yet, or if the proxy resolves it.
     addresses: Vec<SocketAddr>,
@@ -87,7 +87,7 @@ struct Next {
 }
 
 /// The final response.
-struct Answer {
+struct FinalResponse {
     response: Response<Incoming>,
     connection: Connection,
     began: Instant,
@@ -114,10 +114,10 @@ impl HttpSettings {
             report.add(&DURATION, phase, 0.0);
         }
         let answer = self.follow(first, report).await?;
-        self.judge(answer, report).await
+        self.validate(answer, report).await
     }
 
-    async fn first(&self, target: &str, report: &mut Report) -> Result<Next, String> {
+    async fn first(&self, target: &str, report: &mut Report) -> Result<NextRequest, String> {
         let has_scheme = target.starts_with("http://") || target.starts_with("https://");
         let target = match has_scheme {
             true => target.to_owned(),
@@ -163,8 +163,8 @@ impl HttpSettings {
                 .map_err(|error| format!("cannot read body_file {file}: {error}"))?
                 .into(),
         };
-        let given_name = given_host.as_deref().map(called_without_port);
-        Ok(Next {
+        let given_name = given_host.as_deref().map(host_without_port);
+        Ok(NextRequest {
             name: given_name.map_or(host, str::to_owned),
             host: given_host.unwrap_or_else(|| authority(&url)),
             url,
@@ -222,7 +222,11 @@ impl HttpSettings {
     }
 
     /// Sends the request and follows redirects.
-    async fn follow(&self, mut next: Next, report: &mut Report) -> Result<Answer, String> {
+    async fn follow(
+        &self,
+        mut next: NextRequest,
+        report: &mut Report,
+    ) -> Result<FinalResponse, String> {
         let (first_host, mut jar) = (bare_host(&next.url), Jar::default());
         let (mut tls, mut redirects) = (self.tls_config.clone(), 0);
         loop {
@@ -249,13 +253,13 @@ impl HttpSettings {
             jar.keep(&next.url, response.headers());
             let location = response.headers().get(header::LOCATION);
             let location =
-                location.filter(|location| leads_on(response.status()) && !location.is_empty());
+                location.filter(|location| is_redirect(response.status()) && !location.is_empty());
             redirects += usize::from(location.is_some());
             report.set(&REDIRECTS, redirects as f64);
             let is_left =
                 location.is_some() && (redirects > REDIRECTS_MAX || !self.follows_redirects());
             let Some(location) = location.filter(|_| !is_left) else {
-                return Ok(Answer {
+                return Ok(FinalResponse {
                     response,
                     connection,
                     began: Instant::now(),
@@ -263,7 +267,7 @@ impl HttpSettings {
                 });
             };
             let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
-            if next.turn(&location, response.status(), &first_host)? {
+            if next.redirect_to(&location, response.status(), &first_host)? {
                 // The configured server name does not apply to another host.
                 tls.server_name.clear();
                 let begun = Instant::now();
@@ -286,8 +290,8 @@ impl HttpSettings {
 
     /// Reports metrics for the final response and validates it. All checks run, and the first
     /// failure is returned.
-    async fn judge(&self, answer: Answer, report: &mut Report) -> Result<(), String> {
-        let Answer {
+    async fn validate(&self, answer: FinalResponse, report: &mut Report) -> Result<(), String> {
+        let FinalResponse {
             response,
             connection,
             began,
@@ -306,9 +310,9 @@ impl HttpSettings {
             let since = modified.duration_since(SystemTime::UNIX_EPOCH);
             report.set(&LAST_MODIFIED, since.unwrap_or_default().as_secs_f64());
         }
-        let mut verdict = self.judge_status(status);
+        let mut verdict = self.validate_status(status);
         if verdict.is_ok() {
-            verdict = self.judge_headers(&head.headers);
+            verdict = self.validate_headers(&head.headers);
             report.set(&FAILED_BY_REGEX, f64::from(u8::from(verdict.is_err())));
         }
         let has_patterns = !self.fail_if_body_matches_regexp.is_empty()
@@ -323,7 +327,7 @@ impl HttpSettings {
             if is_kept {
                 verdict = match &body.trouble {
                     Some(trouble) => Err(trouble.clone()),
-                    None => self.judge_body(&body.text),
+                    None => self.validate_body(&body.text),
                 };
                 report.set(&FAILED_BY_REGEX, f64::from(u8::from(verdict.is_err())));
             }
@@ -350,7 +354,7 @@ impl HttpSettings {
         verdict
     }
 
-    fn judge_status(&self, status: u16) -> Result<(), String> {
+    fn validate_status(&self, status: u16) -> Result<(), String> {
         let is_valid = match &*self.valid_status_codes {
             [] => (200..300).contains(&status),
             valid => valid.contains(&status),
@@ -361,8 +365,8 @@ impl HttpSettings {
         }
     }
 
-    fn judge_headers(&self, headers: &HeaderMap) -> Result<(), String> {
-        let judge = |rules: &[HeaderRule], must_match: bool| {
+    fn validate_headers(&self, headers: &HeaderMap) -> Result<(), String> {
+        let validate = |rules: &[HeaderRule], must_match: bool| {
             for rule in rules {
                 let name = &rule.header;
                 let mut values = headers.get_all(name.as_str()).iter().peekable();
@@ -390,11 +394,11 @@ impl HttpSettings {
             }
             Ok(())
         };
-        judge(&self.fail_if_header_matches, false)?;
-        judge(&self.fail_if_header_not_matches, true)
+        validate(&self.fail_if_header_matches, false)?;
+        validate(&self.fail_if_header_not_matches, true)
     }
 
-    fn judge_body(&self, body: &[u8]) -> Result<(), String> {
+    fn validate_body(&self, body: &[u8]) -> Result<(), String> {
         let mut unwanted = self.fail_if_body_matches_regexp.iter();
         if let Some(pattern) = unwanted.find(|pattern| pattern.is_match(body)) {
             return Err(format!("the body matches {pattern:?}"));
@@ -407,9 +411,9 @@ impl HttpSettings {
     }
 }
 
-impl Next {
+impl NextRequest {
     /// Turns this into the request for a redirect. Returns whether the location has its own host.
-    fn turn(
+    fn redirect_to(
         &mut self,
         location: &str,
         status: StatusCode,
@@ -428,7 +432,7 @@ impl Next {
         }
         let host = bare_host(&url);
         if host != first_host && !host.ends_with(&format!(".{first_host}")) {
-            for name in OF_ONE_HOST {
+            for name in SAME_HOST_HEADERS {
                 self.headers.remove(name);
             }
         }
@@ -449,7 +453,7 @@ impl Next {
 }
 
 /// Whether a status is a redirect.
-fn leads_on(status: StatusCode) -> bool {
+fn is_redirect(status: StatusCode) -> bool {
     matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308)
 }
 
@@ -468,7 +472,7 @@ fn authority(url: &Url) -> String {
     }
 }
 
-fn called_without_port(host: &str) -> &str {
+fn host_without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() && !name.contains(':') => name,
         _ => host,

@@ -81,7 +81,7 @@ impl ProxySettings<'_> {
         };
         // As in Go, localhost bypasses the proxy unless only `proxy_url` is set.
         let has_exceptions = self.from_environment || !except.is_empty();
-        if has_exceptions && is_this_machine(url) {
+        if has_exceptions && is_loopback_host(url) {
             return Ok(None);
         }
         let uri: Uri = url
@@ -125,7 +125,7 @@ fn excepted_at(except: &str, url: &Url) -> String {
     here.collect::<Vec<_>>().join(",")
 }
 
-fn is_this_machine(url: &Url) -> bool {
+fn is_loopback_host(url: &Url) -> bool {
     match url.host() {
         Some(Host::Domain(name)) => name == "localhost",
         Some(Host::Ipv4(ip)) => ip.is_loopback(),

@@ -7,27 +7,27 @@ use syntax::Secret;
 
 use super::{
     super::{
-        settings::{Check, Pattern, filled, secret, size},
+        settings::{Check, Pattern, null_as_default, secret, size},
         tls::TlsSettings,
     },
     proxy::ProxySettings,
 };
 
 /// Secret header values, by header name.
-pub(super) type Secrets = BTreeMap<String, Vec<Hidden>>;
+pub(super) type Secrets = BTreeMap<String, Vec<SecretValue>>;
 
 /// A secret value, which is never logged.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Hidden(#[serde(deserialize_with = "secret")] pub(super) Secret);
+pub(super) struct SecretValue(#[serde(deserialize_with = "secret")] pub(super) Secret);
 
 /// Settings of the HTTP prober.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(in super::super) struct HttpSettings {
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) valid_status_codes: Vec<u16>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) valid_http_versions: Vec<String>,
     pub(super) preferred_ip_protocol: String,
     pub(super) ip_protocol_fallback: bool,
@@ -36,15 +36,15 @@ pub(in super::super) struct HttpSettings {
     pub(super) fail_if_ssl: bool,
     pub(super) fail_if_not_ssl: bool,
     pub(super) method: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(in super::super) headers: BTreeMap<String, String>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_body_matches_regexp: Vec<Pattern>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_body_not_matches_regexp: Vec<Pattern>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_header_matches: Vec<HeaderRule>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_header_not_matches: Vec<HeaderRule>,
     pub(super) body: String,
     pub(super) body_file: String,
@@ -57,16 +57,16 @@ pub(in super::super) struct HttpSettings {
     #[serde(deserialize_with = "secret")]
     pub(super) bearer_token: Secret,
     pub(super) bearer_token_file: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(in super::super) tls_config: TlsSettings,
     follow_redirects: bool,
     pub(super) enable_http2: bool,
     proxy_url: String,
     no_proxy: String,
     proxy_from_environment: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     proxy_connect_header: Secrets,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) http_headers: BTreeMap<String, HeaderValues>,
 }
 
@@ -122,7 +122,7 @@ pub(super) struct HeaderRule {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct HeaderValues {
     pub(super) values: Vec<String>,
-    pub(super) secrets: Vec<Hidden>,
+    pub(super) secrets: Vec<SecretValue>,
     pub(super) files: Vec<String>,
 }
 
@@ -156,17 +156,17 @@ pub(super) struct OAuth2 {
     #[serde(deserialize_with = "secret")]
     pub(super) client_secret: Secret,
     pub(super) client_secret_file: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) scopes: Vec<String>,
     pub(super) token_url: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) endpoint_params: BTreeMap<String, String>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) tls_config: TlsSettings,
     proxy_url: String,
     no_proxy: String,
     proxy_from_environment: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     proxy_connect_header: Secrets,
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{Checked, Collector, Teller, tell_checks},
+    super::{CheckResult, Collector, Teller, send_checks},
     Server,
 };
 
@@ -15,8 +15,8 @@ pub(super) struct Checks<'o> {
 }
 
 impl Checks<'_> {
-    async fn grants(&self) -> Checked {
-        let rows = self.server.ask(|_| "SHOW GRANTS".to_owned()).await?;
+    async fn grants(&self) -> CheckResult {
+        let rows = self.server.run_query(|_| "SHOW GRANTS".to_owned()).await?;
         let grants = rows.rows.iter().flatten().flatten();
         let missing = missing(grants.map(|grant| grant.to_uppercase()));
         let value = match missing.is_empty() {
@@ -26,13 +26,13 @@ impl Checks<'_> {
         Ok((missing.is_empty(), value))
     }
 
-    async fn digests(&self) -> Checked {
+    async fn digests(&self) -> CheckResult {
         let query = format!(
             "SELECT 1 FROM performance_schema.events_statements_summary_by_digest \
              WHERE schema_name NOT IN {} LIMIT 1",
             self.excluded
         );
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         Ok((!rows.rows.is_empty(), String::new()))
     }
 }
@@ -44,7 +44,7 @@ impl Collector for Checks<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let checks = [
             (
                 "AlloyVersion",
@@ -53,7 +53,7 @@ impl Collector for Checks<'_> {
             ("RequiredGrantsPresent", self.grants().await),
             ("PerformanceSchemaHasRows", self.digests().await),
         ];
-        tell_checks(checks, teller).await
+        send_checks(checks, teller).await
     }
 }
 

@@ -36,12 +36,12 @@ impl Collector for Locks<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let threshold = self.threshold.as_nanos() * 1000;
         let query = format!("{WAITS} WHERE w.lock_time > {threshold}");
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         teller
-            .tell(rows.rows.iter().map(|row| line(row)).collect())
+            .send_lines(rows.rows.iter().map(|row| line(row)).collect())
             .await;
         Ok(())
     }

@@ -19,7 +19,7 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use protos::prometheus::exposition::Exposition;
 
-use super::{CONNECTIONS, Fields, Identity, Observer, Provider, Teller, keep_looking, list};
+use super::{CONNECTIONS, Fields, Identity, Observer, Provider, Teller, list, run_periodically};
 use crate::{
     mysql::{Connection, Login, MARIADB, Mysql, Source},
     page::Page,
@@ -95,7 +95,7 @@ type Server = Pool<Connection>;
 
 /// State that is exposed as metrics.
 #[derive(Debug, Default)]
-struct Seen {
+struct MetricState {
     /// Whether each entry of `setup_consumers` is enabled.
     consumers: Mutex<BTreeMap<String, bool>>,
     /// Wait time in picoseconds, by digest and schema.
@@ -107,8 +107,8 @@ struct Seen {
 pub struct Watched {
     options: Options,
     server: Server,
-    presence: super::Presence,
-    seen: Seen,
+    presence: super::Reachability,
+    seen: MetricState,
     /// The embedded exporter, unless an external one provides the metrics.
     exporter: Option<Mysql>,
 }
@@ -119,8 +119,8 @@ impl Watched {
         Self {
             server: Pool::new(Self::login(options.source.clone()), CONNECTIONS),
             options,
-            presence: super::Presence::default(),
-            seen: Seen::default(),
+            presence: super::Reachability::default(),
+            seen: MetricState::default(),
             exporter,
         }
     }
@@ -146,7 +146,7 @@ impl Watched {
 
 impl Observer for Watched {
     async fn identify(&self) -> Result<Identity, String> {
-        let asked = self.server.ask(|connection| {
+        let asked = self.server.run_query(|connection| {
             let id = match is_mariadb(connection) {
                 // MariaDB has no server UUID.
                 true => "concat(@@server_id, '-', @@port)",
@@ -177,18 +177,18 @@ impl Observer for Watched {
                 server,
                 excluded,
             };
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if let Some(interval) = options.schema {
             let collector = schema::Schema::new(interval, server, excluded);
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if let Some(samples) = &options.samples {
             let collector = samples::History::new(samples, server, excluded, &self.seen);
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
             if let Some(interval) = samples.sets_up {
-                let collector = setup::Enabling { interval, server };
-                looking.push(keep_looking(collector, &teller));
+                let collector = setup::ConsumerEnabler { interval, server };
+                looking.push(run_periodically(collector, &teller));
             }
         }
         if let Some(interval) = options.consumers {
@@ -197,7 +197,7 @@ impl Observer for Watched {
                 server,
                 seen: &self.seen,
             };
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if let Some((interval, updates)) = options.actors {
             let collector = setup::Actors {
@@ -205,7 +205,7 @@ impl Observer for Watched {
                 updates,
                 server,
             };
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if let Some((interval, threshold)) = options.locks {
             let collector = locks::Locks {
@@ -213,23 +213,23 @@ impl Observer for Watched {
                 threshold,
                 server,
             };
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if let Some(plans) = &options.plans {
             let collector = plans::Digests::new(plans, server, excluded, &identity.version);
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         let checks = checks::Checks {
             interval: options.checks,
             server,
             excluded,
         };
-        looking.push(keep_looking(checks, &teller));
+        looking.push(run_periodically(checks, &teller));
         let ping = super::Ping {
             server,
             presence: &self.presence,
         };
-        looking.push(keep_looking(ping, &teller));
+        looking.push(run_periodically(ping, &teller));
         join_all(looking).await;
     }
 
@@ -246,7 +246,7 @@ impl Observer for Watched {
     }
 }
 
-impl Seen {
+impl MetricState {
     fn write(&self, page: &mut Page<'_>) {
         for (name, is_on) in &*lock(&self.consumers) {
             page.gauge(
@@ -267,7 +267,7 @@ impl Seen {
     }
 
     /// Adds to a statement's wait time.
-    fn waited(&self, digest: &str, schema: &str, picoseconds: u64) {
+    fn add_wait_time(&self, digest: &str, schema: &str, picoseconds: u64) {
         let mut waits = lock(&self.waits);
         let key = (digest.to_owned(), schema.to_owned());
         if waits.len() < COUNTED || waits.contains_key(&key) {

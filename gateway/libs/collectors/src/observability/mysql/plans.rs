@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     mysql::Connection,
-    sql::{Fault, Lease},
+    sql::{Lease, QueryError},
 };
 
 /// The `explain_plans` collector, which explains the sample text of each digest.
@@ -84,7 +84,7 @@ impl<'o> Digests<'o> {
                 AND schema_name NOT IN {}",
             self.excluded
         );
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         for row in &rows.rows {
             let mut fields = Fields::of(row);
             let [schema, digest, text] = std::array::from_fn(|_| fields.text());
@@ -119,7 +119,7 @@ impl<'o> Digests<'o> {
         }
         match explain(lease, statement).await {
             Ok(plan) => Ok(step(&plan["query_block"]).map(Ok)),
-            Err(Fault::Refused(why)) => {
+            Err(QueryError::Rejected(why)) => {
                 tracing::debug!("failed to explain statement {}: {why}", statement.digest);
                 // A permission error is permanent.
                 if why.contains("denied") {
@@ -139,7 +139,7 @@ impl Collector for Digests<'_> {
         self.options.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let lease = self.server.lease().await?;
         let has_samples = !is_mariadb(lease.connection()) && lease.connection().version[0] >= 8;
         drop(lease);
@@ -164,27 +164,30 @@ impl Collector for Digests<'_> {
                 lines.push(about.line(&outcome));
                 self.told.told(statement.key());
             }
-            teller.tell_full(&mut lines).await;
+            teller.send_if_full(&mut lines).await;
         }
-        teller.tell(lines).await;
+        teller.send_lines(lines).await;
         Ok(())
     }
 }
 
-async fn explain(lease: &mut Lease<'_, Connection>, statement: &Statement) -> Result<Value, Fault> {
+async fn explain(
+    lease: &mut Lease<'_, Connection>,
+    statement: &Statement,
+) -> Result<Value, QueryError> {
     lease
-        .ask(&format!("USE {}", name(&statement.schema)))
+        .run_query(&format!("USE {}", name(&statement.schema)))
         .await?;
     // MySQL 8.3 added a second format. Older servers use the first and lack the setting.
     if lease.connection().version >= [8, 3, 0] {
         lease
-            .ask("SET SESSION explain_json_format_version = 1")
+            .run_query("SET SESSION explain_json_format_version = 1")
             .await?;
     }
     let rows = lease
-        .ask(&format!("EXPLAIN FORMAT=JSON {}", statement.text))
+        .run_query(&format!("EXPLAIN FORMAT=JSON {}", statement.text))
         .await?;
     let plan = rows.rows.iter().flatten().flatten().next();
     serde_json::from_str(plan.map_or("", String::as_str))
-        .map_err(|error| Fault::Refused(format!("invalid plan: {error}")))
+        .map_err(|error| QueryError::Rejected(format!("invalid plan: {error}")))
 }

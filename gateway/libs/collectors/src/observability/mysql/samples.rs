@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     super::{Collector, Fields, Line, Teller, statement::traceparent, text::Text},
-    Samples, Seen, Server, is_mariadb, milliseconds,
+    MetricState, Samples, Server, is_mariadb, milliseconds,
 };
 use crate::{
     mysql::Connection,
@@ -24,7 +24,7 @@ pub(super) struct History<'o> {
     options: &'o Samples,
     server: &'o Server,
     excluded: &'o str,
-    seen: &'o Seen,
+    seen: &'o MetricState,
     /// The server's clock at the last collection.
     last: Option<Clock>,
 }
@@ -70,7 +70,7 @@ impl<'o> History<'o> {
         options: &'o Samples,
         server: &'o Server,
         excluded: &'o str,
-        seen: &'o Seen,
+        seen: &'o MetricState,
     ) -> Self {
         Self {
             options,
@@ -115,7 +115,7 @@ impl<'o> History<'o> {
         )
     }
 
-    fn tell(&self, clock: Clock, rows: &Rows) -> Vec<Line> {
+    fn send_lines(&self, clock: Clock, rows: &Rows) -> Vec<Line> {
         let (mut lines, mut last) = (Vec::new(), None);
         for row in &rows.rows {
             let mut fields = Fields::of(row);
@@ -139,7 +139,7 @@ impl<'o> History<'o> {
             let op = match self.options.sorts_waits {
                 true => {
                     self.seen
-                        .waited(&statement.digest, &statement.schema, wait.took);
+                        .add_wait_time(&statement.digest, &statement.schema, wait.took);
                     "wait_event_v2"
                 }
                 false => "wait_event",
@@ -158,8 +158,8 @@ impl Collector for History<'_> {
         self.options.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
-        let rows = self.server.ask(|connection: &Connection| {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+        let rows = self.server.run_query(|connection: &Connection| {
             let schema = match is_mariadb(connection) {
                 true => "information_schema",
                 false => "performance_schema",
@@ -186,10 +186,10 @@ impl Collector for History<'_> {
         let since = clock.since(last);
         let rows = self
             .server
-            .ask(|connection| self.query(connection.version, &since));
+            .run_query(|connection| self.query(connection.version, &since));
         let rows = rows.await?;
         self.last = Some(clock);
-        teller.tell(self.tell(clock, &rows)).await;
+        teller.send_lines(self.send_lines(clock, &rows)).await;
         Ok(())
     }
 }
@@ -262,9 +262,9 @@ impl Statement {
             .pair("cpu_time", milliseconds(self.processor))
             .pair("elapsed_time", milliseconds(self.took))
             .pair("elapsed_time_ms", milliseconds(self.took))
-            .perhaps("traceparent", traceparent(&self.sql))
-            .perhaps("sql_text", shown(&self.sql))
-            .perhaps("message_text", self.message.as_ref().and_then(shown))
+            .optional_pair("traceparent", traceparent(&self.sql))
+            .optional_pair("sql_text", shown(&self.sql))
+            .optional_pair("message_text", self.message.as_ref().and_then(shown))
             .finish()
     }
 }
@@ -305,7 +305,7 @@ impl Wait {
             .pair("wait_event_id", &self.event)
             .pair("wait_end_event_id", &self.end_event)
             .pair("wait_event_name", &self.name)
-            .perhaps("wait_event_type", is_sorted.then(|| sorted(&self.name)))
+            .optional_pair("wait_event_type", is_sorted.then(|| sorted(&self.name)))
             .pair("wait_object_name", &self.object)
             .pair("wait_object_type", &self.object_type)
             .pair("wait_time", milliseconds(self.took))
@@ -379,7 +379,7 @@ mod tests {
             sorts_waits: true,
             sets_up: None,
         };
-        let seen = Seen::default();
+        let seen = MetricState::default();
         let login = Watched::login(Source::default());
         let server = Pool::new(login, 1);
         let history = History::new(&options, &server, "('mysql')", &seen);
@@ -430,7 +430,7 @@ mod tests {
             now: 100,
             uptime: 10,
         };
-        let lines = history.tell(clock, &rows);
+        let lines = history.send_lines(clock, &rows);
         assert_eq!(
             lines[0].text,
             "level=\"info\" schema=\"shop\" user=\"linus\" client_host=\"localhost\" thread_id=\"7\" event_id=\"41\" \

@@ -50,14 +50,14 @@ impl Collector for Schema<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let mut lease = self.server.lease().await?;
         let query = format!(
             "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema NOT IN {} ORDER BY 1, 2",
             self.excluded
         );
         let mut schemas: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for row in &ask(&mut lease, &query).await?.rows {
+        for row in &run_query(&mut lease, &query).await?.rows {
             let mut fields = Fields::of(row);
             schemas
                 .entry(fields.text())
@@ -75,7 +75,7 @@ impl Collector for Schema<'_> {
                 });
             }
         }
-        teller.tell(lines).await;
+        teller.send_lines(lines).await;
         self.told.keep(|key| keys.contains(key));
 
         let mut failed = Vec::new();
@@ -86,14 +86,14 @@ impl Collector for Schema<'_> {
                 for (table, described) in describe(&mut lease, &schema, some).await? {
                     let place = full(&schema, &table);
                     // The table may have been dropped, or access may be denied.
-                    let created = match ask(&mut lease, &format!("SHOW CREATE TABLE {place}")).await
-                    {
-                        Ok(rows) => rows.rows.first().and_then(|row| row.get(1)?.clone()),
-                        Err(why) => {
-                            failed.push(format!("{place}: {why}"));
-                            continue;
-                        }
-                    };
+                    let created =
+                        match run_query(&mut lease, &format!("SHOW CREATE TABLE {place}")).await {
+                            Ok(rows) => rows.rows.first().and_then(|row| row.get(1)?.clone()),
+                            Err(why) => {
+                                failed.push(format!("{place}: {why}"));
+                                continue;
+                            }
+                        };
                     let created = BASE64_STANDARD.encode(created.unwrap_or_default());
                     lines.push(Line {
                         op: "create_statement",
@@ -105,7 +105,7 @@ impl Collector for Schema<'_> {
                     });
                     self.told.told(place);
                 }
-                teller.tell(lines).await;
+                teller.send_lines(lines).await;
             }
         }
         match failed.first() {
@@ -126,8 +126,11 @@ fn about(schema: &str, table: &str) -> Text {
     Text::new().pair("schema", schema).pair("table", table)
 }
 
-async fn ask(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
-    lease.ask(sql).await.map_err(|fault| fault.to_string())
+async fn run_query(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
+    lease
+        .run_query(sql)
+        .await
+        .map_err(|fault| fault.to_string())
 }
 
 /// Fetches the columns, indexes and foreign keys of tables.
@@ -163,7 +166,7 @@ async fn describe(
          ORDER BY table_name, constraint_name, ordinal_position"
     );
     let mut found: BTreeMap<String, Table> = BTreeMap::new();
-    for row in &ask(lease, &columns).await?.rows {
+    for row in &run_query(lease, &columns).await?.rows {
         let mut fields = Fields::of(row);
         found
             .entry(fields.text())
@@ -171,11 +174,11 @@ async fn describe(
             .columns
             .push(column(fields));
     }
-    for row in &ask(lease, &indexes).await?.rows {
+    for row in &run_query(lease, &indexes).await?.rows {
         let mut fields = Fields::of(row);
         index(&mut found.entry(fields.text()).or_default().indexes, fields);
     }
-    for row in &ask(lease, &keys).await?.rows {
+    for row in &run_query(lease, &keys).await?.rows {
         let mut fields = Fields::of(row);
         let [
             table,

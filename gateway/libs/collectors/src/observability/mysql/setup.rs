@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::{
     super::{Collector, Fields, Teller},
-    Seen, Server, lock, text,
+    MetricState, Server, lock, text,
 };
 
 /// Reports which `setup_consumers` are enabled.
 pub(super) struct Consumers<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
-    pub(super) seen: &'o Seen,
+    pub(super) seen: &'o MetricState,
 }
 
 impl Collector for Consumers<'_> {
@@ -21,9 +21,9 @@ impl Collector for Consumers<'_> {
         self.interval
     }
 
-    async fn look(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
         let query = "SELECT name, enabled FROM performance_schema.setup_consumers";
-        let rows = self.server.ask(|_| query.to_owned()).await?;
+        let rows = self.server.run_query(|_| query.to_owned()).await?;
         let consumers = rows.rows.iter().map(|row| {
             let mut fields = Fields::of(row);
             (fields.text(), fields.flag())
@@ -34,24 +34,24 @@ impl Collector for Consumers<'_> {
 }
 
 /// Enables the consumers that query samples need.
-pub(super) struct Enabling<'o> {
+pub(super) struct ConsumerEnabler<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
 }
 
-impl Collector for Enabling<'_> {
+impl Collector for ConsumerEnabler<'_> {
     const NAME: &'static str = "query_samples.auto_enable_setup_consumers";
 
     fn interval(&self) -> Duration {
         self.interval
     }
 
-    async fn look(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
         // The statement consumers are enabled by default in MySQL, but not in MariaDB.
         let query = "UPDATE performance_schema.setup_consumers SET enabled = 'YES' \
                      WHERE name IN ('events_statements_cpu', 'events_statements_current', \
                         'events_statements_history', 'events_waits_current', 'events_waits_history')";
-        self.server.ask(|_| query.to_owned()).await.map(drop)
+        self.server.run_query(|_| query.to_owned()).await.map(drop)
     }
 }
 
@@ -71,9 +71,9 @@ impl Collector for Actors<'_> {
         self.interval
     }
 
-    async fn look(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
         let query = "SELECT substring_index(current_user(), '@', 1)";
-        let rows = self.server.ask(|_| query.to_owned()).await?;
+        let rows = self.server.run_query(|_| query.to_owned()).await?;
         let user = text(
             rows.rows
                 .first()
@@ -81,7 +81,7 @@ impl Collector for Actors<'_> {
         );
         let table = "performance_schema.setup_actors";
         let query = format!("SELECT enabled, history FROM {table} WHERE user = {user}");
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         let off = Some("NO");
         let change = match &rows.rows[..] {
             [] => format!(
@@ -96,6 +96,6 @@ impl Collector for Actors<'_> {
             );
             return Ok(());
         }
-        self.server.ask(|_| change).await.map(drop)
+        self.server.run_query(|_| change).await.map(drop)
     }
 }

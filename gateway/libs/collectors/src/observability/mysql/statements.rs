@@ -28,8 +28,8 @@ impl Collector for Statements<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
-        let rows = self.server.ask(|connection| {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+        let rows = self.server.run_query(|connection| {
             // Fetch the unredacted sample only if the digest text is truncated and may lack table
             // names.
             let sample = match is_mariadb(connection) || connection.version[0] < 8 {
@@ -49,9 +49,9 @@ impl Collector for Statements<'_> {
             let mut fields = Fields::of(row);
             let [schema, digest, statement] = std::array::from_fn(|_| fields.text());
             write(&schema, &digest, &statement, fields.next(), &mut lines);
-            teller.tell_full(&mut lines).await;
+            teller.send_if_full(&mut lines).await;
         }
-        teller.tell(lines).await;
+        teller.send_lines(lines).await;
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{Checked, Collector, Fields, Teller, tell_checks},
+    super::{CheckResult, Collector, Fields, Teller, send_checks},
     Excluded, Server, single,
 };
 
@@ -23,20 +23,20 @@ const PRIVILEGES: &str = "SELECT has_table_privilege('pg_stat_statements', 'SELE
     EXISTS (SELECT FROM pg_stat_statements WHERE query = '<insufficient privilege>')";
 
 impl Checks<'_> {
-    async fn ask(&self, sql: String) -> Result<String, String> {
-        let rows = self.server.ask(|_| sql).await?;
+    async fn run_query(&self, sql: String) -> Result<String, String> {
+        let rows = self.server.run_query(|_| sql).await?;
         Ok(single(&rows).to_owned())
     }
 
-    async fn extension(&self) -> Checked {
+    async fn extension(&self) -> CheckResult {
         let sql = "SELECT count(*) FROM pg_extension WHERE extname = 'pg_stat_statements'";
-        let count = self.ask(sql.to_owned()).await?;
+        let count = self.run_query(sql.to_owned()).await?;
         Ok((count != "0", String::new()))
     }
 
-    async fn size(&self) -> Checked {
+    async fn size(&self) -> CheckResult {
         let sql = "SELECT setting FROM pg_settings WHERE name = 'track_activity_query_size'";
-        let bytes = self.ask(sql.to_owned()).await?;
+        let bytes = self.run_query(sql.to_owned()).await?;
         Ok((
             bytes
                 .parse()
@@ -45,14 +45,14 @@ impl Checks<'_> {
         ))
     }
 
-    async fn ids(&self) -> Checked {
+    async fn ids(&self) -> CheckResult {
         let sql = "SELECT setting FROM pg_settings WHERE name = 'compute_query_id'";
-        let setting = self.ask(sql.to_owned()).await?;
+        let setting = self.run_query(sql.to_owned()).await?;
         Ok((setting != "off", setting))
     }
 
-    async fn privileges(&self) -> Checked {
-        let rows = self.server.ask(|_| PRIVILEGES.to_owned()).await?;
+    async fn privileges(&self) -> CheckResult {
+        let rows = self.server.run_query(|_| PRIVILEGES.to_owned()).await?;
         let row = rows
             .rows
             .first()
@@ -66,14 +66,14 @@ impl Checks<'_> {
         Ok((selects && !is_hidden, value))
     }
 
-    async fn statements(&self) -> Checked {
+    async fn statements(&self) -> CheckResult {
         let sql = format!(
             "SELECT EXISTS (SELECT FROM pg_stat_statements s JOIN pg_database d ON d.oid = s.dbid \
              WHERE s.queryid <> 0 AND {} AND {})",
             self.excluded.database("d.datname"),
             self.excluded.user("pg_get_userbyid(s.userid)"),
         );
-        Ok((self.ask(sql).await? == "t", String::new()))
+        Ok((self.run_query(sql).await? == "t", String::new()))
     }
 }
 
@@ -84,7 +84,7 @@ impl Collector for Checks<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let checks = [
             (
                 "AlloyVersion",
@@ -96,6 +96,6 @@ impl Collector for Checks<'_> {
             ("MonitoringUserPrivileges", self.privileges().await),
             ("PgStatStatementsHasRows", self.statements().await),
         ];
-        tell_checks(checks, teller).await
+        send_checks(checks, teller).await
     }
 }

@@ -73,7 +73,7 @@ pub enum Seen {
 #[derive(Debug)]
 pub struct Errors {
     excluded_databases: Vec<String>,
-    who: Mutex<Who>,
+    who: Mutex<ServerSettings>,
     /// Errors logged before this time are ignored.
     begun: Timestamp,
     counts: Mutex<BTreeMap<Kind, u64>>,
@@ -85,7 +85,7 @@ pub struct Errors {
 
 /// Settings that are read from the server.
 #[derive(Debug, Default)]
-struct Who {
+struct ServerSettings {
     excluded_users: Vec<String>,
     zone: Option<TimeZone>,
 }
@@ -96,7 +96,7 @@ impl Errors {
         excluded_users: Vec<String>,
         are_told: bool,
     ) -> Self {
-        let who = Who {
+        let who = ServerSettings {
             excluded_users,
             zone: None,
         };
@@ -114,7 +114,7 @@ impl Errors {
     /// Sets the users to exclude and the time zone of the log.
     pub(super) fn know(&self, excluded_users: Vec<String>, zone: &str) {
         let zone = TimeZone::get(zone).ok();
-        *lock(&self.who) = Who {
+        *lock(&self.who) = ServerSettings {
             excluded_users,
             zone,
         };

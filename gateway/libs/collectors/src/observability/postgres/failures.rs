@@ -125,9 +125,9 @@ impl Collector for Told {
         INTERVAL
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let lines = lock(&self.0.failures).take();
-        teller.tell(lines).await;
+        teller.send_lines(lines).await;
         Ok(())
     }
 }

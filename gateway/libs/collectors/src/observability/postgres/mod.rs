@@ -19,7 +19,7 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use protos::prometheus::exposition::Exposition;
 
-use super::{CONNECTIONS, Fields, Identity, Observer, Provider, Teller, keep_looking, list};
+use super::{CONNECTIONS, Fields, Identity, Observer, Provider, Teller, list, run_periodically};
 use crate::{
     page::Page,
     postgres::{Connection, Postgres, Source},
@@ -80,7 +80,7 @@ pub struct Watched {
     options: Options,
     server: Server,
     tables: Tables,
-    presence: super::Presence,
+    presence: super::Reachability,
     errors: Arc<errors::Errors>,
     /// The embedded exporter, unless an external one provides the metrics.
     exporter: Option<Postgres>,
@@ -98,7 +98,7 @@ impl Watched {
             )),
             options,
             tables: Tables::default(),
-            presence: super::Presence::default(),
+            presence: super::Reachability::default(),
             exporter,
         }
     }
@@ -120,7 +120,7 @@ impl Watched {
     /// Returns the names of the excluded users.
     async fn excluded_users(&self) -> Result<Vec<String>, String> {
         let query = "SELECT current_user, current_setting('log_timezone')";
-        let rows = self.server.ask(|_| query.to_owned()).await?;
+        let rows = self.server.run_query(|_| query.to_owned()).await?;
         let mut fields = Fields::of(
             rows.rows
                 .first()
@@ -138,7 +138,7 @@ impl Watched {
 
 impl Observer for Watched {
     async fn identify(&self) -> Result<Identity, String> {
-        let asked = self.server.ask(|_| {
+        let asked = self.server.run_query(|_| {
             "SELECT (pg_control_system()).system_identifier, inet_server_addr(), inet_server_port(), \
              current_setting('server_version')"
                 .to_owned()
@@ -167,7 +167,7 @@ impl Observer for Watched {
         let mut looking: Vec<BoxFuture<'_, ()>> = Vec::new();
         if let Some(interval) = options.schema {
             let collector = schema::Schema::new(interval, server, excluded, self.tables.clone());
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if let Some((interval, limit)) = options.statements {
             let collector = statements::Statements {
@@ -178,7 +178,7 @@ impl Observer for Watched {
                 tables: options.schema.map(|_| self.tables.clone()),
                 with_fingerprints: options.tells_errors,
             };
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if let Some(samples) = &options.samples {
             let own = Excluded {
@@ -189,27 +189,27 @@ impl Observer for Watched {
                 ..excluded
             };
             let collector = samples::Sessions::new(samples, server, own);
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if let Some((interval, ratio)) = options.plans {
             let collector = plans::Plans::new(interval, ratio, server, excluded, &identity.version);
-            looking.push(keep_looking(collector, &teller));
+            looking.push(run_periodically(collector, &teller));
         }
         if options.tells_errors {
             let told = failures::Told(self.errors.clone());
-            looking.push(keep_looking(told, &teller));
+            looking.push(run_periodically(told, &teller));
         }
         let checks = checks::Checks {
             interval: options.checks,
             server,
             excluded,
         };
-        looking.push(keep_looking(checks, &teller));
+        looking.push(run_periodically(checks, &teller));
         let ping = super::Ping {
             server,
             presence: &self.presence,
         };
-        looking.push(keep_looking(ping, &teller));
+        looking.push(run_periodically(ping, &teller));
         join_all(looking).await;
     }
 

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     postgres::Connection,
-    sql::{Fault, Lease},
+    sql::{Lease, QueryError},
 };
 
 /// Number of statement texts to fetch per query.
@@ -79,7 +79,7 @@ impl<'o> Plans<'o> {
             self.excluded.database("d.datname"),
             self.excluded.user("pg_get_userbyid(s.userid)"),
         );
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         let found: HashMap<Key, u64> = rows.rows.iter().map(|row| read(row)).collect();
         self.asked.retain(|key, _| found.contains_key(key));
         let keys: BTreeSet<String> = found.keys().map(joined).collect();
@@ -105,7 +105,7 @@ impl<'o> Plans<'o> {
              WHERE s.queryid IN ({}) AND s.query IS NOT NULL",
             numbers.into_iter().collect::<Vec<_>>().join(", "),
         );
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         let texts = rows.rows.iter().map(|row| {
             let mut fields = Fields::of(row);
             ((fields.text(), fields.text()), fields.text())
@@ -141,7 +141,7 @@ impl<'o> Plans<'o> {
                 };
                 match plan(lease, &text).await {
                     Ok(step) => Some(Ok(step)),
-                    Err(Fault::Refused(why)) => {
+                    Err(QueryError::Rejected(why)) => {
                         tracing::debug!(
                             "failed to explain statement {} in {database}: {why}",
                             key.1
@@ -164,9 +164,9 @@ impl<'o> Plans<'o> {
                 lines.push(about.line(&outcome));
                 self.told.told(joined(&key));
             }
-            teller.tell_full(&mut lines).await;
+            teller.send_if_full(&mut lines).await;
         }
-        teller.tell(lines).await;
+        teller.send_lines(lines).await;
         Ok(())
     }
 }
@@ -178,7 +178,7 @@ impl Collector for Plans<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         if self.waiting.is_empty() {
             self.find().await?;
         }
@@ -223,14 +223,14 @@ async fn prepare<'l>(
          SET search_path = \"{}\", public",
         database.replace('"', "\"\"")
     );
-    let set = lease.ask(&settings).await;
+    let set = lease.run_query(&settings).await;
     set.map_err(|fault| fault.to_string())?;
     Ok(lease)
 }
 
-async fn plan(lease: &mut Lease<'_, Connection>, statement: &str) -> Result<Step, Fault> {
+async fn plan(lease: &mut Lease<'_, Connection>, statement: &str) -> Result<Step, QueryError> {
     lease
-        .ask(&format!("PREPARE corten_plan AS {statement}"))
+        .run_query(&format!("PREPARE corten_plan AS {statement}"))
         .await?;
     let values = vec!["NULL"; parameters(statement)].join(", ");
     let values = if values.is_empty() {
@@ -239,14 +239,14 @@ async fn plan(lease: &mut Lease<'_, Connection>, statement: &str) -> Result<Step
         format!("({values})")
     };
     let explained = lease
-        .ask(&format!(
+        .run_query(&format!(
             "EXPLAIN (FORMAT JSON) EXECUTE corten_plan{values}"
         ))
         .await;
-    lease.ask("DEALLOCATE corten_plan").await?;
+    lease.run_query("DEALLOCATE corten_plan").await?;
     let rows = explained?;
     let plans: Value = serde_json::from_str(single(&rows))
-        .map_err(|error| Fault::Refused(format!("invalid plan: {error}")))?;
+        .map_err(|error| QueryError::Rejected(format!("invalid plan: {error}")))?;
     Ok(step(&plans[0]["Plan"]))
 }
 

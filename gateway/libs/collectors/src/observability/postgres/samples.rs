@@ -13,7 +13,7 @@ use super::{
         text::{Text, duration},
     },
     Excluded, Samples, Server,
-    waits::{Seen, Wait, Waits, sorted},
+    waits::{SampledWait, Wait, Waits, sorted},
 };
 
 /// The first version with `query_id` in `pg_stat_activity`.
@@ -100,7 +100,7 @@ impl<'o> Sessions<'o> {
     }
 
     /// Processes a sample of sessions, and returns lines for the statements that have finished.
-    fn see(&mut self, sessions: impl Iterator<Item = Session>) -> Vec<Line> {
+    fn observe(&mut self, sessions: impl Iterator<Item = Session>) -> Vec<Line> {
         let (mut active, mut ended) = (HashSet::new(), HashSet::new());
         for session in sessions {
             let key = (session.pid, session.query_id, session.query_start);
@@ -120,7 +120,7 @@ impl<'o> Sessions<'o> {
                 }
                 ended.insert(key);
             } else {
-                self.go_on(key, session);
+                self.continue_session(key, session);
                 active.insert(key);
             }
         }
@@ -133,8 +133,8 @@ impl<'o> Sessions<'o> {
         lines
     }
 
-    fn go_on(&mut self, key: Key, session: Session) {
-        let wait = session.wait.clone().map(|(kind, event)| Seen {
+    fn continue_session(&mut self, key: Key, session: Session) {
+        let wait = session.wait.clone().map(|(kind, event)| SampledWait {
             kind,
             event,
             blockers: session.blockers.clone(),
@@ -151,7 +151,7 @@ impl<'o> Sessions<'o> {
         if wait.is_none() && session.state == "active" {
             statement.on_processor = since.map(|since| now - since);
         }
-        statement.waits.see(wait, now, since, last);
+        statement.waits.observe(wait, now, since, last);
         statement.last = session;
     }
 }
@@ -163,19 +163,22 @@ impl Collector for Sessions<'_> {
         self.options.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let query = self.query();
         let mut lease = self.server.lease().await?;
         if lease.connection().version[0] < SINCE {
             return Err(format!("query samples require PostgreSQL {SINCE} or later"));
         }
-        let rows = lease.ask(&query).await.map_err(|fault| fault.to_string())?;
+        let rows = lease
+            .run_query(&query)
+            .await
+            .map_err(|fault| fault.to_string())?;
         drop(lease);
         let sessions = rows.rows.iter().map(|row| Session::read(row));
         // Other users' statements are hidden without the right privileges.
         let sessions = sessions.filter(|session| session.text != "<insufficient privilege>");
-        let lines = self.see(sessions);
-        teller.tell(lines).await;
+        let lines = self.observe(sessions);
+        teller.send_lines(lines).await;
         Ok(())
     }
 }
@@ -241,9 +244,9 @@ impl Statement {
             .pair("xact_time", since(last.transaction_start))
             .pair("query_time", since(last.query_start))
             .pair("queryid", last.query_id)
-            .perhaps("cpu_time", self.on_processor.map(duration))
-            .perhaps("query", options.shows_texts.then_some(&last.text))
-            .perhaps("traceparent", traceparent(&last.text));
+            .optional_pair("cpu_time", self.on_processor.map(duration))
+            .optional_pair("query", options.shows_texts.then_some(&last.text))
+            .optional_pair("traceparent", traceparent(&last.text));
         lines.push(Line {
             op: "query_sample",
             time,
@@ -344,7 +347,7 @@ mod tests {
         let mut sessions = Sessions::new(&options, &server, excluded);
         let looks = looks.iter();
         looks
-            .map(|look| sessions.see(look.iter().cloned()))
+            .map(|collect| sessions.observe(collect.iter().cloned()))
             .collect()
     }
 

@@ -29,7 +29,7 @@ const OWN: &str = "n.nspname NOT IN ('information_schema', 'pg_catalog', 'pg_toa
                    AND n.nspname NOT LIKE 'pg\\_temp\\_%' AND n.nspname NOT LIKE 'pg\\_toast\\_%'";
 
 /// A schema name and a table name.
-type Place = (String, String);
+type TableName = (String, String);
 
 /// The `schema_details` collector.
 pub(super) struct Schema<'o> {
@@ -56,15 +56,15 @@ impl<'o> Schema<'o> {
         }
     }
 
-    async fn look_into(&mut self, database: &str, teller: &Teller) -> Result<(), String> {
+    async fn collect_database(&mut self, database: &str, teller: &Teller) -> Result<(), String> {
         let source = self.server.source().database(database);
         let mut lease = self.server.visit(&source).await?;
         let query = format!(
             "SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
              WHERE {OWN} AND c.relkind IN ('r', 'v', 'm', 'f', 'p') AND c.relname NOT LIKE 'pg\\_%' ORDER BY 1, 2"
         );
-        let rows = ask(&mut lease, &query).await?;
-        let places: BTreeSet<Place> = rows
+        let rows = run_query(&mut lease, &query).await?;
+        let places: BTreeSet<TableName> = rows
             .rows
             .iter()
             .map(|row| place(&mut Fields::of(row)))
@@ -74,11 +74,11 @@ impl<'o> Schema<'o> {
             time: None,
             text: about(database, place).finish(),
         });
-        teller.tell(detected.collect()).await;
+        teller.send_lines(detected.collect()).await;
         lock(&self.tables).insert(database.to_owned(), places.clone());
 
-        let due = |place: &&Place| self.told.is_due(&key(database, place));
-        let due: Vec<Place> = places.iter().filter(due).cloned().collect();
+        let due = |place: &&TableName| self.told.is_due(&key(database, place));
+        let due: Vec<TableName> = places.iter().filter(due).cloned().collect();
         for some in due.chunks(TABLES) {
             let found = describe(&mut lease, some).await?;
             let lines = found.iter().map(|(place, table)| Line {
@@ -88,7 +88,7 @@ impl<'o> Schema<'o> {
                     .pair("table_spec", encoded(table))
                     .finish(),
             });
-            teller.tell(lines.collect()).await;
+            teller.send_lines(lines.collect()).await;
             for place in some {
                 self.told.told(key(database, place));
             }
@@ -104,18 +104,18 @@ impl Collector for Schema<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let query = format!(
             "SELECT d.datname FROM pg_database d WHERE NOT d.datistemplate AND d.datallowconn \
              AND has_database_privilege(d.datname, 'CONNECT') AND {} ORDER BY 1",
             self.excluded.database("d.datname"),
         );
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         let databases: Vec<String> = rows.rows.into_iter().flatten().flatten().collect();
         // A failing database does not stop the others.
         let mut failed = Vec::new();
         for database in &databases {
-            if let Err(why) = self.look_into(database, teller).await {
+            if let Err(why) = self.collect_database(database, teller).await {
                 failed.push(format!("{database}: {why}"));
             }
         }
@@ -137,30 +137,33 @@ impl Collector for Schema<'_> {
 }
 
 /// Joins names with NUL, which cannot occur in them.
-fn key(database: &str, (schema, table): &Place) -> String {
+fn key(database: &str, (schema, table): &TableName) -> String {
     [database, schema, table].join("\0")
 }
 
-fn place(fields: &mut Fields<'_>) -> Place {
+fn place(fields: &mut Fields<'_>) -> TableName {
     (fields.text(), fields.text())
 }
 
-fn about(database: &str, (schema, table): &Place) -> Text {
+fn about(database: &str, (schema, table): &TableName) -> Text {
     Text::new()
         .pair("datname", database)
         .pair("schema", schema)
         .pair("table", table)
 }
 
-async fn ask(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
-    lease.ask(sql).await.map_err(|fault| fault.to_string())
+async fn run_query(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
+    lease
+        .run_query(sql)
+        .await
+        .map_err(|fault| fault.to_string())
 }
 
 /// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
     lease: &mut Lease<'_, Connection>,
-    places: &[Place],
-) -> Result<BTreeMap<Place, Table>, String> {
+    places: &[TableName],
+) -> Result<BTreeMap<TableName, Table>, String> {
     let names = list(places.iter().map(|(schema, _)| schema.as_str()), quoted);
     let pairs = places
         .iter()
@@ -198,8 +201,8 @@ async fn describe(
             JOIN pg_attribute b ON b.attrelid = r.oid AND b.attnum = k.confkey[p] \
          WHERE {chosen} AND k.contype = 'f' ORDER BY 1, 2, 3, p"
     );
-    let mut tables: BTreeMap<Place, Table> = BTreeMap::new();
-    for row in &ask(lease, &columns).await?.rows {
+    let mut tables: BTreeMap<TableName, Table> = BTreeMap::new();
+    for row in &run_query(lease, &columns).await?.rows {
         let mut fields = Fields::of(row);
         tables
             .entry(place(&mut fields))
@@ -207,7 +210,7 @@ async fn describe(
             .columns
             .push(column(fields));
     }
-    for row in &ask(lease, &indexes).await?.rows {
+    for row in &run_query(lease, &indexes).await?.rows {
         let mut fields = Fields::of(row);
         tables
             .entry(place(&mut fields))
@@ -215,7 +218,7 @@ async fn describe(
             .indexes
             .push(index(fields));
     }
-    for row in &ask(lease, &keys).await?.rows {
+    for row in &run_query(lease, &keys).await?.rows {
         let mut fields = Fields::of(row);
         let place = place(&mut fields);
         let [

@@ -33,7 +33,7 @@ impl Collector for Statements<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let query = format!(
             "SELECT s.queryid, d.datname, s.query \
              FROM pg_stat_statements s JOIN pg_database d ON d.oid = s.dbid \
@@ -44,7 +44,7 @@ impl Collector for Statements<'_> {
             self.excluded.user("pg_get_userbyid(s.userid)"),
             self.limit,
         );
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         let tables = self.tables.as_ref().map(|tables| lock(tables).clone());
         let (tables, none) = (tables.unwrap_or_default(), BTreeSet::new());
         let mut lines = Vec::new();
@@ -55,9 +55,9 @@ impl Collector for Statements<'_> {
             let number = self.with_fingerprints.then(|| fingerprint(&statement));
             let number = number.flatten();
             write(&id, number, &database, &statement, known, &mut lines);
-            teller.tell_full(&mut lines).await;
+            teller.send_if_full(&mut lines).await;
         }
-        teller.tell(lines).await;
+        teller.send_lines(lines).await;
         Ok(())
     }
 }
@@ -76,7 +76,7 @@ fn write(
     };
     let text = Text::new()
         .pair("queryid", id)
-        .perhaps("query_fingerprint", number)
+        .optional_pair("query_fingerprint", number)
         .pair("querytext", bare(statement, Dialect::PostgreSql))
         .pair("datname", database);
     add("query_association", text);

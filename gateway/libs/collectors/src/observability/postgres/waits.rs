@@ -23,7 +23,7 @@ impl Wait {
 
 /// A wait event in one sample.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct SampledWait {
     pub(super) kind: String,
     pub(super) event: String,
     pub(super) blockers: Vec<i64>,
@@ -41,9 +41,9 @@ pub(super) struct Waits {
 impl Waits {
     /// Records a sample taken at `now`. A new event starts at the session's state change `since`,
     /// but not before the previous sample.
-    pub(super) fn see(
+    pub(super) fn observe(
         &mut self,
-        seen: Option<Seen>,
+        seen: Option<SampledWait>,
         now: i64,
         since: Option<i64>,
         last: Option<i64>,
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn consecutive_samples_form_one_wait() {
         let seen = |event: &str, blockers: &[i64]| {
-            Some(Seen {
+            Some(SampledWait {
                 kind: "Lock".to_owned(),
                 event: event.to_owned(),
                 blockers: blockers.to_vec(),
@@ -120,11 +120,11 @@ mod tests {
             })
         };
         let mut waits = Waits::default();
-        waits.see(seen("relation", &[7]), 10, Some(4), None);
-        waits.see(seen("relation", &[7]), 20, Some(4), Some(10));
-        waits.see(seen("relation", &[8]), 30, Some(4), Some(20));
-        waits.see(None, 40, Some(4), Some(30));
-        waits.see(seen("relation", &[8]), 50, Some(4), Some(40));
+        waits.observe(seen("relation", &[7]), 10, Some(4), None);
+        waits.observe(seen("relation", &[7]), 20, Some(4), Some(10));
+        waits.observe(seen("relation", &[8]), 30, Some(4), Some(20));
+        waits.observe(None, 40, Some(4), Some(30));
+        waits.observe(seen("relation", &[8]), 50, Some(4), Some(40));
         let found = waits.found().iter();
         let found: Vec<_> = found
             .map(|wait| (wait.blockers[0], wait.length()))

@@ -19,18 +19,18 @@ use common::{
 use syntax::{Object, Value};
 
 use super::{
-    job::{Maker, ScrapeJob},
+    job::{JobBuilder, ScrapeJob},
     monitor::{Custom, Monitor},
-    plan::Faults,
+    plan::JobErrors,
 };
 
 /// The event action that the Prometheus Operator uses for a rejected resource.
 const ACTION: &str = "SelectingConfigurationResources";
 
 /// The jobs and status of each resource, keyed by namespace and name.
-pub(super) struct Made<M>(BTreeMap<String, One<M>>);
+pub(super) struct JobCache<M>(BTreeMap<String, CachedResource<M>>);
 
-struct One<M> {
+struct CachedResource<M> {
     resource: Arc<Custom<M>>,
     read: Vec<(Reference, Known)>,
     jobs: Vec<Arc<ScrapeJob>>,
@@ -49,13 +49,13 @@ pub(super) struct Report {
     is_early: bool,
 }
 
-impl<M> Default for Made<M> {
+impl<M> Default for JobCache<M> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<M: Monitor> Made<M> {
+impl<M: Monitor> JobCache<M> {
     /// Updates the cache to match `resources`.
     pub(super) fn update(
         &mut self,
@@ -72,7 +72,7 @@ impl<M: Monitor> Made<M> {
                     (Some(now), Some(then)) => Arc::ptr_eq(&now, then),
                     (now, then) => now.is_none() && then.is_none(),
                 };
-            let is_fresh = |last: &&One<M>| {
+            let is_fresh = |last: &&CachedResource<M>| {
                 Arc::ptr_eq(&last.resource, resource) && last.read.iter().all(is_same)
             };
             if last.filter(is_fresh).is_some() {
@@ -81,7 +81,7 @@ impl<M: Monitor> Made<M> {
             let made = make(resource, arguments, &|reference| references.find(reference));
             let made = match last {
                 // Keep the previous jobs while a reference is loading.
-                Some(last) if made.is_early() => One {
+                Some(last) if made.is_early() => CachedResource {
                     jobs: last.jobs.clone(),
                     ..made
                 },
@@ -96,7 +96,7 @@ impl<M: Monitor> Made<M> {
 
     /// Whether all references have been loaded.
     pub(super) fn is_settled(&self) -> bool {
-        !self.0.values().any(One::is_early)
+        !self.0.values().any(CachedResource::is_early)
     }
 
     /// All jobs, ordered by resource.
@@ -105,8 +105,8 @@ impl<M: Monitor> Made<M> {
     }
 
     /// Returns the status of each resource, including the errors of its jobs.
-    pub(super) fn reports(&self, faults: &Faults) -> Vec<Report> {
-        let report = |one: &One<M>| {
+    pub(super) fn reports(&self, faults: &JobErrors) -> Vec<Report> {
+        let report = |one: &CachedResource<M>| {
             let mut report = one.report.clone();
             let faults = one.jobs.iter().filter_map(|job| faults.get(&job.name));
             report.problems.extend(faults.cloned());
@@ -124,7 +124,7 @@ impl<M: Monitor> Made<M> {
     }
 }
 
-impl<M> One<M> {
+impl<M> CachedResource<M> {
     /// Whether a reference was still loading when this was built.
     fn is_early(&self) -> bool {
         self.report.is_early
@@ -135,14 +135,14 @@ fn make<M: Monitor>(
     resource: &Arc<Custom<M>>,
     arguments: &M::Arguments,
     find: &dyn Fn(&Reference) -> Known,
-) -> One<M> {
+) -> CachedResource<M> {
     let metadata = kube::Resource::meta(&**resource);
     let place = (namespace(metadata), name(metadata));
-    let mut maker = Maker::new::<M>(arguments, place, Reader::new(place.0, find));
-    let (jobs, problems) = maker.jobs::<M>(arguments, &resource.spec);
-    let (namespace, name) = (maker.namespace.to_owned(), maker.name.to_owned());
-    let read = maker.reader.into_read();
-    One {
+    let mut builder = JobBuilder::new::<M>(arguments, place, Reader::new(place.0, find));
+    let (jobs, problems) = builder.jobs::<M>(arguments, &resource.spec);
+    let (namespace, name) = (builder.namespace.to_owned(), builder.name.to_owned());
+    let read = builder.reader.into_read();
+    CachedResource {
         resource: resource.clone(),
         jobs: jobs.into_iter().map(Arc::new).collect(),
         report: Report {

@@ -6,12 +6,12 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::{
     collect::Counts,
-    limits::{Exceeded, Failure},
+    limits::{Exceeded, ScrapeError},
 };
 
 /// Metrics of one scrape component.
 #[derive(Debug)]
-pub(super) struct Meters {
+pub(super) struct ScrapeMetrics {
     /// The same value under Alloy's name and under Prometheus's.
     targets: [Gauge; 2],
     pub(super) forwarded: Counter,
@@ -27,7 +27,7 @@ pub(super) struct Meters {
     old_exemplars: Counter,
 }
 
-impl Meters {
+impl ScrapeMetrics {
     pub(super) fn new(ctx: &ComponentContext) -> Self {
         let counter = |name, help| meters::counter(ctx, name, help);
         let gauge = |name| meters::gauge(ctx, name, "Number of targets this component scrapes");
@@ -91,7 +91,7 @@ impl Meters {
     }
 
     /// Records the outcome of a scrape.
-    pub(super) fn count(&self, counts: &Counts, failure: Option<&Failure>) {
+    pub(super) fn count(&self, counts: &Counts, failure: Option<&ScrapeError>) {
         self.duplicate.inc_by(counts.duplicate);
         self.ahead.inc_by(counts.ahead);
         self.old_exemplars.inc_by(counts.old_exemplars);

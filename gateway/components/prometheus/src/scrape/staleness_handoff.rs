@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 16 << 20;
 
 /// A series that needs a staleness marker when it disappears.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct Live {
+pub(super) struct ActiveSeries {
     /// Its labels, in remote write encoding.
     #[prost(bytes = "bytes", tag = "1")]
     pub(super) labels: Bytes,
@@ -32,12 +32,16 @@ pub(super) struct Live {
 #[derive(Clone, PartialEq, Message)]
 struct Wire {
     #[prost(message, repeated, tag = "1")]
-    series: Vec<Live>,
+    series: Vec<ActiveSeries>,
 }
 
 /// Encodes a handoff with the target's hash and its compressed series. Returns `None` if there are
 /// no series or too many.
-pub(super) async fn pack(component: &str, target: u64, series: Vec<Live>) -> Option<PeerRequest> {
+pub(super) async fn pack(
+    component: &str,
+    target: u64,
+    series: Vec<ActiveSeries>,
+) -> Option<PeerRequest> {
     let bytes = series.iter().map(|series| series.labels.len()).sum();
     if series.is_empty() || bytes > BYTES_MAX {
         return None;
@@ -48,7 +52,7 @@ pub(super) async fn pack(component: &str, target: u64, series: Vec<Live>) -> Opt
 }
 
 /// Takes the series that were handed off for a target.
-pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<Live> {
+pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
     let Some(letter) = letters.take(target) else {
         return Vec::new();
     };
@@ -71,8 +75,8 @@ mod tests {
 
     use super::*;
 
-    fn series(count: u32, length: usize) -> Vec<Live> {
-        let series = |number: u32| Live {
+    fn series(count: u32, length: usize) -> Vec<ActiveSeries> {
+        let series = |number: u32| ActiveSeries {
             labels: Bytes::from(number.to_string().repeat(length)),
             histogram: number.is_multiple_of(2),
         };
