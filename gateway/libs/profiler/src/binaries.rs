@@ -48,7 +48,7 @@ pub struct Binary {
 }
 
 /// The cached data of one binary.
-struct Known {
+struct CachedBinary {
     about: Arc<Binary>,
     segments: Vec<Segment>,
     unwinder: Option<Unwinder>,
@@ -72,7 +72,7 @@ enum Key {
 #[derive(Default)]
 pub(crate) struct Binaries {
     numbers: HashMap<Key, u32>,
-    known: HashMap<u32, Known>,
+    known: HashMap<u32, CachedBinary>,
     next: u32,
     unwinding_bytes: u64,
     open: usize,
@@ -80,7 +80,7 @@ pub(crate) struct Binaries {
 
 impl Binaries {
     /// Identifies the binary behind a mapping, loading it if necessary.
-    pub(crate) fn learn(&mut self, pid: u32, mapping: &Mapping) -> Code {
+    pub(crate) fn identify(&mut self, pid: u32, mapping: &Mapping) -> Code {
         let path: Arc<str> = match &mapping.code {
             Code::File(path) => path.clone(),
             Code::Vdso => VDSO.into(),
@@ -88,7 +88,7 @@ impl Binaries {
         };
         let Ok(source) = open(pid, mapping, &path) else {
             let key = Key::Path(path.clone());
-            return Code::Binary(self.number(key, |_| Known::unreadable(path)));
+            return Code::Binary(self.number(key, |_| CachedBinary::unreadable(path)));
         };
         let about = source.metadata();
         let Some(elf) = Elf::open(source) else {
@@ -105,12 +105,12 @@ impl Binaries {
             Ok(about) => Key::Build(build_id.clone(), about.len()),
             Err(_) => Key::Path(path.clone()),
         };
-        let number = self.number(key, |room| Known::read(path, build_id, &elf, room));
+        let number = self.number(key, |room| CachedBinary::read(path, build_id, &elf, room));
         self.keep_open(number, elf, pid);
         Code::Binary(number)
     }
 
-    fn number(&mut self, key: Key, make: impl FnOnce(u64) -> Known) -> u32 {
+    fn number(&mut self, key: Key, make: impl FnOnce(u64) -> CachedBinary) -> u32 {
         if let Some(number) = self.numbers.get(&key) {
             return *number;
         }
@@ -153,7 +153,13 @@ impl Binaries {
 
     /// Holds the file open for symbolizing `address` later, because the process may exit before
     /// then.
-    pub(crate) fn want(&mut self, number: u32, address: u64, pid: u32, mapping: &Mapping) {
+    pub(crate) fn pin_for_symbolization(
+        &mut self,
+        number: u32,
+        address: u64,
+        pid: u32,
+        mapping: &Mapping,
+    ) {
         let Some(known) = self.known.get(&number) else {
             return;
         };
@@ -173,7 +179,7 @@ impl Binaries {
         addresses.dedup();
         for wanted in addresses.chunk_by(|one, next| one.0 == next.0) {
             if let Some(known) = self.known.get_mut(&wanted[0].0) {
-                known.learn_names(wanted.iter().map(|(_, address)| *address));
+                known.symbolize(wanted.iter().map(|(_, address)| *address));
             }
         }
         for known in self.known.values_mut() {
@@ -198,7 +204,7 @@ impl Binaries {
     }
 }
 
-impl Known {
+impl CachedBinary {
     fn unreadable(path: Arc<str>) -> Self {
         let about = Binary {
             path,
@@ -243,7 +249,7 @@ impl Known {
         (address < *end).then_some(name)
     }
 
-    fn learn_names(&mut self, addresses: impl Iterator<Item = u64>) {
+    fn symbolize(&mut self, addresses: impl Iterator<Item = u64>) {
         if self.functions.len() > FUNCTIONS_MAX {
             self.functions.clear();
         }
@@ -336,15 +342,19 @@ fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
 
 /// Finds the separate debug file of a stripped binary in the standard locations.
 fn debug_file(elf: &Elf, about: &Binary, pid: u32) -> Option<Elf> {
-    const FOLDER: &str = "/usr/lib/debug";
+    const DEBUG_DIRECTORY: &str = "/usr/lib/debug";
     let by_id = about.build_id.split_at_checked(2);
-    let by_id = by_id.map(|(first, rest)| format!("{FOLDER}/.build-id/{first}/{rest}.debug"));
+    let by_id =
+        by_id.map(|(first, rest)| format!("{DEBUG_DIRECTORY}/.build-id/{first}/{rest}.debug"));
     let by_name = elf.debug_link().map(|name| {
-        let folder = about.path.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let directory = about
+            .path
+            .rsplit_once('/')
+            .map_or("", |(directory, _)| directory);
         [
-            format!("{folder}/{name}"),
-            format!("{folder}/.debug/{name}"),
-            format!("{FOLDER}{folder}/{name}"),
+            format!("{directory}/{name}"),
+            format!("{directory}/.debug/{name}"),
+            format!("{DEBUG_DIRECTORY}{directory}/{name}"),
         ]
     });
     let places = by_id.into_iter().chain(by_name.into_iter().flatten());

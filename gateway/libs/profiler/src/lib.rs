@@ -4,17 +4,17 @@
 //! and stack. User frames are unwound with the binaries' unwind tables or with frame pointers.
 //! Identical stacks are counted, and symbolized when the profiles are collected.
 
+mod aggregator;
 mod binaries;
-mod clocks;
 mod demangle;
 mod elf;
-mod generated;
 mod go;
 mod kernel;
+mod perf_events;
+mod perf_map;
 mod process;
 mod record;
 mod symbols;
-mod tally;
 mod unwind;
 
 use std::{io, sync::Arc, time::Duration};
@@ -22,13 +22,13 @@ use std::{io, sync::Arc, time::Duration};
 pub use binaries::Binary;
 pub use demangle::Demangle;
 
-use clocks::Clocks;
-use tally::Tally;
+use aggregator::Aggregator;
+use perf_events::PerfEvents;
 
 /// A running profiler.
 pub struct Profiler {
-    clocks: Clocks,
-    tally: Tally,
+    perf_events: PerfEvents,
+    aggregator: Aggregator,
 }
 
 /// The profiles of one collection interval.
@@ -95,8 +95,8 @@ impl Profiler {
     /// If the kernel refuses to open perf events.
     pub fn start(rate: u32, with_threads: bool) -> io::Result<Self> {
         Ok(Self {
-            clocks: Clocks::of_cpus(rate.max(1))?,
-            tally: Tally::new(with_threads),
+            perf_events: PerfEvents::of_cpus(rate.max(1))?,
+            aggregator: Aggregator::new(with_threads),
         })
     }
 
@@ -107,28 +107,28 @@ impl Profiler {
     /// If the kernel refuses to open perf events.
     pub fn start_own(rate: u32) -> io::Result<Self> {
         Ok(Self {
-            clocks: Clocks::of_threads(rate.max(1))?,
-            tally: Tally::new(true),
+            perf_events: PerfEvents::of_threads(rate.max(1))?,
+            aggregator: Aggregator::new(true),
         })
     }
 
     /// Returns how often to call `read` so that no samples are lost.
     pub fn pause(&self) -> Duration {
-        self.clocks.pause()
+        self.perf_events.pause()
     }
 
     /// Processes pending samples. `is_wanted` selects processes by PID and container ID; others are
     /// not inspected.
     pub fn read(&mut self, is_wanted: impl Fn(u32, Option<&str>) -> bool) {
-        self.clocks
-            .read(|record| self.tally.add(record, &is_wanted));
-        self.tally.settle();
+        self.perf_events
+            .read(|record| self.aggregator.add(record, &is_wanted));
+        self.aggregator.settle();
     }
 
     /// Symbolizes and returns the stacks sampled since the last call.
     pub fn take(&mut self) -> Taken {
         // A failure is retried at the next call.
-        let _ = self.clocks.follow();
-        self.tally.take()
+        let _ = self.perf_events.follow();
+        self.aggregator.take()
     }
 }

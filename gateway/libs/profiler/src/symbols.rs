@@ -14,7 +14,7 @@ const SYMBOLS_AT_ONCE: usize = 16 << 10;
 
 /// Symbol types `STT_FUNC` and `STT_GNU_IFUNC`.
 const FUNCTION: u8 = 2;
-const CHOOSER: u8 = 10;
+const INDIRECT_FUNCTION: u8 = 10;
 
 /// A function's address range and name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ fn look_up(
 
 fn function(symbol: &[u8]) -> Option<Candidate> {
     let kind = symbol[4] & 0xf;
-    let is_function = matches!(kind, FUNCTION | CHOOSER) && u16_at(symbol, 6)? != 0;
+    let is_function = matches!(kind, FUNCTION | INDIRECT_FUNCTION) && u16_at(symbol, 6)? != 0;
     is_function.then_some(Candidate {
         start: u64_at(symbol, 8)?,
         bytes: u64_at(symbol, 16)?,

@@ -27,7 +27,7 @@ pub enum Format {
 
 /// Magic bytes of unsupported formats: xz, LZ4, zip, compress, 7-Zip, lzip, lzop, LZMA, RAR and
 /// gzipped tar.
-const OTHER_MARKS: [&[u8]; 10] = [
+const UNSUPPORTED_MAGIC: [&[u8]; 10] = [
     b"\xfd7zX",
     b"\x04\x22\x4d\x18",
     b"PK\x03\x04",
@@ -66,7 +66,7 @@ impl Format {
             Self::Zlib => &[b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda"],
             Self::Bzip2 => &[b"BZh"],
             Self::Zstandard => &[b"\x28\xb5\x2f\xfd"],
-            Self::Other => &OTHER_MARKS,
+            Self::Other => &UNSUPPORTED_MAGIC,
         };
         marks
             .iter()
@@ -75,14 +75,14 @@ impl Format {
 }
 
 /// The contents of an open file, decompressed if necessary.
-pub(crate) struct Text<D: Disk> {
+pub(crate) struct Contents<D: Disk> {
     disk: Arc<D>,
     file: Arc<D::File>,
-    packed: Option<Packed>,
+    decompressor: Option<Decompressor>,
 }
 
 /// The state of a decompressor, which can only read forward from the start.
-struct Packed {
+struct Decompressor {
     format: Format,
     reader: Option<Box<dyn Read + Send>>,
     /// Number of decompressed bytes read so far.
@@ -92,16 +92,16 @@ struct Packed {
 }
 
 /// The bytes that identify a file's contents up to a position.
-pub(crate) struct Around {
+pub(crate) struct Fingerprint {
     pub(crate) head: Vec<u8>,
     pub(crate) tail: Vec<u8>,
     /// [`crate::Place::line`].
     pub(crate) line: u64,
 }
 
-impl<D: Disk> Text<D> {
+impl<D: Disk> Contents<D> {
     pub(crate) fn new(disk: Arc<D>, file: D::File, format: Option<Format>) -> Self {
-        let packed = format.map(|format| Packed {
+        let decompressor = format.map(|format| Decompressor {
             format,
             reader: None,
             offset: 0,
@@ -110,7 +110,7 @@ impl<D: Disk> Text<D> {
         Self {
             disk,
             file: Arc::new(file),
-            packed,
+            decompressor,
         }
     }
 
@@ -118,19 +118,23 @@ impl<D: Disk> Text<D> {
         &self.file
     }
 
-    pub(crate) fn is_packed(&self) -> bool {
-        self.packed.is_some()
+    pub(crate) fn is_compressed(&self) -> bool {
+        self.decompressor.is_some()
     }
 
     /// Whether the file is compressed and was read completely, so that no more data can follow.
     pub(crate) fn is_whole(&self) -> bool {
-        self.packed.as_ref().is_some_and(|packed| packed.is_whole)
+        self.decompressor
+            .as_ref()
+            .is_some_and(|decompressor| decompressor.is_whole)
     }
 
     /// Whether a read at `offset` continues the current decompression stream.
-    pub(crate) fn is_under_way(&self, offset: u64) -> bool {
-        let packed = self.packed.as_ref();
-        packed.is_some_and(|packed| packed.reader.is_some() && packed.offset == offset)
+    pub(crate) fn is_streaming_at(&self, offset: u64) -> bool {
+        let decompressor = self.decompressor.as_ref();
+        decompressor.is_some_and(|decompressor| {
+            decompressor.reader.is_some() && decompressor.offset == offset
+        })
     }
 
     /// Reads up to `most` bytes at `offset`. An incomplete compressed file yields what can be
@@ -140,8 +144,8 @@ impl<D: Disk> Text<D> {
     /// If reading or decompressing fails.
     pub(crate) fn read(&mut self, offset: u64, most: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; most];
-        let count = match &mut self.packed {
-            Some(packed) => packed.read(&self.disk, &self.file, offset, &mut bytes)?,
+        let count = match &mut self.decompressor {
+            Some(decompressor) => decompressor.read(&self.disk, &self.file, offset, &mut bytes)?,
             None => fill(&mut bytes, |at, into| {
                 self.disk.read(&self.file, offset + at as u64, into)
             })?,
@@ -159,9 +163,9 @@ impl<D: Disk> Text<D> {
     ///
     /// # Errors
     /// If reading or decompressing fails.
-    pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<Around>> {
+    pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<Fingerprint>> {
         let (head, tail) = place::lengths(offset);
-        let around = Around {
+        let around = Fingerprint {
             head: self.read(0, head)?,
             tail: self.read(offset - tail as u64, tail)?,
             line: 0,
@@ -172,13 +176,13 @@ impl<D: Disk> Text<D> {
 
     /// Releases the decompressor.
     pub(crate) fn rest(&mut self) {
-        if let Some(packed) = &mut self.packed {
-            packed.reader = None;
+        if let Some(decompressor) = &mut self.decompressor {
+            decompressor.reader = None;
         }
     }
 }
 
-impl Packed {
+impl Decompressor {
     fn read<D: Disk>(
         &mut self,
         disk: &Arc<D>,
@@ -208,14 +212,14 @@ impl Packed {
         let mut passed_by = [0; SKIP_BYTES];
         while self.offset < offset {
             let left = usize::try_from(offset - self.offset).unwrap_or(SKIP_BYTES);
-            if self.unpack(&mut passed_by[..left.min(SKIP_BYTES)])? == 0 {
+            if self.decompress(&mut passed_by[..left.min(SKIP_BYTES)])? == 0 {
                 return Ok(0);
             }
         }
-        fill(into, |_, into| self.unpack(into))
+        fill(into, |_, into| self.decompress(into))
     }
 
-    fn unpack(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn decompress(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(reader) = &mut self.reader else {
             return Ok(0);
         };

@@ -58,14 +58,14 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the directory cannot be read.
-    fn names(&self, folder: &Path) -> io::Result<Vec<OsString>>;
+    fn names(&self, directory: &Path) -> io::Result<Vec<OsString>>;
 
     /// Returns when an entry of the directory was last created, renamed or removed, in Unix
     /// nanoseconds.
     ///
     /// # Errors
     /// If the directory is missing.
-    fn renamed(&self, folder: &Path) -> io::Result<u64>;
+    fn renamed(&self, directory: &Path) -> io::Result<u64>;
 
     /// Resolves the symlinks in `path`.
     ///
@@ -204,13 +204,13 @@ impl Disk for System {
         next.unwrap_or(offset)
     }
 
-    fn names(&self, folder: &Path) -> io::Result<Vec<OsString>> {
-        let entries = std::fs::read_dir(folder)?.flatten();
+    fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        let entries = std::fs::read_dir(directory)?.flatten();
         Ok(entries.map(|entry| entry.file_name()).collect())
     }
 
-    fn renamed(&self, folder: &Path) -> io::Result<u64> {
-        Ok(nanoseconds(std::fs::metadata(folder)?.modified()?))
+    fn renamed(&self, directory: &Path) -> io::Result<u64> {
+        Ok(nanoseconds(std::fs::metadata(directory)?.modified()?))
     }
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
@@ -224,9 +224,9 @@ mod tests {
 
     #[test]
     fn reads_files_that_are_not_held_open() {
-        let folder = std::env::temp_dir().join(format!("follow-handle-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        let [path, renamed] = ["app.log", "app.log.1"].map(|name| folder.join(name));
+        let directory = std::env::temp_dir().join(format!("follow-handle-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let [path, renamed] = ["app.log", "app.log.1"].map(|name| directory.join(name));
         for (most, is_held) in [(u64::MAX, true), (0, false)] {
             std::fs::write(&path, "one\ntwo\n").unwrap();
             let handle = Handle::new(&path, File::open(&path).unwrap(), most).unwrap();
@@ -250,6 +250,6 @@ mod tests {
                 std::fs::write(&path, "another\n").unwrap();
             }
         }
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&directory).unwrap();
     }
 }

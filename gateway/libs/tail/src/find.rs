@@ -11,11 +11,11 @@ use encoding_rs::Encoding;
 
 use crate::{
     Disk, Format, Log, Notice, Place, Start, Stat,
-    archive::{Around, Text},
+    archive::{Contents, Fingerprint},
     lines::{encoding_of, last_end},
-    log::{Next, sight},
-    names::{self, Rotated},
-    part::{Part, begins_with, recognise},
+    log::{Next, file_version},
+    log_file::{LogFile, begins_with, recognise},
+    names::{self, RotatedName},
     place::{HEAD_BYTES, head_sum, lengths},
 };
 
@@ -36,21 +36,21 @@ const CHUNK_BYTES: u64 = 64 << 10;
 const COUNTED_BYTES: usize = 256 << 10;
 
 /// A rotated file of a log, found by its name.
-struct Older {
+struct RotatedFile {
     /// The path relative to the log's directory. It may be in a subdirectory.
     name: PathBuf,
     stat: Stat,
-    rotated: Rotated,
+    rotated: RotatedName,
 }
 
 /// A rotated file that was not read to its end.
-struct Unread<D: Disk> {
-    part: Part<D>,
+struct UnreadFile<D: Disk> {
+    part: LogFile<D>,
     /// Whether it continues the contents that were read last.
-    goes_on: bool,
+    is_continuation: bool,
 }
 
-impl Older {
+impl RotatedFile {
     /// A sort key that puts the oldest file first.
     fn order(&self) -> (u64, i64) {
         (self.stat.modified, self.rotated.rank)
@@ -61,7 +61,7 @@ impl<D: Disk> Log<D> {
     /// Opens the first file to read and returns whether there is one.
     pub(crate) fn open(&mut self, now: u64) -> bool {
         let is_archive = self.archive.is_some();
-        if is_archive && self.archive == sight(self.disk.stat(&self.path).ok()) {
+        if is_archive && self.archive == file_version(self.disk.stat(&self.path).ok()) {
             return false;
         }
         let (text, stat) = match self.open_file(&self.path, self.options.format) {
@@ -78,7 +78,7 @@ impl<D: Disk> Log<D> {
                     if self.start == Start::Beginning && error.kind() == ErrorKind::NotFound {
                         self.start = Start::New { since: now };
                     }
-                    self.complain(&error);
+                    self.report_error(&error);
                     return false;
                 };
                 self.enter(part, false);
@@ -103,7 +103,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the first file of a new log that was rotated after it appeared.
-    fn begun_before(&self, current: &Stat, now: u64) -> Option<Part<D>> {
+    fn begun_before(&self, current: &Stat, now: u64) -> Option<LogFile<D>> {
         let Start::New { since } = self.start else {
             return None;
         };
@@ -113,7 +113,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Resumes at a saved position.
-    fn open_at(&mut self, place: Place, mut text: Text<D>, stat: Stat, now: u64) -> bool {
+    fn open_at(&mut self, place: Place, mut text: Contents<D>, stat: Stat, now: u64) -> bool {
         let around = recognise(&mut text, &stat, &place);
         let is_same = around.is_some() && is_file_of(&stat, &place);
         let old = match is_same {
@@ -146,7 +146,7 @@ impl<D: Disk> Log<D> {
             self.enter(old, false);
             return true;
         }
-        let usual = self.usual_encoding();
+        let default_encoding = self.next_encoding();
         let is_older = self.newer().next().is_some();
         // Matching contents under another ID mean that the file was rewritten or its device number
         // changed. For rotated files, which move from name to name, a short match is not enough
@@ -154,7 +154,7 @@ impl<D: Disk> Log<D> {
         let may_be_same = is_same || !is_older || !place.is_weak();
         if let Some(around) = around.filter(|_| may_be_same) {
             let start = Some((place.offset, around));
-            self.enter(Part::new(text, stat, usual, start, now), true);
+            self.enter(LogFile::new(text, stat, default_encoding, start, now), true);
             return true;
         }
         // The last line was rewritten, as happens to the end of a JSON array.
@@ -162,7 +162,7 @@ impl<D: Disk> Log<D> {
             && let Some(around) = recognise(&mut text, &stat, &mark)
         {
             let start = Some((mark.offset, around));
-            self.enter(Part::new(text, stat, usual, start, now), true);
+            self.enter(LogFile::new(text, stat, default_encoding, start, now), true);
             return true;
         }
         if place.offset > 0 && !is_older {
@@ -183,14 +183,14 @@ impl<D: Disk> Log<D> {
 
     /// Starts on a file that was not read under this path before. Returns `None` if it should be
     /// ignored for now.
-    fn first(&mut self, mut text: Text<D>, stat: Stat, now: u64) -> Option<Part<D>> {
-        if self.is_anothers(&stat) || self.is_early(&stat, now) {
+    fn first(&mut self, mut text: Contents<D>, stat: Stat, now: u64) -> Option<LogFile<D>> {
+        if self.is_read_by_other(&stat) || self.is_early(&stat, now) {
             return None;
         }
         if self.is_archive(&mut text, stat) {
             return None;
         }
-        let usual = self.usual_encoding();
+        let default_encoding = self.next_encoding();
         let read = match self.newer().next() {
             Some(_) => self.read_in_any_file(&mut text, &stat, true),
             None => self.read_before(&mut text, &stat),
@@ -198,12 +198,14 @@ impl<D: Disk> Log<D> {
         let start = read.or_else(|| {
             let born = stat.born.unwrap_or(stat.modified);
             let offset = match self.start {
-                Start::Offset { offset, before } if born < before => match text.is_packed() {
-                    true => unpacked_offset(&mut text, offset),
+                Start::Offset { offset, before } if born < before => match text.is_compressed() {
+                    true => decompressed_offset(&mut text, offset),
                     false if offset <= stat.size => offset,
                     false => 0,
                 },
-                Start::End { before } if born < before => last_line(&mut text, &stat, usual),
+                Start::End { before } if born < before => {
+                    last_line(&mut text, &stat, default_encoding)
+                }
                 _ => 0,
             };
             let around = text.around(offset).ok()??;
@@ -211,12 +213,12 @@ impl<D: Disk> Log<D> {
         });
         // Later files are new and are read from the start.
         self.start = Start::Beginning;
-        Some(Part::new(text, stat, usual, start, now))
+        Some(LogFile::new(text, stat, default_encoding, start, now))
     }
 
     /// Returns how far the file was read under another name. The contents must match too, because
     /// IDs are reused.
-    fn read_before(&self, text: &mut Text<D>, stat: &Stat) -> Option<(u64, Around)> {
+    fn read_before(&self, text: &mut Contents<D>, stat: &Stat) -> Option<(u64, Fingerprint)> {
         let place = self.known.place(stat.id)?;
         Some((place.offset, recognise(text, stat, &place)?))
     }
@@ -227,10 +229,10 @@ impl<D: Disk> Log<D> {
     /// `may_be_copied`, have the same modification time.
     fn read_in_any_file(
         &self,
-        text: &mut Text<D>,
+        text: &mut Contents<D>,
         stat: &Stat,
         may_be_copied: bool,
-    ) -> Option<(u64, Around)> {
+    ) -> Option<(u64, Fingerprint)> {
         let itself = self.read_before(text, stat);
         let head = text.read(0, HEAD_BYTES).unwrap_or_default();
         let mut places = self.known.texts(head.len() as u64);
@@ -249,7 +251,7 @@ impl<D: Disk> Log<D> {
 
     /// Whether another tailer reads the file because it was renamed from that tailer's path. If two
     /// paths name the same file at once, both are read.
-    fn is_anothers(&self, stat: &Stat) -> bool {
+    fn is_read_by_other(&self, stat: &Stat) -> bool {
         let reader = self.known.reader(stat.id);
         reader.is_some_and(|path| {
             let leads_there =
@@ -261,19 +263,20 @@ impl<D: Disk> Log<D> {
     /// Whether the file is compressed, by name and magic bytes, while decompression is disabled.
     /// Its bytes are not text, and if it belongs to a tailed log, its lines were read before
     /// compression.
-    fn is_archive(&mut self, text: &mut Text<D>, stat: Stat) -> bool {
+    fn is_archive(&mut self, text: &mut Contents<D>, stat: Stat) -> bool {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
         let (_, format) = names::unpacked(&name);
         let head = text.read(0, 4).unwrap_or_default();
-        let is_archive = !text.is_packed() && format.is_some_and(|format| format.may_begin(&head));
+        let is_archive =
+            !text.is_compressed() && format.is_some_and(|format| format.may_begin(&head));
         if is_archive && !head.is_empty() {
-            self.archive = sight(Some(stat));
+            self.archive = file_version(Some(stat));
             if self.newer().next().is_none() {
                 let why = match format {
                     Some(Format::Other) => "the file is compressed in an unsupported format",
                     _ => "the file is compressed, but decompression is not enabled",
                 };
-                self.complain(&io::Error::new(ErrorKind::InvalidData, why));
+                self.report_error(&io::Error::new(ErrorKind::InvalidData, why));
             }
         }
         is_archive
@@ -284,12 +287,12 @@ impl<D: Disk> Log<D> {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
         let logs = names::logs(&name).into_iter();
         let logs = logs.filter(move |log| names::rotated(log, &name).is_some());
-        let folder = self.real.parent();
-        let above = folder.filter(|folder| keeps_older(folder));
-        let folders = [folder, above.and_then(Path::parent)];
+        let directory = self.real.parent();
+        let above = directory.filter(|directory| holds_rotated_files(directory));
+        let folders = [directory, above.and_then(Path::parent)];
         let logs = logs.flat_map(move |log| {
             let folders = folders.into_iter().flatten();
-            folders.map(move |folder| folder.join(&log))
+            folders.map(move |directory| directory.join(&log))
         });
         logs.filter(|log| *log != self.real && self.known.is_log(log))
     }
@@ -310,7 +313,7 @@ impl<D: Disk> Log<D> {
     /// Whether the file has the current contents of a log of which it could be a rotated file.
     fn is_copy(&self, stat: &Stat) -> bool {
         let mut logs = self.newer();
-        logs.any(|log| self.has_text_of(&log, stat) || self.begins_alike(&log, stat))
+        logs.any(|log| self.has_text_of(&log, stat) || self.has_same_prefix(&log, stat))
     }
 
     /// Whether the file contains what was read from `log`, which may have been truncated since.
@@ -325,7 +328,7 @@ impl<D: Disk> Log<D> {
             })
     }
 
-    fn begins_alike(&self, log: &Path, stat: &Stat) -> bool {
+    fn has_same_prefix(&self, log: &Path, stat: &Stat) -> bool {
         let opened = [log, &self.real].map(|path| self.open_file(path, None));
         match opened {
             [Ok((mut log, about)), Ok((mut own, _))] => {
@@ -337,14 +340,14 @@ impl<D: Disk> Log<D> {
 
     /// Lists the entries of the log's directory and of its subdirectories for rotated files.
     fn names(&self) -> Vec<PathBuf> {
-        let Some(folder) = self.real.parent() else {
+        let Some(directory) = self.real.parent() else {
             return Vec::new();
         };
-        let names = |folder: &Path| self.disk.names(folder).unwrap_or_default();
-        let mut found: Vec<PathBuf> = names(folder).into_iter().map(PathBuf::from).collect();
-        let inner = found.iter().filter(|name| keeps_older(name));
+        let names = |directory: &Path| self.disk.names(directory).unwrap_or_default();
+        let mut found: Vec<PathBuf> = names(directory).into_iter().map(PathBuf::from).collect();
+        let inner = found.iter().filter(|name| holds_rotated_files(name));
         let inner = inner.flat_map(|inner| {
-            let names = names(&folder.join(inner)).into_iter();
+            let names = names(&directory.join(inner)).into_iter();
             names.map(|name| inner.join(name))
         });
         let inner: Vec<PathBuf> = inner.collect();
@@ -354,19 +357,19 @@ impl<D: Disk> Log<D> {
 
     /// Lists the log's rotated files. The path may be a symlink to today's file, named after the
     /// link plus a date.
-    fn older(&self) -> Vec<Older> {
-        let (Some(folder), Some(log)) = (self.real.parent(), self.real.file_name()) else {
+    fn older(&self) -> Vec<RotatedFile> {
+        let (Some(directory), Some(log)) = (self.real.parent(), self.real.file_name()) else {
             return Vec::new();
         };
         let link = self.path.file_name().unwrap_or(log).to_string_lossy();
-        let is_beside = self.path.parent() == Some(folder);
+        let is_beside = self.path.parent() == Some(directory);
         let by_link = |name: &str| is_beside.then(|| names::rotated(&link, name)).flatten();
         let log = log.to_string_lossy();
         let found = self.names().into_iter().filter_map(|name| {
             let last = name.file_name()?.to_str()?;
             let rotated = names::rotated(&log, last).or_else(|| by_link(last))?;
-            let stat = self.disk.stat(&folder.join(&name)).ok()?;
-            Some(Older {
+            let stat = self.disk.stat(&directory.join(&name)).ok()?;
+            Some(RotatedFile {
                 name,
                 stat,
                 rotated,
@@ -375,21 +378,21 @@ impl<D: Disk> Log<D> {
         found.collect()
     }
 
-    fn open_older(&self, name: &Path, format: Option<Format>) -> Option<(Text<D>, Stat)> {
+    fn open_older(&self, name: &Path, format: Option<Format>) -> Option<(Contents<D>, Stat)> {
         let path = self.real.with_file_name(name);
         self.open_file(&path, format).ok()
     }
 
     /// Finds the file of a position under its current name.
-    fn renamed(&self, place: &Place, now: u64) -> Option<Part<D>> {
+    fn renamed(&self, place: &Place, now: u64) -> Option<LogFile<D>> {
         let mut older = self.older().into_iter();
         let (name, format) = match older.find(|older| is_file_of(&older.stat, place)) {
             Some(older) => (older.name, older.rotated.format),
             // With nothing read, the contents cannot identify a file of arbitrary name.
             None if place.offset == 0 => return None,
             None => {
-                let folder = self.real.parent()?;
-                let stat = |name: &Path| self.disk.stat(&folder.join(name));
+                let directory = self.real.parent()?;
+                let stat = |name: &Path| self.disk.stat(&directory.join(name));
                 let is_it = |name: &PathBuf| stat(name).is_ok_and(|stat| is_file_of(&stat, place));
                 let mut names = self.names().into_iter().take(NAMES_MAX);
                 (names.find(is_it)?, None)
@@ -398,7 +401,7 @@ impl<D: Disk> Log<D> {
         let (mut text, stat) = self.open_older(&name, format.or(self.options.format))?;
         let around = recognise(&mut text, &stat, place)?;
         let start = Some((place.offset, around));
-        Some(Part::new(text, stat, self.usual_encoding(), start, now))
+        Some(LogFile::new(text, stat, self.next_encoding(), start, now))
     }
 
     /// Finds a plain or compressed copy of the position's contents that was last modified within
@@ -408,7 +411,7 @@ impl<D: Disk> Log<D> {
         place: &Place,
         times: RangeInclusive<u64>,
         now: u64,
-    ) -> Option<Part<D>> {
+    ) -> Option<LogFile<D>> {
         self.copy_that(place, times, now, |_| true)
     }
 
@@ -417,8 +420,8 @@ impl<D: Disk> Log<D> {
         place: &Place,
         times: RangeInclusive<u64>,
         now: u64,
-        mut is_it: impl FnMut(&mut Part<D>) -> bool,
-    ) -> Option<Part<D>> {
+        mut is_it: impl FnMut(&mut LogFile<D>) -> bool,
+    ) -> Option<LogFile<D>> {
         if place.text == 0 {
             return None;
         }
@@ -427,13 +430,13 @@ impl<D: Disk> Log<D> {
             let is_free = self.known.reader(older.stat.id).is_none();
             is_free && times.contains(&older.stat.modified)
         });
-        older.sort_by_key(Older::order);
+        older.sort_by_key(RotatedFile::order);
         let read = Some((*place, *place));
         let mut found = older
             .iter()
             .filter_map(|older| self.unread(older, read, now));
         found.find_map(|mut unread| {
-            let is_it = unread.goes_on && is_it(&mut unread.part);
+            let is_it = unread.is_continuation && is_it(&mut unread.part);
             is_it.then_some(unread.part)
         })
     }
@@ -444,9 +447,9 @@ impl<D: Disk> Log<D> {
         &self,
         place: &Place,
         times: RangeInclusive<u64>,
-        text: &mut Text<D>,
+        text: &mut Contents<D>,
         now: u64,
-    ) -> Option<Part<D>> {
+    ) -> Option<LogFile<D>> {
         self.copy_that(place, times, now, |copy| {
             let Ok(old) = copy.text.read(place.offset, COMPARED_BYTES) else {
                 return false;
@@ -477,11 +480,15 @@ impl<D: Disk> Log<D> {
         self.held
             .retain(|(_, stat)| older.iter().all(|older| older.stat.id != stat.id));
         let held = self.next_held(current, read, &mut between, now);
-        if let Some(Unread { part, goes_on }) = held.or(between) {
+        if let Some(UnreadFile {
+            part,
+            is_continuation,
+        }) = held.or(between)
+        {
             return Next::Part {
                 part: Box::new(part),
                 is_current: false,
-                goes_on,
+                is_continuation,
             };
         }
         let held = self.held.pop_front();
@@ -495,7 +502,7 @@ impl<D: Disk> Log<D> {
             Ok(opened) => opened,
             Err(error) if error.kind() == ErrorKind::NotFound => return Next::Nothing,
             Err(error) => {
-                self.complain(&error);
+                self.report_error(&error);
                 return Next::Wait;
             }
         };
@@ -507,16 +514,16 @@ impl<D: Disk> Log<D> {
         {
             let start = Some((place.offset, around));
             return Next::Part {
-                part: Box::new(Part::new(text, stat, self.usual_encoding(), start, now)),
+                part: Box::new(LogFile::new(text, stat, self.next_encoding(), start, now)),
                 is_current: true,
-                goes_on: true,
+                is_continuation: true,
             };
         }
         match self.first(text, stat, now) {
             Some(part) => Next::Part {
                 part: Box::new(part),
                 is_current: true,
-                goes_on: false,
+                is_continuation: false,
             },
             None => Next::Wait,
         }
@@ -528,10 +535,10 @@ impl<D: Disk> Log<D> {
         &mut self,
         current: u64,
         read: Option<(Place, Place)>,
-        between: &mut Option<Unread<D>>,
+        between: &mut Option<UnreadFile<D>>,
         now: u64,
-    ) -> Option<Unread<D>> {
-        let usual = self.usual_encoding();
+    ) -> Option<UnreadFile<D>> {
+        let default_encoding = self.next_encoding();
         while let Some((_, stat)) = self.held.front()
             && stat.id != current
         {
@@ -539,8 +546,8 @@ impl<D: Disk> Log<D> {
             let stat = self.disk.stat_open(text.file()).unwrap_or(stat);
             // Another tailer may have read it or be reading it, since the path can also have named
             // that log's rotated files.
-            let is_anothers = self.known.reader(stat.id).is_some();
-            if stat.size == 0 || is_anothers || self.read_before(&mut text, &stat).is_some() {
+            let is_read_by_other = self.known.reader(stat.id).is_some();
+            if stat.size == 0 || is_read_by_other || self.read_before(&mut text, &stat).is_some() {
                 continue;
             }
             // Skip a file whose contents were rewritten into one that was or will be read.
@@ -558,9 +565,9 @@ impl<D: Disk> Log<D> {
                 return None;
             }
             let start = read.and_then(|(end, place)| after(&mut text, &stat, &end, &place));
-            return Some(Unread {
-                goes_on: start.is_some(),
-                part: Part::new(text, stat, usual, start, now),
+            return Some(UnreadFile {
+                is_continuation: start.is_some(),
+                part: LogFile::new(text, stat, default_encoding, start, now),
             });
         }
         None
@@ -573,7 +580,7 @@ impl<D: Disk> Log<D> {
         read: Option<(Place, Place)>,
         current: u64,
         now: u64,
-    ) -> Option<Unread<D>> {
+    ) -> Option<UnreadFile<D>> {
         // A rotated file has no rotated files of its own. Such names belong to its log.
         if self.newer().next().is_some() {
             return None;
@@ -583,7 +590,7 @@ impl<D: Disk> Log<D> {
             let id = older.stat.id;
             older.order() > after && id != current && self.known.reader(id).is_none()
         });
-        older.sort_by_key(Older::order);
+        older.sort_by_key(RotatedFile::order);
         let mut found = older
             .iter()
             .filter_map(|older| self.unread(older, read, now));
@@ -597,34 +604,42 @@ impl<D: Disk> Log<D> {
     /// Opens a rotated file at its first unread line. `read` holds the end of the data read last
     /// and the start of the next line; if the file contains that data, reading resumes at that
     /// line.
-    fn unread(&self, older: &Older, read: Option<(Place, Place)>, now: u64) -> Option<Unread<D>> {
+    fn unread(
+        &self,
+        older: &RotatedFile,
+        read: Option<(Place, Place)>,
+        now: u64,
+    ) -> Option<UnreadFile<D>> {
         let format = older.rotated.format.or(self.options.format);
         let (mut text, stat) = self.open_older(&older.name, format)?;
         let known = self.read_in_any_file(&mut text, &stat, false);
         let same = read.and_then(|(end, place)| after(&mut text, &stat, &end, &place));
-        let goes_on = same.is_some();
+        let is_continuation = same.is_some();
         let starts = known.into_iter().chain(same);
         let start = starts.max_by_key(|(offset, _)| *offset);
-        let part = Part::new(text, stat, self.usual_encoding(), start, now);
-        Some(Unread { part, goes_on })
+        let part = LogFile::new(text, stat, self.next_encoding(), start, now);
+        Some(UnreadFile {
+            part,
+            is_continuation,
+        })
     }
 }
 
 /// Returns the offset of `place` if the file contains everything that was read up to `end`.
 fn after<D: Disk>(
-    text: &mut Text<D>,
+    text: &mut Contents<D>,
     stat: &Stat,
     end: &Place,
     place: &Place,
-) -> Option<(u64, Around)> {
+) -> Option<(u64, Fingerprint)> {
     recognise(text, stat, end)?;
     Some((place.offset, text.around(place.offset).ok()??))
 }
 
 /// Whether a directory's name suggests that it holds rotated files.
-fn keeps_older(folder: &Path) -> bool {
-    let name = folder.file_name().and_then(OsStr::to_str);
-    name.is_some_and(names::keeps_older)
+fn holds_rotated_files(directory: &Path) -> bool {
+    let name = directory.file_name().and_then(OsStr::to_str);
+    name.is_some_and(names::holds_rotated_files)
 }
 
 /// Whether the file can be that of the position. A file created later only reuses the inode.
@@ -635,7 +650,7 @@ fn is_file_of(stat: &Stat, place: &Place) -> bool {
 
 /// Converts another agent's position in a compressed file to an offset. Most agents count lines
 /// there, so a number that does not fall after a newline is taken as a line count.
-fn unpacked_offset<D: Disk>(text: &mut Text<D>, number: u64) -> u64 {
+fn decompressed_offset<D: Disk>(text: &mut Contents<D>, number: u64) -> u64 {
     let before = number.checked_sub(1).map(|at| text.read(at, 1));
     if before.is_none_or(|byte| byte.is_ok_and(|byte| byte == b"\n")) {
         return number;
@@ -656,11 +671,15 @@ fn unpacked_offset<D: Disk>(text: &mut Text<D>, number: u64) -> u64 {
 }
 
 /// Returns the end of the last complete line, so that reading does not start mid-line.
-fn last_line<D: Disk>(text: &mut Text<D>, stat: &Stat, usual: &'static Encoding) -> u64 {
+fn last_line<D: Disk>(
+    text: &mut Contents<D>,
+    stat: &Stat,
+    default_encoding: &'static Encoding,
+) -> u64 {
     let Ok(head) = text.read(0, lengths(stat.size).0.min(HEAD_BYTES)) else {
         return stat.size;
     };
-    let (encoding, mark) = encoding_of(usual, &head);
+    let (encoding, mark) = encoding_of(default_encoding, &head);
     let mut end = stat.size;
     while end > 0 {
         // UTF-16 code units start at even offsets.

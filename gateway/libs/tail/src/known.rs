@@ -22,7 +22,7 @@ pub struct Known(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The tailed paths.
-    logs: HashMap<PathBuf, AtPath>,
+    logs: HashMap<PathBuf, TailedPath>,
     /// When each unread file was first seen.
     seen: HashMap<u64, u64>,
     /// By [`crate::Stat::id`].
@@ -37,7 +37,7 @@ struct State {
 
 /// The tailers of one path.
 #[derive(Debug, Default)]
-struct AtPath {
+struct TailedPath {
     count: usize,
     /// The last time at which no unread file lay between the file being read and the file at the
     /// path.

@@ -30,8 +30,8 @@ mod find;
 mod known;
 mod lines;
 mod log;
+mod log_file;
 mod names;
-mod part;
 mod place;
 
 pub use archive::Format;

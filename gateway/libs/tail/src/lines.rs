@@ -4,7 +4,7 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use memchr::memchr;
 
 use crate::{
-    archive::Around,
+    archive::Fingerprint,
     place::{self, HEAD_BYTES, TAIL_BYTES},
 };
 
@@ -12,15 +12,15 @@ use crate::{
 pub const LINE_BYTES_MAX: usize = 2 << 20;
 
 /// The longest character in any encoding. Lines are never split inside a character.
-const LETTER_BYTES_MAX: usize = 4;
+const CHAR_BYTES_MAX: usize = 4;
 
 /// Number of leading characters inspected to detect UTF-16 without a byte order mark.
-const LETTERS_LOOKED_AT: usize = 8;
+const DETECTION_CHARS: usize = 8;
 
 /// Buffers bytes until they form complete lines.
-pub(crate) struct Lines {
+pub(crate) struct LineSplitter {
     /// The encoding to use without a byte order mark.
-    usual: &'static Encoding,
+    default_encoding: &'static Encoding,
     /// `None` until the first bytes arrive.
     encoding: Option<&'static Encoding>,
     /// The first bytes of the file. Cleared once their hash is known.
@@ -35,22 +35,22 @@ pub(crate) struct Lines {
     /// The start of the next line in the file.
     offset: u64,
     /// The end of the last line.
-    last: Spot,
+    last: ContentPosition,
     /// The length above which a line is split.
     bytes_max: usize,
 }
 
 /// The fields of a [`crate::Place`] that depend only on the contents: `offset`, `text` and `line`.
-pub(crate) type Spot = (u64, u64, u64);
+pub(crate) type ContentPosition = (u64, u64, u64);
 
 /// A line and the position after it.
-pub(crate) type Found = (String, Spot);
+pub(crate) type SplitLine = (String, ContentPosition);
 
-impl Lines {
+impl LineSplitter {
     /// Starts at the beginning of a file.
-    pub(crate) fn new(usual: &'static Encoding) -> Self {
+    pub(crate) fn new(default_encoding: &'static Encoding) -> Self {
         Self {
-            usual,
+            default_encoding,
             encoding: None,
             head: Vec::new(),
             head_sum: None,
@@ -66,7 +66,7 @@ impl Lines {
     /// Sets the length above which lines are split.
     pub(crate) fn cut_at(&mut self, bytes_max: usize) {
         // Round down to whole UTF-16 code units.
-        self.bytes_max = bytes_max.max(LETTER_BYTES_MAX) & !1;
+        self.bytes_max = bytes_max.max(CHAR_BYTES_MAX) & !1;
     }
 
     pub(crate) fn bytes_max(&self) -> usize {
@@ -74,12 +74,16 @@ impl Lines {
     }
 
     /// Starts at `offset`.
-    pub(crate) fn from(usual: &'static Encoding, offset: u64, around: Around) -> Self {
-        let mut lines = Self::new(usual);
+    pub(crate) fn from(
+        default_encoding: &'static Encoding,
+        offset: u64,
+        around: Fingerprint,
+    ) -> Self {
+        let mut lines = Self::new(default_encoding);
         if offset == 0 {
             return lines;
         }
-        lines.see_head(&around.head);
+        lines.extend_head(&around.head);
         lines.find_encoding(true);
         lines.start = around.tail.len();
         lines.looked = lines.start;
@@ -90,7 +94,7 @@ impl Lines {
     }
 
     /// Returns the start of the next line.
-    pub(crate) fn place(&self) -> Spot {
+    pub(crate) fn place(&self) -> ContentPosition {
         match self.last {
             (offset, ..) if offset == self.offset && offset > 0 => self.last,
             _ => (self.offset, self.sum(self.start, self.offset), 0),
@@ -98,7 +102,7 @@ impl Lines {
     }
 
     /// Returns the end of the data read so far.
-    pub(crate) fn end(&self) -> Spot {
+    pub(crate) fn end(&self) -> ContentPosition {
         let end = self.offset + self.waiting() as u64;
         (end, self.sum(self.buffer.len(), end), 0)
     }
@@ -126,7 +130,7 @@ impl Lines {
         place::sum(head, &self.buffer[at.saturating_sub(TAIL_BYTES)..at])
     }
 
-    fn see_head(&mut self, bytes: &[u8]) {
+    fn extend_head(&mut self, bytes: &[u8]) {
         if self.head_sum.is_none() {
             let missing = HEAD_BYTES - self.head.len();
             self.head
@@ -136,7 +140,7 @@ impl Lines {
 
     /// Appends bytes to the buffer.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
-        self.see_head(bytes);
+        self.extend_head(bytes);
         if self.head_sum.is_none() && self.offset >= HEAD_BYTES as u64 {
             self.head_sum = Some(place::head_sum(&self.head));
             self.head = Vec::new();
@@ -167,7 +171,7 @@ impl Lines {
         if !is_all && (is_half || marks.iter().any(may_be_mark)) {
             return false;
         }
-        let (encoding, length) = encoding_of(self.usual, &self.head);
+        let (encoding, length) = encoding_of(self.default_encoding, &self.head);
         self.encoding = Some(encoding);
         if self.offset == 0 {
             self.skip(length.min(self.waiting()));
@@ -202,7 +206,7 @@ impl Lines {
     }
 
     /// Returns the next complete line.
-    pub(crate) fn next(&mut self) -> Option<Found> {
+    pub(crate) fn next(&mut self) -> Option<SplitLine> {
         if !self.find_encoding(false) {
             return None;
         }
@@ -228,7 +232,7 @@ impl Lines {
     }
 
     /// Returns the incomplete last line, once no more data will arrive.
-    pub(crate) fn rest(&mut self) -> Option<Found> {
+    pub(crate) fn rest(&mut self) -> Option<SplitLine> {
         self.find_encoding(true);
         self.skip_zeros();
         let end = self.buffer.len();
@@ -244,7 +248,7 @@ impl Lines {
     pub(crate) fn unit_of(&self, more: &[u8]) -> usize {
         unit(
             self.encoding
-                .unwrap_or_else(|| encoding_of(self.usual, more).0),
+                .unwrap_or_else(|| encoding_of(self.default_encoding, more).0),
         )
     }
 
@@ -282,9 +286,9 @@ impl Lines {
         }
     }
 
-    fn cut(&mut self, end: usize, next: usize) -> Found {
+    fn cut(&mut self, end: usize, next: usize) -> SplitLine {
         let bytes = &self.buffer[self.start..end];
-        let encoding = self.encoding.unwrap_or(self.usual);
+        let encoding = self.encoding.unwrap_or(self.default_encoding);
         let mut line = match encoding == UTF_8 {
             true => utf8(bytes),
             false => encoding.decode_without_bom_handling(bytes).0.into_owned(),
@@ -312,26 +316,32 @@ fn unit(encoding: &Encoding) -> usize {
 }
 
 /// Detects the encoding from the first bytes and returns it with the length of the byte order mark.
-pub(crate) fn encoding_of(usual: &'static Encoding, head: &[u8]) -> (&'static Encoding, usize) {
-    Encoding::for_bom(head).unwrap_or_else(|| (likely(usual, head), 0))
+pub(crate) fn encoding_of(
+    default_encoding: &'static Encoding,
+    head: &[u8],
+) -> (&'static Encoding, usize) {
+    Encoding::for_bom(head).unwrap_or_else(|| (likely(default_encoding, head), 0))
 }
 
 /// Guesses the encoding of a file without a byte order mark. Some UTF-16 writers omit the mark
 /// after rotation, and others get reconfigured to write UTF-8.
-fn likely(usual: &'static Encoding, head: &[u8]) -> &'static Encoding {
-    let (letters, _) = head.as_chunks::<2>();
-    let mut first = letters.iter().take(LETTERS_LOOKED_AT).peekable();
-    let is_wide = usual == UTF_16LE || usual == UTF_16BE;
+fn likely(default_encoding: &'static Encoding, head: &[u8]) -> &'static Encoding {
+    let (characters, _) = head.as_chunks::<2>();
+    let mut first = characters.iter().take(DETECTION_CHARS).peekable();
+    let is_wide = default_encoding == UTF_16LE || default_encoding == UTF_16BE;
     let is_plain = || !head.contains(&0) && head.contains(&b'\n') && str::from_utf8(head).is_ok();
     if is_wide {
-        return if is_plain() { UTF_8 } else { usual };
+        return if is_plain() { UTF_8 } else { default_encoding };
     }
-    if usual != UTF_8 || first.peek().is_none() {
-        return usual;
+    if default_encoding != UTF_8 || first.peek().is_none() {
+        return default_encoding;
     }
-    if first.clone().all(|letter| letter[0] != 0 && letter[1] == 0) {
+    if first
+        .clone()
+        .all(|character| character[0] != 0 && character[1] == 0)
+    {
         UTF_16LE
-    } else if first.all(|letter| letter[0] == 0 && letter[1] != 0) {
+    } else if first.all(|character| character[0] == 0 && character[1] != 0) {
         UTF_16BE
     } else {
         UTF_8
@@ -350,8 +360,8 @@ fn utf8(bytes: &[u8]) -> String {
 /// Returns the end of the last complete line in `bytes`, which must start at a character boundary.
 pub(crate) fn last_end(encoding: &'static Encoding, bytes: &[u8]) -> Option<usize> {
     let ends = |feed: [u8; 2]| {
-        let (letters, _) = bytes.as_chunks::<2>();
-        let last = letters.iter().rposition(|letter| *letter == feed);
+        let (characters, _) = bytes.as_chunks::<2>();
+        let last = characters.iter().rposition(|character| *character == feed);
         last.map(|at| 2 * at + 2)
     };
     if encoding == UTF_16LE {
@@ -368,8 +378,8 @@ mod tests {
     use super::*;
 
     /// Feeds `bytes` in chunks of `size` and returns the lines and the end of the last one.
-    fn read(usual: &'static Encoding, bytes: &[u8], size: usize) -> (Vec<String>, u64) {
-        let mut lines = Lines::new(usual);
+    fn read(default_encoding: &'static Encoding, bytes: &[u8], size: usize) -> (Vec<String>, u64) {
+        let mut lines = LineSplitter::new(default_encoding);
         let mut found = Vec::new();
         for piece in bytes.chunks(size) {
             lines.push(piece);
@@ -386,7 +396,7 @@ mod tests {
         let expected = ["one", "two", "", "ä\u{a0a}b", "rest"];
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        for (usual, mark, text) in [
+        for (default_encoding, mark, text) in [
             (UTF_8, &b""[..], text.as_bytes()),
             (UTF_8, b"\xef\xbb\xbf", text.as_bytes()),
             (UTF_16LE, b"", &little),
@@ -396,8 +406,13 @@ mod tests {
         ] {
             let bytes = [mark, text].concat();
             for size in 1..bytes.len() {
-                let (lines, end) = read(usual, &bytes, size);
-                assert_eq!(lines, expected, "{} in pieces of {size}", usual.name());
+                let (lines, end) = read(default_encoding, &bytes, size);
+                assert_eq!(
+                    lines,
+                    expected,
+                    "{} in pieces of {size}",
+                    default_encoding.name()
+                );
                 assert_eq!(end, bytes.len() as u64);
             }
         }
@@ -423,7 +438,7 @@ mod tests {
 
     #[test]
     fn skips_holes_without_reading() {
-        let mut lines = Lines::new(UTF_8);
+        let mut lines = LineSplitter::new(UTF_8);
         lines.push(&[b"one\n".as_slice(), &[0; 2000]].concat());
         assert_eq!(lines.next().unwrap().0, "one");
         assert_eq!(lines.next(), None);
@@ -440,8 +455,8 @@ mod tests {
     fn splits_long_lines_at_character_boundaries() {
         let long = "a\u{1f600}".repeat(LINE_BYTES_MAX / 4);
         let wide: Vec<u8> = long.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for (usual, bytes) in [(UTF_8, long.as_bytes()), (UTF_16LE, &wide)] {
-            let (lines, _) = read(usual, bytes, 1 << 16);
+        for (default_encoding, bytes) in [(UTF_8, long.as_bytes()), (UTF_16LE, &wide)] {
+            let (lines, _) = read(default_encoding, bytes, 1 << 16);
             assert!(lines.len() > 1);
             assert_eq!(lines.concat(), long);
         }

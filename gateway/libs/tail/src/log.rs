@@ -13,8 +13,8 @@ use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::{
     Disk, Format, Known, Place, Stat,
-    archive::Text,
-    part::{Part, Progress},
+    archive::Contents,
+    log_file::{LogFile, Progress},
 };
 
 /// Maximum number of files that one call advances through, so that other logs get their turn.
@@ -82,17 +82,17 @@ pub enum Notice {
 }
 
 /// The ID and modification time of the file at a path, if there is one.
-type Sight = Option<(u64, u64)>;
+type FileVersion = Option<(u64, u64)>;
 
 /// What follows the end of a file.
 pub(crate) enum Next<D: Disk> {
     /// Another file.
     Part {
-        part: Box<Part<D>>,
+        part: Box<LogFile<D>>,
         /// Whether it is the file at the path.
         is_current: bool,
         /// Whether it continues the contents of the previous file.
-        goes_on: bool,
+        is_continuation: bool,
     },
     /// There is a file, but it should not be read yet.
     Wait,
@@ -109,23 +109,23 @@ pub struct Log<D: Disk> {
     pub(crate) real: PathBuf,
     pub(crate) start: Start,
     /// The file being read.
-    pub(crate) part: Option<Part<D>>,
+    pub(crate) part: Option<LogFile<D>>,
     /// Files that have appeared at the path in the meantime, oldest first.
-    pub(crate) held: VecDeque<(Text<D>, Stat)>,
+    pub(crate) held: VecDeque<(Contents<D>, Stat)>,
     /// Finished files that may still receive late writes, oldest first.
-    late: VecDeque<Part<D>>,
+    late: VecDeque<LogFile<D>>,
     /// The file at the path when the last search for a successor found nothing.
-    pub(crate) looked_for: Option<Sight>,
+    pub(crate) looked_for: Option<FileVersion>,
     /// The file at the path, if it is compressed and must be skipped.
-    pub(crate) archive: Sight,
+    pub(crate) archive: FileVersion,
     /// The last seen modification time of the directory.
-    folder: Option<u64>,
+    directory: Option<u64>,
     /// Whether tailing is ending for good.
     is_over: bool,
     /// The time of the last poll.
     looked: u64,
     left: Vec<Place>,
-    trouble: Option<ErrorKind>,
+    last_error: Option<ErrorKind>,
     pub(crate) notices: Vec<Notice>,
 }
 
@@ -151,11 +151,11 @@ impl<D: Disk> Log<D> {
             late: VecDeque::new(),
             looked_for: None,
             archive: None,
-            folder: None,
+            directory: None,
             is_over: false,
             looked: 0,
             left: Vec::new(),
-            trouble: None,
+            last_error: None,
             notices: Vec::new(),
         };
         log.known.add_log(&log.real);
@@ -166,9 +166,9 @@ impl<D: Disk> Log<D> {
     /// Resolves the path's symlinks again.
     pub(crate) fn resolve(&mut self) {
         let real = self.disk.resolve(&self.path).or_else(|_| {
-            let (folder, name) = (self.path.parent(), self.path.file_name());
-            let (folder, name) = folder.zip(name).ok_or(ErrorKind::NotFound)?;
-            Ok::<_, io::Error>(self.disk.resolve(folder)?.join(name))
+            let (directory, name) = (self.path.parent(), self.path.file_name());
+            let (directory, name) = directory.zip(name).ok_or(ErrorKind::NotFound)?;
+            Ok::<_, io::Error>(self.disk.resolve(directory)?.join(name))
         });
         if let Ok(real) = real
             && real != self.real
@@ -193,7 +193,7 @@ impl<D: Disk> Log<D> {
     /// Returns the start of the next line, or `None` if no file has been opened.
     #[must_use]
     pub fn place(&self) -> Option<Place> {
-        self.part.as_ref().map(Part::place)
+        self.part.as_ref().map(LogFile::place)
     }
 
     /// Returns the size of the file being read.
@@ -204,22 +204,24 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether there may be data to read. For an idle log this costs one `stat`.
     pub fn look(&mut self, now: u64) -> bool {
-        let has_late = self.look_at_late(now);
-        self.look_at_path(now) || has_late
+        let has_late = self.poll_finished_files(now);
+        self.poll_path(now) || has_late
     }
 
     /// Whether a finished file has new data or can be closed.
-    fn look_at_late(&mut self, now: u64) -> bool {
+    fn poll_finished_files(&mut self, now: u64) -> bool {
         let mut late = self.late.iter_mut();
         late.any(|part| {
             let found = self.disk.stat_open(part.text.file());
             let is_there = found.is_ok();
-            found.into_iter().for_each(|stat| part.see(stat, now));
+            found
+                .into_iter()
+                .for_each(|stat| part.update_stat(stat, now));
             !is_there || !part.is_done() || !part.may_be_late(now)
         })
     }
 
-    fn look_at_path(&mut self, now: u64) -> bool {
+    fn poll_path(&mut self, now: u64) -> bool {
         self.looked = now;
         if self.part.is_none() {
             let is_open = self.open(now);
@@ -235,7 +237,7 @@ impl<D: Disk> Log<D> {
         let current = found.filter(|stat| stat.id == part.stat.id);
         part.set_current(current.is_some(), now);
         if let Some(stat) = current {
-            part.see(stat, now);
+            part.update_stat(stat, now);
             let is_done = part.is_done();
             if is_done {
                 self.known.settle(&self.real, now);
@@ -249,11 +251,11 @@ impl<D: Disk> Log<D> {
             return true;
         };
         if let Ok(stat) = self.disk.stat_open(part.text.file()) {
-            part.see(stat, now);
+            part.update_stat(stat, now);
         }
         // Close a deleted file promptly, because it occupies disk space until then.
         let has_more = !part.is_done() || !part.is_quiet(now) || part.stat.links == 0;
-        if has_more || self.looked_for != Some(sight(found)) {
+        if has_more || self.looked_for != Some(file_version(found)) {
             return true;
         }
         self.known.settle(&self.real, now);
@@ -278,10 +280,10 @@ impl<D: Disk> Log<D> {
         &self,
         path: &Path,
         format: Option<Format>,
-    ) -> io::Result<(Text<D>, Stat)> {
+    ) -> io::Result<(Contents<D>, Stat)> {
         let file = self.disk.open(path)?;
         let stat = self.disk.stat_open(&file)?;
-        Ok((Text::new(self.disk.clone(), file, format), stat))
+        Ok((Contents::new(self.disk.clone(), file, format), stat))
     }
 
     /// Returns the next lines, which may be none.
@@ -331,7 +333,7 @@ impl<D: Disk> Log<D> {
             if self.part.is_none() && !self.open(now) {
                 break;
             }
-            self.look_for_copy(now);
+            self.switch_to_copy(now);
             let Some(part) = &mut self.part else {
                 break;
             };
@@ -342,19 +344,19 @@ impl<D: Disk> Log<D> {
             if part.is_current() && matches!(read, Ok(Progress::Lines(_) | Progress::End)) {
                 self.known.settle(&self.real, self.looked);
             }
-            let (lines, goes_on) = match read {
+            let (lines, is_continuation) = match read {
                 Ok(Progress::Lines(lines)) => (lines, false),
-                Ok(Progress::CutOff) => (self.begin_anew(now), true),
-                Ok(Progress::End) => self.go_on(now),
+                Ok(Progress::CutOff) => (self.restart(now), true),
+                Ok(Progress::End) => self.advance(now),
                 Err(error) => {
                     // Report the error unless reopening may fix it.
                     if !self.reopen(&error) {
-                        self.complain(&error);
+                        self.report_error(&error);
                     }
                     (Vec::new(), false)
                 }
             };
-            if !lines.is_empty() || !goes_on {
+            if !lines.is_empty() || !is_continuation {
                 return lines;
             }
         }
@@ -378,13 +380,13 @@ impl<D: Disk> Log<D> {
 
     /// Switches to a copy if the log was truncated and has grown again while little had been read.
     /// The first bytes cannot reveal the truncation in that case.
-    fn look_for_copy(&mut self, now: u64) {
-        let is_due = |part: &Part<D>| part.is_weak() && !part.is_done();
+    fn switch_to_copy(&mut self, now: u64) {
+        let is_due = |part: &LogFile<D>| part.is_weak() && !part.is_done();
         if !self.part.as_ref().is_some_and(is_due) {
             return;
         }
-        let folder = self.folder_time();
-        if std::mem::replace(&mut self.folder, folder) == folder {
+        let directory = self.directory_mtime();
+        if std::mem::replace(&mut self.directory, directory) == directory {
             return;
         }
         let Some(mut part) = self.part.take() else {
@@ -395,7 +397,7 @@ impl<D: Disk> Log<D> {
         let mut copy = self.copy_of_old(&place, times, &mut part.text, now);
         // For a renamed file, an older file with the same beginning is not its copy.
         if !part.is_current() {
-            copy = copy.filter(|copy| copy.stat.size > place.offset || copy.text.is_packed());
+            copy = copy.filter(|copy| copy.stat.size > place.offset || copy.text.is_compressed());
         }
         self.part = Some(part);
         if let Some(copy) = copy {
@@ -404,12 +406,12 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns the modification time of the directory.
-    fn folder_time(&self) -> Option<u64> {
+    fn directory_mtime(&self) -> Option<u64> {
         self.disk.renamed(self.real.parent()?).ok()
     }
 
     /// Continues in a copy of the old contents of the current file.
-    fn enter_copy(&mut self, mut copy: Part<D>) {
+    fn enter_copy(&mut self, mut copy: LogFile<D>) {
         copy.is_finished = true;
         // The file still exists, but its old contents are gone.
         if let Some(part) = self.part.take() {
@@ -437,7 +439,7 @@ impl<D: Disk> Log<D> {
         rest
     }
 
-    fn leave_part(&mut self) -> Option<Part<D>> {
+    fn leave_part(&mut self) -> Option<LogFile<D>> {
         let part = self.part.take()?;
         let (place, is_there) = (part.place(), part.stat.links > 0);
         if self.known.leave(place, &self.path, is_there) {
@@ -447,7 +449,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Switches to another file.
-    pub(crate) fn enter(&mut self, mut part: Part<D>, is_current: bool) {
+    pub(crate) fn enter(&mut self, mut part: LogFile<D>, is_current: bool) {
         self.leave_part();
         part.set_current(is_current, self.looked);
         part.lines.cut_at(self.options.line_bytes_max);
@@ -456,22 +458,22 @@ impl<D: Disk> Log<D> {
         self.known.enter(part.stat.id, &self.path);
         self.part = Some(part);
         self.looked_for = None;
-        self.trouble = None;
+        self.last_error = None;
         if is_current {
             self.resolve();
-            self.folder = self.folder_time();
+            self.directory = self.directory_mtime();
         }
     }
 
     /// Returns the default encoding for the log's next file.
-    pub(crate) fn usual_encoding(&self) -> &'static Encoding {
+    pub(crate) fn next_encoding(&self) -> &'static Encoding {
         let encoding = self.part.as_ref().and_then(|part| part.lines.encoding());
         let is_wide = |encoding: &&Encoding| *encoding == UTF_16LE || *encoding == UTF_16BE;
         encoding.filter(is_wide).unwrap_or(self.options.encoding)
     }
 
     /// Handles the end of a file. Returns its remaining lines and whether there is more to read.
-    fn go_on(&mut self, now: u64) -> (Vec<Line>, bool) {
+    fn advance(&mut self, now: u64) -> (Vec<Line>, bool) {
         let found = self.disk.stat(&self.path).ok();
         let Some(part) = &mut self.part else {
             return (Vec::new(), false);
@@ -489,25 +491,29 @@ impl<D: Disk> Log<D> {
             return (Vec::new(), false);
         };
         let is_removed = part.stat.links == 0;
-        let (next, goes_on) = match self.next(found, now) {
+        let (next, is_continuation) = match self.next(found, now) {
             Next::Part {
                 part,
                 is_current,
-                goes_on,
-            } => (Some((part, is_current)), goes_on),
+                is_continuation,
+            } => (Some((part, is_current)), is_continuation),
             Next::Wait => return (Vec::new(), false),
             Next::Nothing if is_removed => (None, false),
             // The writer may not have noticed the rename yet.
             Next::Nothing => {
-                self.looked_for = Some(sight(found));
+                self.looked_for = Some(file_version(found));
                 return (Vec::new(), false);
             }
         };
-        let rest = self.part.as_mut().filter(|_| !goes_on).map(Part::rest);
+        let rest = self
+            .part
+            .as_mut()
+            .filter(|_| !is_continuation)
+            .map(LogFile::rest);
         match next {
             Some((next, is_current)) => {
                 let last = self.leave_part();
-                let last = last.filter(|last| !goes_on && last.may_be_late(now));
+                let last = last.filter(|last| !is_continuation && last.may_be_late(now));
                 self.late.extend(last);
                 let surplus = self.late.len().saturating_sub(LATE_MAX);
                 self.late.drain(..surplus);
@@ -517,7 +523,7 @@ impl<D: Disk> Log<D> {
                 self.leave_part();
                 self.start = Start::Beginning;
                 // Do not report the deleted file as an error.
-                self.trouble = Some(ErrorKind::NotFound);
+                self.last_error = Some(ErrorKind::NotFound);
             }
         }
         (rest.unwrap_or_default(), self.part.is_some())
@@ -536,7 +542,7 @@ impl<D: Disk> Log<D> {
         let Some(start) = other.and_then(|part| part.kept(Some((&mut text, &stat)))) else {
             return false;
         };
-        let part = Part::new(text, stat, self.usual_encoding(), Some(start), now);
+        let part = LogFile::new(text, stat, self.next_encoding(), Some(start), now);
         self.enter(part, true);
         true
     }
@@ -544,7 +550,7 @@ impl<D: Disk> Log<D> {
     /// Handles truncation: finishes a copy of the old contents if there is one, then restarts from
     /// the beginning. If only the end was rewritten, as with a JSON array, resumes there. Returns
     /// the remaining lines of the old contents.
-    fn begin_anew(&mut self, now: u64) -> Vec<Line> {
+    fn restart(&mut self, now: u64) -> Vec<Line> {
         let Some(place) = self.place() else {
             return Vec::new();
         };
@@ -554,12 +560,12 @@ impl<D: Disk> Log<D> {
             self.enter_copy(copy);
             return Vec::new();
         }
-        let usual = self.usual_encoding();
+        let default_encoding = self.next_encoding();
         let Some(part) = &mut self.part else {
             return Vec::new();
         };
         if let Some(kept) = part.kept(None) {
-            part.begin_anew(usual, Some(kept));
+            part.restart(default_encoding, Some(kept));
             return Vec::new();
         }
         if part.has_lost() {
@@ -567,14 +573,14 @@ impl<D: Disk> Log<D> {
             self.notices.push(Notice::CutOff { path, offset });
         }
         let rest = part.rest();
-        part.begin_anew(usual, None);
-        self.folder = self.folder_time();
+        part.restart(default_encoding, None);
+        self.directory = self.directory_mtime();
         rest
     }
 
     /// Reports an error, unless it repeats the previous one.
-    pub(crate) fn complain(&mut self, error: &io::Error) {
-        if self.trouble.replace(error.kind()) != Some(error.kind()) {
+    pub(crate) fn report_error(&mut self, error: &io::Error) {
+        if self.last_error.replace(error.kind()) != Some(error.kind()) {
             let (path, why) = (self.path.to_path_buf(), error.to_string());
             self.notices.push(Notice::Unreadable { path, why });
         }
@@ -582,7 +588,7 @@ impl<D: Disk> Log<D> {
 }
 
 /// Reduces metadata to the fields that reveal a new file at a path.
-pub(crate) fn sight(found: Option<Stat>) -> Sight {
+pub(crate) fn file_version(found: Option<Stat>) -> FileVersion {
     found.map(|stat| (stat.id, stat.modified))
 }
 

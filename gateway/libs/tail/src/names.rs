@@ -10,23 +10,23 @@ const COUNT_DIGITS_MAX: usize = 4;
 const DATE_DIGITS_MIN: usize = 6;
 
 /// Suffixes of schemes that keep a single rotated file.
-const ONLY_ONE: [&str; 4] = [".old", ".prev", ".last", ".bak"];
+const SINGLE_BACKUP_SUFFIXES: [&str; 4] = [".old", ".prev", ".last", ".bak"];
 
 /// The log name used by runit, s6 and daemontools. Rotated files are named after their rotation
 /// time: `@400000006895b3c72a3b1c4c.s`.
-const WATCHED: &str = "current";
+const SUPERVISOR_LOG: &str = "current";
 
 /// Names of directories that hold rotated files.
-const FOLDERS: [&str; 8] = [
+const ROTATION_DIRECTORIES: [&str; 8] = [
     "archive", "archived", "archives", "backup", "history", "old", "olddir", "rotated",
 ];
 
 /// Minimum number of digits of a directory named after a date.
-const FOLDER_DIGITS_MIN: usize = 4;
+const DIRECTORY_DIGITS_MIN: usize = 4;
 
 /// What the name of a rotated file reveals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rotated {
+pub(crate) struct RotatedName {
     /// Higher for newer files.
     pub(crate) rank: i64,
     /// The compression format.
@@ -34,18 +34,18 @@ pub(crate) struct Rotated {
 }
 
 /// Parses `name` as a rotated file of `log`.
-pub(crate) fn rotated(log: &str, name: &str) -> Option<Rotated> {
+pub(crate) fn rotated(log: &str, name: &str) -> Option<RotatedName> {
     let (plain, format) = unpacked(name);
     if plain == log {
-        return format.map(|_| Rotated { rank: 0, format });
+        return format.map(|_| RotatedName { rank: 0, format });
     }
-    if log == WATCHED
+    if log == SUPERVISOR_LOG
         && let Some(rank) = tai64n(plain)
     {
-        return Some(Rotated { rank, format });
+        return Some(RotatedName { rank, format });
     }
     let rank = match plain.strip_prefix(log) {
-        Some(ending) if ONLY_ONE.contains(&ending) => Some(-1),
+        Some(ending) if SINGLE_BACKUP_SUFFIXES.contains(&ending) => Some(-1),
         Some(ending) => rank_of(ending, 1),
         None => None,
     };
@@ -62,7 +62,7 @@ pub(crate) fn rotated(log: &str, name: &str) -> Option<Rotated> {
         rank_of(middle, digits_min)
     };
     let rank = rank.or_else(inside)?;
-    Some(Rotated { rank, format })
+    Some(RotatedName { rank, format })
 }
 
 /// Returns candidate names for the log of which `name` is a rotated file. The list includes false
@@ -70,10 +70,10 @@ pub(crate) fn rotated(log: &str, name: &str) -> Option<Rotated> {
 pub(crate) fn logs(name: &str) -> Vec<String> {
     let (name, _) = unpacked(name);
     if tai64n(name).is_some() {
-        return vec![WATCHED.to_owned()];
+        return vec![SUPERVISOR_LOG.to_owned()];
     }
     let cuts = name.char_indices().skip(1);
-    let cuts = cuts.filter(|(_, letter)| is_separator(*letter));
+    let cuts = cuts.filter(|(_, character)| is_separator(*character));
     let dots = name.match_indices('.').map(|(at, _)| &name[at..]);
     let endings: Vec<&str> = dots.chain([""]).collect();
     let join = |(at, _)| {
@@ -85,11 +85,12 @@ pub(crate) fn logs(name: &str) -> Vec<String> {
 }
 
 /// Whether a subdirectory may hold rotated files: `old`, `archive`, or a date such as `2026-01`.
-pub(crate) fn keeps_older(folder: &str) -> bool {
-    let is_date = |letter: char| letter.is_ascii_digit() || is_separator(letter);
-    let digits = folder.bytes().filter(u8::is_ascii_digit).count();
-    let folder = folder.to_ascii_lowercase();
-    FOLDERS.contains(&&*folder) || digits >= FOLDER_DIGITS_MIN && folder.chars().all(is_date)
+pub(crate) fn holds_rotated_files(directory: &str) -> bool {
+    let is_date = |character: char| character.is_ascii_digit() || is_separator(character);
+    let digits = directory.bytes().filter(u8::is_ascii_digit).count();
+    let directory = directory.to_ascii_lowercase();
+    ROTATION_DIRECTORIES.contains(&&*directory)
+        || digits >= DIRECTORY_DIGITS_MIN && directory.chars().all(is_date)
 }
 
 /// Splits off the compression extension and returns its format.
@@ -114,14 +115,16 @@ fn tai64n(name: &str) -> Option<i64> {
     i64::try_from(time.checked_add(number(nanoseconds)?)?).ok()
 }
 
-fn is_separator(letter: char) -> bool {
-    matches!(letter, '.' | '-' | '_' | '@' | '~')
+fn is_separator(character: char) -> bool {
+    matches!(character, '.' | '-' | '_' | '@' | '~')
 }
 
 /// Returns the rank of `text` if it consists only of a sequence number or date.
 fn rank_of(text: &str, digits_min: usize) -> Option<i64> {
-    let is_known = |letter: char| {
-        letter.is_ascii_digit() || is_separator(letter) || matches!(letter, ':' | '+' | 'T' | 'Z')
+    let is_known = |character: char| {
+        character.is_ascii_digit()
+            || is_separator(character)
+            || matches!(character, ':' | '+' | 'T' | 'Z')
     };
     if !text.starts_with(is_separator) || !text.chars().all(is_known) {
         return None;
@@ -186,7 +189,7 @@ mod tests {
 
     #[test]
     fn recognizes_directories_of_rotated_files() {
-        for (folder, expected) in [
+        for (directory, expected) in [
             ("old", true),
             ("Archive", true),
             ("2026-01", true),
@@ -195,7 +198,7 @@ mod tests {
             ("app-2026", false),
             ("1", false),
         ] {
-            assert_eq!(keeps_older(folder), expected, "{folder}");
+            assert_eq!(holds_rotated_files(directory), expected, "{directory}");
         }
     }
 

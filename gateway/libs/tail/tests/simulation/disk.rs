@@ -185,7 +185,7 @@ impl Memory {
     }
 
     /// Describes all files in one line: name, ID, size and modification time.
-    pub(crate) fn picture(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let paths = self.paths().into_iter().map(|path| {
             let about = self.about(&self.get(&path).unwrap());
             let (time, name) = (about.modified / 1_000_000, path.rsplit('/').next().unwrap());

@@ -4,13 +4,13 @@
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod agent;
 mod disk;
-mod follower;
 
 use std::{io::Write, sync::Arc};
 
+use agent::Agent;
 use disk::{File, Memory};
-use follower::Follower;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tail::Notice;
 
@@ -121,7 +121,7 @@ impl Program {
     }
 
     /// Replaces the file, as `rsync` and editors do.
-    fn write_anew(&mut self) {
+    fn rewrite(&mut self) {
         let new = self.disk.create("/var/log/.app.log.x1y2");
         self.disk.append(&new, &self.disk.text(&self.file));
         self.disk.rename("/var/log/.app.log.x1y2", LOG);
@@ -134,8 +134,8 @@ fn line(number: usize) -> String {
 }
 
 /// Returns the numbers of the delivered lines, without headers.
-fn numbers(follower: &Follower) -> Vec<usize> {
-    let lines = follower.taken.iter();
+fn numbers(agent: &Agent) -> Vec<usize> {
+    let lines = agent.taken.iter();
     let numbers = lines.filter_map(|(_, text)| {
         let number = text.split(' ').next()?.parse().ok();
         // Headers have no number, and a partial line gets an invalid one.
@@ -168,7 +168,7 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
     let header = ["", "#Fields: date time\n"][random.random_range(0..2)];
     let older = [LOG, "/var/log/old/app.log"][random.random_range(0..2)];
     let mut program = Program::with_older(disk.clone(), header, older);
-    let mut follower = Follower::new(disk.clone());
+    let mut agent = Agent::new(disk.clone());
     if pace == Pace::Unheld {
         disk.hold_none();
     }
@@ -180,15 +180,15 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
             .collect(),
         false => vec![LOG.to_owned()],
     };
-    follower.follow(&targets(&disk));
-    let mut story = Vec::new();
+    agent.follow(&targets(&disk));
+    let mut history = Vec::new();
     for _ in 0..60 {
         disk.wait(5 * MILLISECOND);
         if pace != Pace::Hectic && random.random_bool(0.7) {
             for _ in 0..40 {
                 disk.wait(250 * MILLISECOND);
-                follower.follow(&targets(&disk));
-                follower.work(&mut random);
+                agent.follow(&targets(&disk));
+                agent.work(&mut random);
             }
         }
         let what = random.random_range(0..20);
@@ -197,42 +197,42 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
             6 => program.rename(&mut random),
             7 => program.copy_and_truncate(),
             8 => program.pack(random.random_range(1..4)),
-            9 => program.write_anew(),
+            9 => program.rewrite(),
             10 => {
-                follower.restart();
+                agent.restart();
                 if !every_name && random.random_bool(0.2) {
                     disk.change_device();
                 }
-                follower.follow(&targets(&disk));
+                agent.follow(&targets(&disk));
             }
-            11 => follower.follow(&targets(&disk)),
+            11 => agent.follow(&targets(&disk)),
             // The reader pauses.
             12 => disk.wait(random.random_range(0..20_000) * MILLISECOND),
             _ => {
                 disk.wait(random.random_range(0..400) * MILLISECOND);
-                follower.work(&mut random);
+                agent.work(&mut random);
             }
         }
-        story.push(format!(
+        history.push(format!(
             "{what:2} {} {} {}",
             program.lines,
-            follower.taken.len(),
-            disk.picture()
+            agent.taken.len(),
+            disk.describe()
         ));
     }
     program.end_line();
     for _ in 0..400 {
         disk.wait(250 * MILLISECOND);
-        follower.follow(&targets(&disk));
-        follower.work(&mut random);
+        agent.follow(&targets(&disk));
+        agent.work(&mut random);
     }
-    let mut found = numbers(&follower);
+    let mut found = numbers(&agent);
     if every_name {
         found.sort_unstable();
     }
     let all: Vec<usize> = (0..program.lines).collect();
     // A file may be renamed before it is opened.
-    let notices = follower.notices.iter();
+    let notices = agent.notices.iter();
     let mut notices = notices.filter(|notice| !matches!(notice, Notice::Unreadable { .. }));
     if found == all && notices.next().is_none() {
         return Ok(());
@@ -244,8 +244,8 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
         found.len(),
         all.len(),
         &found[at..found.len().min(at + 5)],
-        follower.notices,
-        story.join("\n"),
+        agent.notices,
+        history.join("\n"),
     ))
 }
 
@@ -259,17 +259,17 @@ fn run_all(every_name: bool, pace: Pace) {
     let failed: Vec<String> = seeds
         .filter_map(|seed| run(seed, every_name, pace).err())
         .collect();
-    let first = failed.iter().min_by_key(|story| story.len());
+    let first = failed.iter().min_by_key(|history| history.len());
     let names: Vec<&str> = failed
         .iter()
-        .filter_map(|story| story.lines().next())
+        .filter_map(|history| history.lines().next())
         .collect();
     assert!(
         failed.is_empty(),
         "{} seeds fail: {:#?}\n{}",
         failed.len(),
         &names[..names.len().min(20)],
-        first.map_or("", |story| story),
+        first.map_or("", |history| history),
     );
 }
 
@@ -299,19 +299,19 @@ fn resumes_after_remount() {
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     for _ in 0..3 {
         program.write(100, &mut random);
         program.end_line();
         for _ in 0..40 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
         disk.mount_again();
     }
     let expected: Vec<usize> = (0..program.lines).collect();
-    assert_eq!(numbers(&follower), expected);
+    assert_eq!(numbers(&agent), expected);
 }
 
 #[test]
@@ -321,8 +321,8 @@ fn reads_preallocated_file_as_it_fills() {
     let mut random = StdRng::seed_from_u64(1);
     let file = disk.create(LOG);
     disk.allocate(&file, 1 << 20);
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     let mut end = 0;
     for number in 0..2000 {
         let text = line(number) + "\n";
@@ -330,11 +330,11 @@ fn reads_preallocated_file_as_it_fills() {
         end += text.len();
         if number % 100 == 0 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
         if number == 1000 {
-            follower.restart();
-            follower.follow(&[LOG.to_owned()]);
+            agent.restart();
+            agent.follow(&[LOG.to_owned()]);
         }
     }
     // Finally the file is truncated to its contents and appended to.
@@ -342,10 +342,10 @@ fn reads_preallocated_file_as_it_fills() {
     disk.append(&file, (line(2000) + "\n").as_bytes());
     for _ in 0..400 {
         disk.wait(250 * MILLISECOND);
-        follower.work(&mut random);
+        agent.work(&mut random);
     }
-    assert_eq!(numbers(&follower), (0..=2000).collect::<Vec<_>>());
-    assert_eq!(follower.notices, []);
+    assert_eq!(numbers(&agent), (0..=2000).collect::<Vec<_>>());
+    assert_eq!(agent.notices, []);
 }
 
 #[test]
@@ -364,12 +364,12 @@ fn rewritten_end_does_not_duplicate_lines() {
         let mut text: String = (0..40).map(|number| line(number) + "\n").collect();
         let mut file = disk.create(LOG);
         disk.append(&file, (text.clone() + closing).as_bytes());
-        let mut follower = Follower::new(disk.clone());
-        follower.follow(&[LOG.to_owned()]);
+        let mut agent = Agent::new(disk.clone());
+        agent.follow(&[LOG.to_owned()]);
         for number in 40..80 {
             for _ in 0..10 {
                 disk.wait(250 * MILLISECOND);
-                follower.work(&mut random);
+                agent.work(&mut random);
             }
             if is_replaced {
                 file = disk.create("/var/log/.new");
@@ -381,23 +381,23 @@ fn rewritten_end_does_not_duplicate_lines() {
             text += &(line(number) + "\n");
             disk.append(&file, (text[begin..].to_owned() + closing).as_bytes());
             if is_away {
-                follower.restart();
-                follower.follow(&[LOG.to_owned()]);
+                agent.restart();
+                agent.follow(&[LOG.to_owned()]);
             }
         }
         disk.shorten(&file, text.len());
         for _ in 0..10 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
-        let found = follower
+        let found = agent
             .taken
             .iter()
             .filter(|(_, text)| *text != closing.trim());
         let expected: Vec<String> = (0..80).map(line).collect();
         let is_same = found.map(|(_, text)| text).eq(&expected);
         assert!(is_same, "{is_replaced} {is_away} {closing}");
-        assert_eq!(follower.notices, []);
+        assert_eq!(agent.notices, []);
     }
 }
 
@@ -407,8 +407,8 @@ fn reads_late_writes_to_rotated_file() {
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     let mut expected = 0;
     for round in 0..6 {
         let old = program.file.clone();
@@ -423,26 +423,26 @@ fn reads_late_writes_to_rotated_file() {
             disk.append(&old, late.as_bytes());
             for _ in 0..8 {
                 disk.wait(250 * MILLISECOND);
-                follower.work(&mut random);
+                agent.work(&mut random);
             }
         }
         expected = program.lines;
         if round == 3 {
             for _ in 0..40 {
-                follower.work(&mut random);
+                agent.work(&mut random);
             }
-            follower.restart();
-            follower.follow(&[LOG.to_owned()]);
+            agent.restart();
+            agent.follow(&[LOG.to_owned()]);
         }
     }
     for _ in 0..40 {
         disk.wait(250 * MILLISECOND);
-        follower.work(&mut random);
+        agent.work(&mut random);
     }
-    let mut found = numbers(&follower);
+    let mut found = numbers(&agent);
     found.sort_unstable();
     assert_eq!(found, (0..expected).collect::<Vec<_>>());
-    assert_eq!(follower.notices, []);
+    assert_eq!(agent.notices, []);
 }
 
 #[test]
@@ -451,25 +451,25 @@ fn closes_deleted_rotated_file() {
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     program.write(10, &mut random);
     program.end_line();
     let old = program.file.clone();
     disk.rename(LOG, "/var/log/app.log.1");
     // The new file stays empty.
     program.file = disk.create(LOG);
-    let mut wait = |follower: &mut Follower| {
+    let mut wait = |agent: &mut Agent| {
         for _ in 0..40 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
     };
-    wait(&mut follower);
+    wait(&mut agent);
     disk.remove("/var/log/app.log.1");
-    wait(&mut follower);
+    wait(&mut agent);
     assert_eq!(Arc::strong_count(&old), 1);
-    assert_eq!(numbers(&follower), (0..10).collect::<Vec<_>>());
+    assert_eq!(numbers(&agent), (0..10).collect::<Vec<_>>());
 }
 
 #[test]
@@ -478,13 +478,13 @@ fn clock_set_back_does_not_stall() {
     disk.wait(100_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     for _ in 0..3 {
         program.write(10, &mut random);
         for _ in 0..10 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
         disk.set_back(7_200_000 * MILLISECOND);
         program.rename(&mut random);
@@ -492,9 +492,9 @@ fn clock_set_back_does_not_stall() {
         program.end_line();
         for _ in 0..20 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
-        assert_eq!(numbers(&follower), (0..program.lines).collect::<Vec<_>>());
+        assert_eq!(numbers(&agent), (0..program.lines).collect::<Vec<_>>());
     }
 }
 
@@ -503,8 +503,8 @@ fn new_log_starts_at_its_first_file() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     disk.wait(10 * MILLISECOND);
     let mut program = Program::new(disk.clone(), "");
     for _ in 0..3 {
@@ -514,10 +514,10 @@ fn new_log_starts_at_its_first_file() {
     }
     for _ in 0..40 {
         disk.wait(250 * MILLISECOND);
-        follower.work(&mut random);
+        agent.work(&mut random);
     }
     let expected: Vec<usize> = (0..program.lines).collect();
-    assert_eq!(numbers(&follower), expected);
+    assert_eq!(numbers(&agent), expected);
 }
 
 #[test]
@@ -526,30 +526,30 @@ fn reports_lost_data() {
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     program.write(100, &mut random);
     program.end_line();
-    while follower.taken.len() < 100 {
-        follower.work(&mut random);
+    while agent.taken.len() < 100 {
+        agent.work(&mut random);
     }
-    follower.restart();
+    agent.restart();
     program.write(5, &mut random);
     program.end_line();
     disk.remove(LOG);
     program.file = disk.create(LOG);
     program.write(5, &mut random);
     program.end_line();
-    follower.follow(&[LOG.to_owned()]);
+    agent.follow(&[LOG.to_owned()]);
     for _ in 0..10 {
         disk.wait(250 * MILLISECOND);
-        follower.work(&mut random);
+        agent.work(&mut random);
     }
     let expected: Vec<usize> = (0..100).chain(105..110).collect();
-    assert_eq!(numbers(&follower), expected);
+    assert_eq!(numbers(&agent), expected);
     assert!(
-        matches!(follower.notices[..], [Notice::Gone { .. }]),
+        matches!(agent.notices[..], [Notice::Gone { .. }]),
         "{:?}",
-        follower.notices
+        agent.notices
     );
 }

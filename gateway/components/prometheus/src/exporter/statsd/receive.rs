@@ -255,7 +255,7 @@ impl RelaySocket {
     async fn flush_periodically(&self) -> Result<(), String> {
         loop {
             tokio::time::sleep(RELAY_INTERVAL).await;
-            let rest = self.waiting(Relay::rest);
+            let rest = self.waiting(Relay::flush);
             if !rest.is_empty() {
                 self.send(&rest).await;
             }

@@ -19,7 +19,7 @@ const RING_BYTES_MIN: usize = 128 << 10;
 const RING_BYTES_MAX: usize = 512 << 10;
 
 /// How much time a ring buffer should cover, since the reader may be descheduled.
-const ROOM: Duration = Duration::from_millis(350);
+const BUFFERED_TIME: Duration = Duration::from_millis(350);
 
 /// Number of reads between rescans of this process's threads.
 const READS: u32 = 16;
@@ -29,8 +29,8 @@ const ONLINE: &str = "/sys/devices/system/cpu/online";
 const THREADS: &str = "/proc/self/task";
 
 /// A set of sampling perf events.
-pub(crate) struct Clocks {
-    whose: Whose,
+pub(crate) struct PerfEvents {
+    scope: Scope,
     /// Samples per second, per event.
     rate: u32,
     ring_bytes: usize,
@@ -41,24 +41,24 @@ pub(crate) struct Clocks {
 
 /// What each event is attached to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Whose {
+enum Scope {
     /// A CPU, whichever process runs on it.
     Cpus,
     /// A thread of this process, including its kernel time if permitted.
     Threads { with_kernel: bool },
 }
 
-impl Clocks {
+impl PerfEvents {
     /// Starts sampling on all CPUs.
     ///
     /// # Errors
     /// If the kernel refuses to open the events.
     pub(crate) fn of_cpus(rate: u32) -> io::Result<Self> {
         let bytes = rate as usize * (STACK_BYTES as usize + REST_BYTES);
-        let bytes = bytes * ROOM.as_millis() as usize / 1000;
+        let bytes = bytes * BUFFERED_TIME.as_millis() as usize / 1000;
         let ring_bytes = bytes.next_power_of_two();
         Self::start(
-            Whose::Cpus,
+            Scope::Cpus,
             rate,
             ring_bytes.clamp(RING_BYTES_MIN, RING_BYTES_MAX),
         )
@@ -70,23 +70,23 @@ impl Clocks {
     /// # Errors
     /// If the kernel refuses to open the events.
     pub(crate) fn of_threads(rate: u32) -> io::Result<Self> {
-        let start = |with_kernel| Self::start(Whose::Threads { with_kernel }, rate, RING_BYTES_MIN);
+        let start = |with_kernel| Self::start(Scope::Threads { with_kernel }, rate, RING_BYTES_MIN);
         match start(true) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => start(false),
             started => started,
         }
     }
 
-    fn start(whose: Whose, rate: u32, ring_bytes: usize) -> io::Result<Self> {
-        let mut clocks = Self {
-            whose,
+    fn start(scope: Scope, rate: u32, ring_bytes: usize) -> io::Result<Self> {
+        let mut perf_events = Self {
+            scope,
             rate,
             ring_bytes,
             samplers: BTreeMap::new(),
             reads: 0,
         };
-        clocks.follow()?;
-        Ok(clocks)
+        perf_events.follow()?;
+        Ok(perf_events)
     }
 
     /// Returns the read interval: a quarter of the time that the ring buffers cover.
@@ -102,9 +102,9 @@ impl Clocks {
     /// If the kernel refuses to open an event. For threads, one success is enough, because others
     /// may have just exited or exceeded the ring buffer limit.
     pub(crate) fn follow(&mut self) -> io::Result<()> {
-        let present = match self.whose {
-            Whose::Cpus => parse(&fs::read_to_string(ONLINE)?),
-            Whose::Threads { .. } => threads()?,
+        let present = match self.scope {
+            Scope::Cpus => parse(&fs::read_to_string(ONLINE)?),
+            Scope::Threads { .. } => threads()?,
         };
         self.samplers.retain(|number, _| present.contains(number));
         let mut refused = None;
@@ -114,7 +114,7 @@ impl Clocks {
             }
             match self.sampler(number) {
                 Ok(sampler) => drop(self.samplers.insert(number, sampler)),
-                Err(error) if self.whose == Whose::Cpus => return Err(error),
+                Err(error) if self.scope == Scope::Cpus => return Err(error),
                 Err(error) => refused = Some(error),
             }
         }
@@ -131,9 +131,9 @@ impl Clocks {
             | SampleFlag::REGS_USER
             | SampleFlag::STACK_USER;
         let mut builder = Builder::new(Software::CPU_CLOCK);
-        match self.whose {
-            Whose::Cpus => builder.any_pid().one_cpu(number).include_kernel(),
-            Whose::Threads { with_kernel } => builder
+        match self.scope {
+            Scope::Cpus => builder.any_pid().one_cpu(number).include_kernel(),
+            Scope::Threads { with_kernel } => builder
                 .observe_pid(i32::try_from(number).map_err(io::Error::other)?)
                 .any_cpu()
                 .exclude_kernel(!with_kernel)
@@ -166,7 +166,7 @@ impl Clocks {
             }
         }
         self.reads = self.reads.wrapping_add(1);
-        if self.whose != Whose::Cpus && self.reads.is_multiple_of(READS) {
+        if self.scope != Scope::Cpus && self.reads.is_multiple_of(READS) {
             // A failure is retried at the next rescan.
             let _ = self.follow();
         }

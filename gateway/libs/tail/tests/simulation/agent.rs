@@ -12,10 +12,10 @@ use tail::{Known, Line, Log, Notice, Options, Place, Start};
 
 use super::disk::Memory;
 
-pub(crate) struct Follower {
+pub(crate) struct Agent {
     disk: Arc<Memory>,
     known: Arc<Known>,
-    logs: BTreeMap<PathBuf, Following>,
+    logs: BTreeMap<PathBuf, TailedLog>,
     /// The persisted state: positions by path, and the positions of finished files.
     places: BTreeMap<PathBuf, Place>,
     left: BTreeMap<u64, Place>,
@@ -24,12 +24,12 @@ pub(crate) struct Follower {
     pub(crate) notices: Vec<Notice>,
 }
 
-struct Following {
+struct TailedLog {
     log: Log<Memory>,
     pending: Vec<Line>,
 }
 
-impl Follower {
+impl Agent {
     pub(crate) fn new(disk: Arc<Memory>) -> Self {
         Self {
             disk,
@@ -92,7 +92,7 @@ impl Follower {
             self.places
                 .extend(log.place().map(|place| (path.clone(), place)));
             let pending = Vec::new();
-            self.logs.insert(path, Following { log, pending });
+            self.logs.insert(path, TailedLog { log, pending });
         }
     }
 

@@ -9,8 +9,8 @@ use std::{
 use crate::{
     Frame, Origin, Profile, Stack, Taken,
     binaries::Binaries,
-    generated,
     kernel::Kernel,
+    perf_map,
     process::{self, Code, Mapping},
     record::{Record, Sample},
     unwind::{self, Unwinding},
@@ -21,7 +21,7 @@ const STACKS_MAX: usize = 64 << 10;
 
 /// How often per interval a process's mappings are reread for an unknown address. Processes load
 /// libraries at run time, but broken stacks yield unknown addresses constantly.
-const LOOKS_MAX: u32 = 3;
+const RESCANS_MAX: u32 = 3;
 
 /// A process is forgotten after this many intervals without a sample.
 const IDLE_MAX: u32 = 20;
@@ -30,17 +30,17 @@ const IDLE_MAX: u32 = 20;
 const OUTSIDE: u32 = 0;
 
 /// The aggregated samples.
-pub(crate) struct Tally {
+pub(crate) struct Aggregator {
     with_threads: bool,
     processes: HashMap<u32, Process>,
     binaries: Binaries,
     kernel: Kernel,
     unwinding: Unwinding,
-    places: Places,
+    places: Locations,
     /// Exited processes, for which another CPU's buffer may still hold samples.
     exited: Vec<u32>,
     /// The stacks of exited processes.
-    ended: Vec<Counted>,
+    ended: Vec<ProcessStacks>,
     stacks: usize,
     lost: u64,
     outside: u64,
@@ -50,7 +50,7 @@ struct Process {
     container: Option<Arc<str>>,
     /// The executable mappings, read on first use.
     mappings: Option<Vec<Mapping>>,
-    looks: u32,
+    rescans_left: u32,
     threads: HashMap<u32, Option<Arc<str>>>,
     stacks: Stacks,
     idle: u32,
@@ -58,7 +58,7 @@ struct Process {
 
 type Stacks = HashMap<(Arc<[u32]>, Option<Arc<str>>), u64>;
 
-struct Counted {
+struct ProcessStacks {
     pid: u32,
     container: Option<Arc<str>>,
     stacks: Stacks,
@@ -66,13 +66,13 @@ struct Counted {
 
 /// Interned code locations, each of which occurs in many stacks.
 #[derive(Default)]
-struct Places {
-    numbers: HashMap<Place, u32>,
-    list: Vec<Place>,
+struct Locations {
+    numbers: HashMap<Location, u32>,
+    list: Vec<Location>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Place {
+enum Location {
     Kernel(u64),
     Binary(u32, u64),
     /// JIT-compiled code of this process.
@@ -80,7 +80,7 @@ enum Place {
     Unknown,
 }
 
-impl Tally {
+impl Aggregator {
     pub(crate) fn new(with_threads: bool) -> Self {
         Self {
             with_threads,
@@ -88,7 +88,7 @@ impl Tally {
             binaries: Binaries::default(),
             kernel: Kernel::default(),
             unwinding: Unwinding::new(),
-            places: Places::default(),
+            places: Locations::default(),
             exited: Vec::new(),
             ended: Vec::new(),
             stacks: 0,
@@ -127,7 +127,7 @@ impl Tally {
         if let Some(process) = self.processes.remove(&pid)
             && !process.stacks.is_empty()
         {
-            self.ended.push(Counted {
+            self.ended.push(ProcessStacks {
                 pid,
                 container: process.container,
                 stacks: process.stacks,
@@ -170,13 +170,16 @@ impl Tally {
     /// Returns the location indexes of a stack, innermost first.
     fn frames(&mut self, sample: &Sample<'_>) -> Arc<[u32]> {
         let in_process = self.addresses(sample);
-        let kernel = sample.kernel.iter().map(|address| Place::Kernel(*address));
+        let kernel = sample
+            .kernel
+            .iter()
+            .map(|address| Location::Kernel(*address));
         let mut frames: Vec<u32> = kernel.map(|place| self.places.number(place)).collect();
         for (depth, address) in in_process.into_iter().enumerate() {
             // A return address points past the call, which may be its function's last instruction.
             let address = address - u64::from(depth > 0);
             let place = self.place(sample.pid, address);
-            if place == Place::Unknown && depth > 0 {
+            if place == Location::Unknown && depth > 0 {
                 break;
             }
             frames.push(self.places.number(place));
@@ -212,7 +215,7 @@ impl Tally {
             let addresses = self.unwinding.addresses(sample, code);
             let is_new = unknown
                 .get()
-                .is_some_and(|address| self.look(sample.pid, address));
+                .is_some_and(|address| self.load_mapping(sample.pid, address));
             if !is_new {
                 return addresses;
             }
@@ -220,16 +223,16 @@ impl Tally {
     }
 
     /// Loads the mapping and binary at `address`. Returns whether anything new was learned.
-    fn look(&mut self, pid: u32, address: u64) -> bool {
+    fn load_mapping(&mut self, pid: u32, address: u64) -> bool {
         let Some(process) = self.processes.get_mut(&pid) else {
             return false;
         };
         let known = process.mappings.get_or_insert_default();
         if find(known, address).is_none() {
-            if process.looks == 0 {
+            if process.rescans_left == 0 {
                 return false;
             }
-            process.looks -= 1;
+            process.rescans_left -= 1;
             let mut found = process::mappings(pid);
             for mapping in &mut found {
                 let before = find(known, mapping.start);
@@ -242,31 +245,32 @@ impl Tally {
         let at = known.partition_point(|mapping| mapping.end <= address);
         match known.get_mut(at).filter(|mapping| mapping.start <= address) {
             Some(mapping) => {
-                mapping.code = self.binaries.learn(pid, mapping);
+                mapping.code = self.binaries.identify(pid, mapping);
                 true
             }
             None => false,
         }
     }
 
-    fn place(&mut self, pid: u32, address: u64) -> Place {
+    fn place(&mut self, pid: u32, address: u64) -> Location {
         let process = self.processes.get(&pid);
         let mappings = process.and_then(|process| process.mappings.as_deref());
         let Some(mapping) = find(mappings.unwrap_or_default(), address) else {
-            return Place::Unknown;
+            return Location::Unknown;
         };
         match mapping.code {
             Code::Binary(number) => {
                 let offset = address - mapping.start + mapping.offset;
                 let inside = self.binaries.address(number, offset);
-                self.binaries.want(number, inside, pid, mapping);
-                Place::Binary(number, inside)
+                self.binaries
+                    .pin_for_symbolization(number, inside, pid, mapping);
+                Location::Binary(number, inside)
             }
-            Code::Generated => Place::Generated(pid, address),
+            Code::Generated => Location::Generated(pid, address),
             // Reached only through frame pointers, so it has not been loaded yet.
-            Code::File(_) | Code::Vdso => match self.look(pid, address) {
+            Code::File(_) | Code::Vdso => match self.load_mapping(pid, address) {
                 true => self.place(pid, address),
-                false => Place::Unknown,
+                false => Location::Unknown,
             },
         }
     }
@@ -274,12 +278,12 @@ impl Tally {
     /// Symbolizes and returns the stacks sampled since the last call.
     pub(crate) fn take(&mut self) -> Taken {
         let frames = self.name();
-        let mut profiles: Vec<Profile> = self.ended.drain(..).map(Counted::take).collect();
+        let mut profiles: Vec<Profile> = self.ended.drain(..).map(ProcessStacks::take).collect();
         self.processes.retain(|pid, process| {
-            process.looks = LOOKS_MAX;
+            process.rescans_left = RESCANS_MAX;
             process.idle += 1;
             if !process.stacks.is_empty() {
-                let counted = Counted {
+                let counted = ProcessStacks {
                     pid: *pid,
                     container: process.container.clone(),
                     stacks: std::mem::take(&mut process.stacks),
@@ -314,10 +318,12 @@ impl Tally {
         let mut is_kernel = false;
         for place in &places {
             match *place {
-                Place::Kernel(_) => is_kernel = true,
-                Place::Binary(number, address) => in_binaries.push((number, address)),
-                Place::Generated(pid, address) => generated.entry(pid).or_default().push(address),
-                Place::Unknown => {}
+                Location::Kernel(_) => is_kernel = true,
+                Location::Binary(number, address) => in_binaries.push((number, address)),
+                Location::Generated(pid, address) => {
+                    generated.entry(pid).or_default().push(address)
+                }
+                Location::Unknown => {}
             }
         }
         if is_kernel {
@@ -328,16 +334,16 @@ impl Tally {
             .into_iter()
             .map(|(pid, mut addresses)| {
                 addresses.sort_unstable();
-                (pid, generated::find(pid, &addresses))
+                (pid, perf_map::find(pid, &addresses))
             })
             .collect();
-        let frame = |place: Place| match place {
-            Place::Kernel(address) => Frame {
+        let frame = |place: Location| match place {
+            Location::Kernel(address) => Frame {
                 address,
                 function: self.kernel.name(address),
                 origin: Origin::Kernel,
             },
-            Place::Binary(number, address) => {
+            Location::Binary(number, address) => {
                 let (binary, function) = self.binaries.get(number, address).unzip();
                 Frame {
                     address,
@@ -345,12 +351,12 @@ impl Tally {
                     origin: binary.map_or(Origin::Unknown, Origin::Binary),
                 }
             }
-            Place::Generated(pid, address) => Frame {
+            Location::Generated(pid, address) => Frame {
                 address,
                 function: generated[&pid].get(&address).cloned(),
                 origin: Origin::Unknown,
             },
-            Place::Unknown => Frame {
+            Location::Unknown => Frame {
                 address: 0,
                 function: None,
                 origin: Origin::Unknown,
@@ -365,7 +371,7 @@ impl Process {
         Self {
             container: process::container(pid),
             mappings: None,
-            looks: LOOKS_MAX,
+            rescans_left: RESCANS_MAX,
             threads: HashMap::new(),
             stacks: Stacks::new(),
             idle: 0,
@@ -387,7 +393,7 @@ impl Mapping {
     }
 }
 
-impl Counted {
+impl ProcessStacks {
     fn take(self) -> Profile {
         let stacks = self.stacks.into_iter();
         let stacks = stacks.map(|((frames, thread), samples)| Stack {
@@ -403,8 +409,8 @@ impl Counted {
     }
 }
 
-impl Places {
-    fn number(&mut self, place: Place) -> u32 {
+impl Locations {
+    fn number(&mut self, place: Location) -> u32 {
         *self.numbers.entry(place).or_insert_with(|| {
             self.list.push(place);
             self.list.len() as u32 - 1

@@ -6,8 +6,8 @@ use encoding_rs::Encoding;
 
 use crate::{
     Disk, Line, Place, Stat,
-    archive::{Around, Text},
-    lines::{Found, Lines, Spot},
+    archive::{Contents, Fingerprint},
+    lines::{ContentPosition, LineSplitter, SplitLine},
     place,
 };
 
@@ -36,9 +36,9 @@ const MARKS_MAX: usize = 32;
 const MARKS_AT_ONCE: usize = 8;
 
 /// A file and its read progress.
-pub(crate) struct Part<D: Disk> {
-    pub(crate) text: Text<D>,
-    pub(crate) lines: Lines,
+pub(crate) struct LogFile<D: Disk> {
+    pub(crate) text: Contents<D>,
+    pub(crate) lines: LineSplitter,
     /// The metadata at the last poll.
     pub(crate) stat: Stat,
     /// When that metadata was first seen.
@@ -77,13 +77,13 @@ pub(crate) enum Progress {
     CutOff,
 }
 
-impl<D: Disk> Part<D> {
+impl<D: Disk> LogFile<D> {
     /// Starts reading at `start`, or at the beginning.
     pub(crate) fn new(
-        text: Text<D>,
+        text: Contents<D>,
         stat: Stat,
-        usual: &'static Encoding,
-        start: Option<(u64, Around)>,
+        default_encoding: &'static Encoding,
+        start: Option<(u64, Fingerprint)>,
         now: u64,
     ) -> Self {
         Self {
@@ -91,8 +91,8 @@ impl<D: Disk> Part<D> {
             has_begun: start.as_ref().is_some_and(|(offset, _)| *offset > 0),
             marks: Vec::new(),
             lines: match start {
-                Some((offset, around)) => Lines::from(usual, offset, around),
-                None => Lines::new(usual),
+                Some((offset, around)) => LineSplitter::from(default_encoding, offset, around),
+                None => LineSplitter::new(default_encoding),
             },
             stat,
             changed: now,
@@ -110,7 +110,7 @@ impl<D: Disk> Part<D> {
     }
 
     /// Updates the file's metadata.
-    pub(crate) fn see(&mut self, stat: Stat, now: u64) {
+    pub(crate) fn update_stat(&mut self, stat: Stat, now: u64) {
         if (stat.size, stat.modified) != (self.stat.size, self.stat.modified) {
             self.changed = now;
         }
@@ -145,12 +145,12 @@ impl<D: Disk> Part<D> {
 
     /// Whether the file had unread data when it was truncated.
     pub(crate) fn has_lost(&self) -> bool {
-        !self.text.is_packed() && self.before > self.lines.end().0
+        !self.text.is_compressed() && self.before > self.lines.end().0
     }
 
     /// Whether so little was read that another file may have the same beginning.
     pub(crate) fn is_weak(&self) -> bool {
-        !self.text.is_packed() && self.end().is_weak()
+        !self.text.is_compressed() && self.end().is_weak()
     }
 
     /// Whether everything present at the last poll was read.
@@ -175,7 +175,7 @@ impl<D: Disk> Part<D> {
 
     /// Whether the file may still receive writes after the tailer has moved on.
     pub(crate) fn may_be_late(&self, now: u64) -> bool {
-        let is_there = self.stat.links > 0 && !self.is_finished && !self.text.is_packed();
+        let is_there = self.stat.links > 0 && !self.is_finished && !self.text.is_compressed();
         is_there && self.changed.saturating_add(LATE_NANOSECONDS) > now
     }
 
@@ -189,7 +189,7 @@ impl<D: Disk> Part<D> {
         self.place_at(self.lines.end())
     }
 
-    fn place_at(&self, (offset, text, line): Spot) -> Place {
+    fn place_at(&self, (offset, text, line): ContentPosition) -> Place {
         Place {
             file: self.stat.id,
             offset,
@@ -200,7 +200,7 @@ impl<D: Disk> Part<D> {
     }
 
     /// Converts split lines to [`Line`]s and remembers some of their ends.
-    fn take(&mut self, found: Vec<Found>) -> Vec<Line> {
+    fn take(&mut self, found: Vec<SplitLine>) -> Vec<Line> {
         let mut is_first = !found.is_empty() && !std::mem::replace(&mut self.has_begun, true);
         let lines = found.into_iter().map(|(text, end)| Line {
             text,
@@ -223,7 +223,10 @@ impl<D: Disk> Part<D> {
     /// Finds where to resume in contents that match this file except for the end. Short contents
     /// can match by chance, so then only an unterminated line may differ, or the contents must end
     /// at the match.
-    pub(crate) fn kept(&mut self, other: Option<(&mut Text<D>, &Stat)>) -> Option<(u64, Around)> {
+    pub(crate) fn kept(
+        &mut self,
+        other: Option<(&mut Contents<D>, &Stat)>,
+    ) -> Option<(u64, Fingerprint)> {
         let (end, place, is_cut) = (self.end(), self.place(), self.is_cut);
         let (text, stat) = other.unwrap_or((&mut self.text, &self.stat));
         let places = self
@@ -243,15 +246,19 @@ impl<D: Disk> Part<D> {
     }
 
     /// Restarts at `start`, or at the beginning, after the contents were replaced.
-    pub(crate) fn begin_anew(&mut self, usual: &'static Encoding, start: Option<(u64, Around)>) {
+    pub(crate) fn restart(
+        &mut self,
+        default_encoding: &'static Encoding,
+        start: Option<(u64, Fingerprint)>,
+    ) {
         self.text.rest();
         let bytes_max = self.lines.bytes_max();
         let offset = start.as_ref().map_or(0, |(offset, _)| *offset);
         self.marks.retain(|mark| mark.offset <= offset);
         self.has_begun = offset > 0;
         self.lines = match start {
-            Some((offset, around)) => Lines::from(usual, offset, around),
-            None => Lines::new(usual),
+            Some((offset, around)) => LineSplitter::from(default_encoding, offset, around),
+            None => LineSplitter::new(default_encoding),
         };
         self.lines.cut_at(bytes_max);
         self.done = None;
@@ -276,7 +283,7 @@ impl<D: Disk> Part<D> {
         self.has_room = false;
         let zeros = bytes.iter().rev().take_while(|byte| **byte == 0).count();
         let end = offset + bytes.len() as u64;
-        if zeros == 0 || self.text.is_packed() || end <= self.hole_end {
+        if zeros == 0 || self.text.is_compressed() || end <= self.hole_end {
             return Ok(bytes.len());
         }
         if self.roomy != Some(self.stat.size) {
@@ -296,9 +303,9 @@ impl<D: Disk> Part<D> {
 
     /// Reads the next lines.
     pub(crate) fn read(&mut self, disk: &Arc<D>, now: u64) -> io::Result<Progress> {
-        self.see(disk.stat_open(self.text.file())?, now);
-        let is_packed = self.text.is_packed();
-        if self.is_done() || is_packed && !self.is_quiet(now) {
+        self.update_stat(disk.stat_open(self.text.file())?, now);
+        let is_compressed = self.text.is_compressed();
+        if self.is_done() || is_compressed && !self.is_quiet(now) {
             return Ok(Progress::End);
         }
         if self.is_weak() && self.is_cut {
@@ -309,11 +316,11 @@ impl<D: Disk> Part<D> {
             let (end, ..) = self.lines.end();
             // Reread the last bytes to detect replaced contents immediately.
             let tail = self.lines.tail();
-            let again = match self.text.is_under_way(end) {
+            let again = match self.text.is_streaming_at(end) {
                 true => &[],
                 false => tail,
             };
-            let more = match is_packed {
+            let more = match is_compressed {
                 true => CHUNK_BYTES,
                 false => self.stat.size.saturating_sub(end).min(CHUNK_BYTES),
             };
@@ -334,7 +341,7 @@ impl<D: Disk> Part<D> {
             }
             self.lines.push(new);
             let found = std::iter::from_fn(|| self.lines.next());
-            let found: Vec<Found> = found.collect();
+            let found: Vec<SplitLine> = found.collect();
             if !found.is_empty() {
                 return Ok(Progress::Lines(self.take(found)));
             }
@@ -343,7 +350,7 @@ impl<D: Disk> Part<D> {
 }
 
 /// Returns the end of the NUL run at `offset` and whether it is the end of the file.
-fn zeros_end<D: Disk>(text: &mut Text<D>, mut offset: u64) -> io::Result<(u64, bool)> {
+fn zeros_end<D: Disk>(text: &mut Contents<D>, mut offset: u64) -> io::Result<(u64, bool)> {
     loop {
         let bytes = text.read(offset, SCANNED_BYTES)?;
         let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
@@ -356,7 +363,11 @@ fn zeros_end<D: Disk>(text: &mut Text<D>, mut offset: u64) -> io::Result<(u64, b
 }
 
 /// Whether `text` starts with the first `size` bytes of `other`.
-pub(crate) fn begins_with<D: Disk>(text: &mut Text<D>, other: &mut Text<D>, size: u64) -> bool {
+pub(crate) fn begins_with<D: Disk>(
+    text: &mut Contents<D>,
+    other: &mut Contents<D>,
+    size: u64,
+) -> bool {
     let around = [text.around(size), other.around(size)];
     match around {
         [Ok(Some(one)), Ok(Some(other))] => one.head == other.head && one.tail == other.tail,
@@ -365,8 +376,12 @@ pub(crate) fn begins_with<D: Disk>(text: &mut Text<D>, other: &mut Text<D>, size
 }
 
 /// Returns the bytes that identify `place` if the file's contents match it.
-pub(crate) fn recognise<D: Disk>(text: &mut Text<D>, stat: &Stat, place: &Place) -> Option<Around> {
-    let is_too_short = !text.is_packed() && stat.size < place.offset;
+pub(crate) fn recognise<D: Disk>(
+    text: &mut Contents<D>,
+    stat: &Stat,
+    place: &Place,
+) -> Option<Fingerprint> {
+    let is_too_short = !text.is_compressed() && stat.size < place.offset;
     if is_too_short || place.text == 0 && place.file != stat.id {
         return None;
     }
