@@ -1,4 +1,4 @@
-// Works for half a minute at most, in three functions that call each other.
+// Spins for up to 30 seconds in three nested functions.
 
 #include <unistd.h>
 

@@ -1,62 +1,62 @@
-# What is shown where the configuration names no queries, in the form that sql_exporter has for them. A named instance
-# calls its counters "MSSQL$NAME:Buffer Manager", so objects are looked for by their ends.
+# The default queries, in sql_exporter's format. A named instance prefixes its counter objects with its name, as in
+# "MSSQL$NAME:Buffer Manager", so objects are matched by suffix.
 collector_name: mssql_standard
 
 metrics:
   - metric_name: mssql_local_time_seconds
     type: gauge
-    help: The server's clock, in seconds since 1970.
+    help: Current time on the server in Unix seconds.
     values: [now]
-    # In minutes, for a number of 32 bits will not hold the seconds after 2038, and SQL Server 2014 has no larger one here.
+    # Computed in minutes, because 32-bit seconds overflow in 2038 and SQL Server 2014 lacks DATEDIFF_BIG.
     query: |
       SELECT DATEDIFF(minute, '19700101', now) * 60.0 + DATEPART(second, now) AS now
       FROM (SELECT GETUTCDATE() AS now) AS clock
   - metric_name: mssql_connections
     type: gauge
-    help: Connections by database.
+    help: Number of connections by database.
     key_labels: [db]
     values: [connections]
-    # By name: the server's own connections have the database 0, which is called as the one that is asked.
+    # Group by name, because system connections have database ID 0, which resolves to the current database.
     query: |
       SELECT DB_NAME(dbid) AS db, COUNT(*) AS connections FROM sys.sysprocesses GROUP BY DB_NAME(dbid)
   - metric_name: mssql_deadlocks_total
     type: counter
-    help: Locks that could not be had because two waited for each other.
+    help: Number of lock requests that ended in a deadlock.
     values: [deadlocks]
     query_ref: counters
   - metric_name: mssql_user_errors_total
     type: counter
-    help: Errors of users.
+    help: Number of user errors.
     values: [user_errors]
     query_ref: counters
   - metric_name: mssql_kill_connection_errors_total
     type: counter
-    help: Errors for which the server closed the connection.
+    help: Number of errors that made the server close the connection.
     values: [kill_errors]
     query_ref: counters
   - metric_name: mssql_page_life_expectancy_seconds
     type: gauge
-    help: Seconds for which a page stays in memory that nobody asks for.
+    help: How long an unreferenced page stays in the buffer pool, in seconds.
     values: [page_life]
     query_ref: counters
   - metric_name: mssql_batch_requests_total
     type: counter
-    help: Batches of commands.
+    help: Number of command batches received.
     values: [batches]
     query_ref: counters
   - metric_name: mssql_buffer_cache_hit_ratio
     type: gauge
-    help: Pages that were in memory when somebody asked for them, in percent.
+    help: Percentage of page requests served from the buffer cache.
     values: [buffer_hits]
     query_ref: counters
   - metric_name: mssql_checkpoint_pages_sec
     type: gauge
-    help: Pages that checkpoints wrote to the disk.
+    help: Number of pages flushed to disk by checkpoints.
     values: [checkpoint_pages]
     query_ref: counters
   - metric_name: mssql_log_growths_total
     type: counter
-    help: Times that a database's log had to grow.
+    help: Number of times the database's transaction log was expanded.
     key_labels: [db]
     values: [growths]
     query: |
@@ -64,53 +64,53 @@ metrics:
       WHERE counter_name = 'Log Growths' AND instance_name <> '_Total'
   - metric_name: mssql_io_stall_seconds_total
     type: counter
-    help: Seconds for which users waited for the files of a database.
+    help: Time spent waiting for I/O on the database's files in seconds.
     key_labels: [db]
     value_label: operation
     values: [read, write]
-    # The last number is that of the server's own resources.
+    # The last ID is that of the internal resource database.
     query: |
       SELECT DB_NAME(database_id) AS db, SUM(io_stall_read_ms) / 1000.0 AS [read],
         SUM(io_stall_write_ms) / 1000.0 AS [write]
       FROM sys.dm_io_virtual_file_stats(NULL, NULL) WHERE database_id <> 32767 GROUP BY database_id
   - metric_name: mssql_resident_memory_bytes
     type: gauge
-    help: The server's memory.
+    help: Resident memory of the server process in bytes.
     values: [resident]
     query_ref: process
   - metric_name: mssql_virtual_memory_bytes
     type: gauge
-    help: The server's address space that it may use.
+    help: Committed virtual memory of the server process in bytes.
     values: [committed]
     query_ref: process
   - metric_name: mssql_available_commit_memory_bytes
     type: gauge
-    help: Memory that the server could still get.
+    help: Memory still available to the server process in bytes.
     values: [available]
     query_ref: process
   - metric_name: mssql_memory_utilization_percentage
     type: gauge
-    help: Share of the server's memory that is not swapped out, in percent.
+    help: Percentage of the server's committed memory that is resident.
     values: [utilization]
     query_ref: process
   - metric_name: mssql_page_fault_count_total
     type: counter
-    help: Page faults of the server.
+    help: Number of page faults of the server process.
     values: [faults]
     query_ref: process
   - metric_name: mssql_server_total_memory_bytes
     type: gauge
-    help: Memory that the server's own management has.
+    help: Memory committed by the server's memory manager in bytes.
     values: [has]
     query_ref: managed
   - metric_name: mssql_server_target_memory_bytes
     type: gauge
-    help: Memory that the server's own management wants.
+    help: Target size of the server's memory manager in bytes.
     values: [wants]
     query_ref: managed
   - metric_name: mssql_os_memory
     type: gauge
-    help: The machine's memory.
+    help: Physical memory of the host in bytes.
     value_label: state
     values: [used, available]
     query: |
@@ -118,7 +118,7 @@ metrics:
         available_physical_memory_kb * 1024 AS available FROM sys.dm_os_sys_memory
   - metric_name: mssql_os_page_file
     type: gauge
-    help: What the machine can swap out.
+    help: Page file size of the host in bytes.
     value_label: state
     values: [used, available]
     query: |
