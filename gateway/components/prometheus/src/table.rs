@@ -31,7 +31,7 @@ pub static TABLE: &[Definition] = &[
     exporter::<exporter::oracledb::Databases>("prometheus.exporter.oracledb"),
     #[cfg(feature = "postgres")]
     exporter::<exporter::postgres::Servers>("prometheus.exporter.postgres"),
-    exporter::<exporter::process::Machine>("prometheus.exporter.process"),
+    exporter::<exporter::process::ProcessSource>("prometheus.exporter.process"),
     exporter::<exporter::redis::Server>("prometheus.exporter.redis"),
     component::<exporter::own::Component>("prometheus.exporter.self"),
     exporter::<exporter::snmp::Network>("prometheus.exporter.snmp"),
@@ -41,7 +41,7 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     ),
     exporter::<exporter::statsd::Server>("prometheus.exporter.statsd"),
-    exporter::<exporter::unix::Machine>("prometheus.exporter.unix"),
+    exporter::<exporter::unix::HostSource>("prometheus.exporter.unix"),
     component::<operator::podmonitors::Component>("prometheus.operator.podmonitors"),
     component::<operator::probes::Component>("prometheus.operator.probes"),
     Definition::component::<operator::scrapeconfigs::Component>(
