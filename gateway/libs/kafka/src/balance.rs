@@ -1,4 +1,5 @@
-//! Who of a group reads what. One member says so for all, in a way that all of them know.
+//! Partition assignment strategies. The group leader computes the assignment with a strategy that
+//! all members support.
 
 use std::{
     cmp::Reverse,
@@ -10,36 +11,36 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::cluster::{Partition, by_topic};
 
-/// A way to share partitions out, by the name that all clients have for it.
+/// A partition assignment strategy, named as in other Kafka clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strategy {
-    /// Neighbouring partitions of each topic.
+    /// Consecutive partitions of each topic.
     Range,
-    /// All partitions in turn.
+    /// All partitions in rotation.
     RoundRobin,
-    /// Evenly, and as they were before as far as that goes.
+    /// Balanced, keeping previous assignments where possible.
     Sticky,
-    /// The same, in two steps: what another member still reads is given away only when it has let go.
+    /// Like `Sticky`, but a partition moves only after its current owner has released it.
     CooperativeSticky,
 }
 
-/// A member, and what it wants.
+/// A group member and its subscription.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Member {
     pub(crate) id: String,
     pub(crate) topics: BTreeSet<Arc<str>>,
-    /// What it read last, and in which generation of the group.
+    /// Its previous assignment, made in `generation`.
     pub(crate) had: Vec<Partition>,
     pub(crate) generation: i32,
-    /// What it reads while the group is shared out.
+    /// The partitions that it still owns during the rebalance.
     pub(crate) reads: Vec<Partition>,
 }
 
-/// What each member is to read.
+/// The partitions assigned to each member.
 pub(crate) type Shares = BTreeMap<String, Vec<Partition>>;
 
 impl Strategy {
-    /// Its name among clients.
+    /// Returns the strategy's protocol name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
@@ -49,7 +50,7 @@ impl Strategy {
         }
     }
 
-    /// The one with this name.
+    /// Looks up a strategy by its protocol name.
     pub fn named(name: &str) -> Option<Self> {
         let all = [
             Self::Range,
@@ -60,7 +61,7 @@ impl Strategy {
         all.into_iter().find(|strategy| strategy.name() == name)
     }
 
-    /// Shares partitions out among members, by their topics and how many each has.
+    /// Assigns the partitions of `topics` to the members that subscribe to them.
     pub(crate) fn share(self, members: &[Member], topics: &BTreeMap<Arc<str>, Vec<i32>>) -> Shares {
         let mut shares: Shares = members
             .iter()
@@ -103,7 +104,7 @@ fn range(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &mu
         let readers: Vec<_> = readers.collect();
         let mut rest = &numbers[..];
         for (at, reader) in readers.iter().enumerate() {
-            // The first ones get one more where it does not come out even.
+            // The first members get one extra partition if the division is uneven.
             let count = rest.len().div_ceil(readers.len() - at);
             let (own, others) = rest.split_at(count);
             rest = others;
@@ -133,7 +134,7 @@ fn round_robin(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, share
 }
 
 fn sticky(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &mut Shares) {
-    // Where two say that they had the same, the later one counts.
+    // If two members claim a partition, the later generation wins.
     let mut owners: HashMap<&Partition, &Member> = HashMap::new();
     for member in members {
         for partition in &member.had {
@@ -169,7 +170,8 @@ fn sticky(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &m
             given.push((partition, id));
         }
     }
-    // Who has most gives away first. Each move makes a difference smaller, so there is an end.
+    // Move partitions from the most loaded members first. Each move reduces an imbalance, so the
+    // loop terminates.
     loop {
         let mut givers: Vec<&str> = loads.keys().copied().collect();
         givers.sort_by_key(|id| Reverse(loads[id]));
@@ -196,8 +198,7 @@ fn sticky(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &m
     }
 }
 
-/// What a member tells beside its topics, so that it can keep what it had: topics with partitions, and the
-/// generation.
+/// Encodes the sticky assignor's user data: the previous assignment and its generation.
 pub(crate) fn write_had(had: &[Partition], generation: i32) -> Bytes {
     let topics = by_topic(had);
     let mut written = BytesMut::new();
@@ -212,7 +213,8 @@ pub(crate) fn write_had(had: &[Partition], generation: i32) -> Bytes {
     written.freeze()
 }
 
-/// Reads that of another member. What cannot be read is nothing: then it may get others than it had.
+/// Decodes another member's sticky user data. If that fails, the member may lose its previous
+/// partitions.
 pub(crate) fn read_had(mut said: &[u8]) -> Option<(Vec<Partition>, i32)> {
     let mut had = Vec::new();
     let topics = said.try_get_i32().ok()?;
@@ -229,7 +231,7 @@ pub(crate) fn read_had(mut said: &[u8]) -> Option<(Vec<Partition>, i32)> {
             });
         }
     }
-    // The first version of it had no generation.
+    // Version 0 has no generation.
     Some((had, said.try_get_i32().unwrap_or(-1)))
 }
 
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_shared_out_as_other_clients_do() {
+    fn assignments_match_other_clients() {
         let members = [member("2", &["a", "b"]), member("1", &["a"])];
         let topics = topics(&[("a", 3), ("b", 2)]);
         let share = |strategy: Strategy| shown(&strategy.share(&members, &topics));
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn members_keep_what_they_had_as_far_as_it_is_even() {
+    fn sticky_keeps_assignments_while_balanced() {
         let had = |numbers: std::ops::Range<i32>| {
             let partition = |number| Partition {
                 topic: "a".into(),
@@ -293,14 +295,14 @@ mod tests {
         let topics = topics(&[("a", 6)]);
         let shares = Strategy::Sticky.share(&members, &topics);
         assert_eq!(shown(&shares), ["1: a0 a1", "2: a4 a5", "3: a2 a3"]);
-        // What the second one still reads is not given to the third yet.
+        // Partitions that the second member still owns are not given to the third yet.
         members[1].reads = had(2..6);
         let shares = Strategy::CooperativeSticky.share(&members, &topics);
         assert_eq!(shown(&shares), ["1: a0 a1", "2: a4 a5", "3: "]);
     }
 
     #[test]
-    fn nobody_reads_where_nobody_wants_to() {
+    fn unsubscribed_topics_are_not_assigned() {
         let members = [member("1", &["a"])];
         for strategy in [Strategy::Range, Strategy::RoundRobin, Strategy::Sticky] {
             let shares = strategy.share(&members, &topics(&[("b", 2)]));
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_had_is_read_as_it_was_written() {
+    fn sticky_user_data_round_trips() {
         let had = vec![
             Partition {
                 topic: "a".into(),

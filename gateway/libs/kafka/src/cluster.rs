@@ -1,4 +1,4 @@
-//! A cluster: its brokers, and which of them has what.
+//! Cluster metadata: brokers, partition leaders and group coordinators.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -21,26 +21,27 @@ use tokio::time::sleep;
 
 use crate::{Error, boxed, dial::Dialer, sasl::Sasl, wire::Line};
 
-/// How often it is asked who keeps a group, while nobody does.
+/// Number of attempts to find a group coordinator.
 const ATTEMPTS: u32 = 20;
 
-/// The pause before that.
+/// The backoff between those attempts.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// How a cluster is reached.
+/// Connection settings for a cluster.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Brokers that are asked first, `host:port`.
+    /// Bootstrap brokers as `host:port`.
     pub brokers: Vec<String>,
-    /// What we call ourselves, for the brokers' logs and quotas.
+    /// The client ID, used in the brokers' logs and quotas.
     pub client_id: String,
-    /// Who makes connections.
+    /// Opens connections.
     pub dialer: Dialer,
-    /// Who we are, if brokers ask.
+    /// SASL credentials, if required.
     pub sasl: Option<Sasl>,
-    /// How long a connection, and each answer, may take.
+    /// Timeout for connecting and for each response.
     pub timeout: Duration,
-    /// After which silence a connection is not used again: brokers end it after ten minutes.
+    /// A connection idle for longer is not reused. Brokers close idle connections after ten
+    /// minutes.
     pub idle_timeout: Duration,
 }
 
@@ -49,61 +50,61 @@ pub struct Settings {
 pub struct Partition {
     /// The topic.
     pub topic: Arc<str>,
-    /// Its number.
+    /// The partition number.
     pub number: i32,
 }
 
-/// What a cluster says of itself.
+/// A cluster's metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
-    /// Where brokers are, by their ids.
+    /// Broker addresses by ID.
     pub brokers: BTreeMap<i32, String>,
-    /// The topics that were asked for and are there.
+    /// The requested topics that exist.
     pub topics: BTreeMap<Arc<str>, Vec<Replicas>>,
 }
 
-/// Who has a partition.
+/// The replicas of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replicas {
-    /// Its number.
+    /// The partition number.
     pub number: i32,
-    /// The broker that is asked for it; nothing while there is none.
+    /// The leader's broker ID, or `None` during an election.
     pub leader: Option<i32>,
-    /// Those that have it, the preferred leader first.
+    /// All replicas, with the preferred leader first.
     pub all: Vec<i32>,
-    /// Those that have all of it.
+    /// The in-sync replicas.
     pub in_sync: Vec<i32>,
 }
 
 /// An end of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The first record that is still there.
+    /// The oldest retained record.
     Earliest,
-    /// Behind the last one.
+    /// The offset after the newest record.
     Latest,
 }
 
-/// Which topics are meant.
+/// Selects topics for a metadata request.
 #[derive(Clone, Copy, Debug)]
 pub enum Topics<'a> {
-    /// All that we may see.
+    /// All topics that the client is authorized to see.
     All,
-    /// These.
+    /// The named topics.
     Named(&'a [String]),
 }
 
-/// A cluster. Connections are made when they are needed.
+/// A cluster client that connects on demand.
 #[derive(Debug)]
 pub struct Cluster {
     settings: Arc<Settings>,
     lines: Mutex<HashMap<String, Arc<Line>>>,
-    /// Where brokers were when somebody last asked.
+    /// The broker addresses from the last metadata response.
     known: Mutex<BTreeSet<String>>,
 }
 
 impl Cluster {
-    /// The cluster that is reached so.
+    /// Creates a client without connecting.
     pub fn new(settings: Settings) -> Self {
         Self {
             settings: Arc::new(settings),
@@ -112,7 +113,7 @@ impl Cluster {
         }
     }
 
-    /// The line to a host and port that all have in common.
+    /// Returns the shared connection to a `host:port`.
     pub fn line(&self, place: &str) -> Arc<Line> {
         let mut lines = lock(&self.lines);
         if let Some(line) = lines.get(place) {
@@ -123,16 +124,16 @@ impl Cluster {
         line
     }
 
-    /// A line that nobody else uses: for requests that brokers answer when they have something.
+    /// Returns a dedicated connection, for long-polling requests.
     pub fn own_line(&self, place: &str) -> Line {
         Line::new(place.to_owned(), self.settings.clone())
     }
 
-    /// Asks any broker, one after the other.
+    /// Sends a request to each known broker until one responds.
     async fn ask_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         let known = lock(&self.known).clone();
         let first = self.settings.brokers.iter().cloned();
-        let mut last = Error::Unreachable("there is no broker to ask".to_owned());
+        let mut last = Error::Unreachable("no brokers are configured".to_owned());
         let mut asked = BTreeSet::new();
         for place in first.chain(known) {
             if !asked.insert(place.clone()) {
@@ -140,7 +141,7 @@ impl Cluster {
             }
             match self.line(&place).ask(request).await {
                 Ok(answer) => return Ok(answer),
-                // Another one would refuse us, too.
+                // Other brokers would reject the credentials too.
                 Err(refused @ Error::Unauthenticated(_)) => return Err(refused),
                 Err(error) => last = error,
             }
@@ -148,10 +149,11 @@ impl Cluster {
         Err(last)
     }
 
-    /// What the cluster says of itself and of topics; whether those that are not there are made, if it allows that.
+    /// Fetches the metadata of the cluster and of `topics`. With `create`, missing topics are
+    /// created if the cluster allows it.
     ///
     /// # Errors
-    /// If no broker answers.
+    /// If no broker responds.
     pub async fn metadata(&self, topics: Topics<'_>, create: bool) -> Result<Metadata, Error> {
         let topics = match topics {
             Topics::All => None,
@@ -171,10 +173,10 @@ impl Cluster {
         Ok(metadata)
     }
 
-    /// A line to the broker that keeps a group, for one member alone.
+    /// Returns a dedicated connection to the group's coordinator.
     ///
     /// # Errors
-    /// If there is none at the moment.
+    /// If no coordinator is available.
     #[boxed]
     pub async fn coordinator(&self, group: &GroupId) -> Result<Line, Error> {
         let request = FindCoordinatorRequest::default().with_key(group.0.clone());
@@ -183,7 +185,7 @@ impl Cluster {
             let answer = self.ask_any(&request).await?;
             match Error::check(answer.error_code) {
                 Ok(()) => return Ok(self.own_line(&place(&answer.host, answer.port))),
-                // The first group of a cluster waits until there is a place to note offsets.
+                // The first group of a cluster must wait for the offsets topic to be created.
                 Err(Error::Answer(answer)) if answer.is_retriable() && attempt < ATTEMPTS => {
                     sleep(PAUSE).await;
                     attempt += 1;
@@ -193,10 +195,11 @@ impl Cluster {
         }
     }
 
-    /// An end of partitions that one broker leads. Those are missing that it does not know.
+    /// Fetches the earliest or latest offsets of partitions that one broker leads. Partitions that
+    /// it does not know are omitted.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the broker does not respond.
     #[boxed]
     pub async fn ends(
         &self,
@@ -262,7 +265,7 @@ impl Metadata {
         }
     }
 
-    /// Where the broker is that is asked for a partition.
+    /// Returns the address of a partition's leader.
     pub fn leader(&self, partition: &Partition) -> Option<&str> {
         let partitions = self.topics.get(&partition.topic)?;
         let found = partitions
@@ -271,7 +274,7 @@ impl Metadata {
         Some(self.brokers.get(&found.leader?)?)
     }
 
-    /// Partitions by the place of who is asked for them; by nothing where there is nobody.
+    /// Groups partitions by leader address, with `None` for those without a leader.
     pub fn by_leader<'p>(
         &self,
         partitions: impl IntoIterator<Item = &'p Partition>,
@@ -285,7 +288,7 @@ impl Metadata {
     }
 }
 
-/// Partitions, each topic once.
+/// Groups partition numbers by topic.
 pub(crate) fn by_topic(partitions: &[Partition]) -> BTreeMap<Arc<str>, Vec<i32>> {
     let mut topics: BTreeMap<Arc<str>, Vec<i32>> = BTreeMap::new();
     for Partition { topic, number } in partitions {
@@ -302,7 +305,7 @@ fn topic(name: &str) -> MetadataRequestTopic {
     MetadataRequestTopic::default().with_name(Some(topic_name(name)))
 }
 
-/// A host with its port: an address of IPv6 stands in brackets.
+/// Formats `host:port`, with brackets around an IPv6 address.
 fn place(host: &str, port: i32) -> String {
     match host.contains(':') && !host.starts_with('[') {
         true => format!("[{host}]:{port}"),

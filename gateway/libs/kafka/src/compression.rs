@@ -1,4 +1,4 @@
-//! How batches of records are compressed.
+//! Compression of record batches.
 
 use std::io::{self, Read, Write};
 
@@ -6,35 +6,35 @@ use bytes::Bytes;
 use flate2::{read::MultiGzDecoder, write::GzEncoder};
 use kafka_protocol::records::Compression;
 
-/// Bytes that a batch may have without compression: brokers take a megabyte with it, unless they were told otherwise.
+/// Maximum decompressed size of a batch. By default, brokers accept 1 MB compressed.
 const BATCH_BYTES_MAX: u64 = 256 << 20;
 
-/// What the blocks of snappy begin with that Java writes: a name, and twice the number 1.
+/// The header of Java's Snappy block format: the magic string and two version numbers.
 const BLOCKS: &[u8] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 
-/// How much of them is the name.
+/// The magic string of that header.
 const BLOCKS_NAME: &[u8] = BLOCKS.split_at(8).0;
 
-/// A way to compress, and how hard.
+/// A codec and its compression level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Method {
-    /// Which one.
+    /// The codec.
     pub codec: Codec,
-    /// On its own scale; nothing for its usual one.
+    /// The codec-specific level, or `None` for its default.
     pub level: Option<i32>,
 }
 
-/// A way to compress.
+/// A compression codec.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// gzip.
     Gzip,
-    /// Snappy, in blocks.
+    /// Snappy, in Java's block format.
     Snappy,
-    /// LZ4, in frames.
+    /// LZ4, in the frame format.
     Lz4,
     /// Zstandard.
     Zstd,
@@ -80,10 +80,10 @@ impl Method {
     }
 }
 
-/// What a batch has without compression.
+/// Decompresses a batch.
 ///
 /// # Errors
-/// If it cannot be read, or is too large.
+/// If the data is corrupt or too large.
 pub(crate) fn decompress(packed: &Bytes, codec: Compression) -> io::Result<Bytes> {
     let plain = match codec {
         Compression::None => return Ok(packed.clone()),
@@ -104,12 +104,12 @@ fn read(from: impl Read) -> io::Result<Vec<u8>> {
 
 fn check(length: usize) -> io::Result<()> {
     match length as u64 > BATCH_BYTES_MAX {
-        true => Err(io::Error::other("a batch is too large")),
+        true => Err(io::Error::other("the decompressed batch is too large")),
         false => Ok(()),
     }
 }
 
-/// Reads snappy with blocks, as Java writes it, and without, as others do.
+/// Decompresses Snappy in Java's block format, or in the raw format that other clients write.
 fn unsnap(packed: &[u8]) -> io::Result<Vec<u8>> {
     let mut decoder = snap::raw::Decoder::new();
     let mut plain = Vec::new();
@@ -126,7 +126,7 @@ fn unsnap(packed: &[u8]) -> io::Result<Vec<u8>> {
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let length = u32::from_be_bytes(*length) as usize;
         let block = after.get(..length);
-        add(block.ok_or_else(|| io::Error::other("a block is cut off"))?)?;
+        add(block.ok_or_else(|| io::Error::other("truncated Snappy block"))?)?;
         rest = &after[length..];
     }
     Ok(plain)
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_compressed_is_read_again() {
+    fn round_trips_all_codecs() {
         let plain = b"a line, and a line, and a line".repeat(1000);
         for codec in [
             Codec::None,
@@ -157,10 +157,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_or_too_large_is_refused() {
+    fn rejects_truncated_and_oversized_input() {
         let cut = [BLOCKS, &[0, 0, 1, 0, 1, 2]].concat();
         assert!(decompress(&cut.into(), Compression::Snappy).is_err());
-        // A block that says that it has four gigabytes.
+        // A block that claims to hold four gigabytes.
         let large = vec![0xff, 0xff, 0xff, 0xff, 0x0f, 0];
         assert!(decompress(&large.into(), Compression::Snappy).is_err());
     }

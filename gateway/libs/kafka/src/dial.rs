@@ -1,26 +1,26 @@
-//! Connections to brokers. Who uses this crate opens them, as it is the one who knows of TLS.
+//! The connection interface. The caller supplies the dialer, including TLS.
 
 use std::{fmt, pin::Pin, sync::Arc};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Bytes that come and go.
+/// A bidirectional byte stream.
 pub trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 
-/// A connection, encrypted or not.
+/// A plain or TLS connection.
 pub type Stream = Box<dyn ReadWrite>;
 
-/// A connection that is being made, or a sentence that says why there is none.
+/// A pending connection, or the message of the error that prevented it.
 pub type Dialling = Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>;
 
-/// Makes connections to a host and port, `localhost:9092`.
+/// Opens connections to a `host:port`.
 #[derive(Clone)]
 pub struct Dialer(Arc<dyn Fn(String) -> Dialling + Send + Sync>);
 
 impl Dialer {
-    /// One that makes them in this way.
+    /// Wraps a function that opens a connection.
     pub fn new(dial: impl Fn(String) -> Dialling + Send + Sync + 'static) -> Self {
         Self(Arc::new(dial))
     }

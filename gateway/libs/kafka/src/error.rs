@@ -1,29 +1,29 @@
-//! What goes wrong with a cluster.
+//! Errors of the Kafka client.
 
 use std::fmt;
 
 use kafka_protocol::ResponseError;
 
-/// Why there is no answer, or what the answer says.
+/// A failed request or an error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// There is no connection: nothing was sent.
+    /// Connecting failed, so nothing was sent.
     Unreachable(String),
-    /// A connection broke, or what came over it is not understood.
+    /// The connection failed, or the response could not be decoded.
     Broken(String),
-    /// What is there cannot be read or written, also not later.
+    /// A permanent failure to read or write the data.
     Unreadable(String),
-    /// A broker refuses who we say we are.
+    /// Authentication failed.
     Unauthenticated(String),
-    /// A broker answers with an error.
+    /// The broker returned an error code.
     Answer(ResponseError),
 }
 
 impl Error {
-    /// What an answer's code means; 0 is none.
+    /// Converts a response's error code.
     ///
     /// # Errors
-    /// If it is one.
+    /// If the code is not 0.
     pub(crate) fn check(code: i16) -> Result<(), Self> {
         match ResponseError::try_from_code(code) {
             None => Ok(()),
@@ -31,7 +31,7 @@ impl Error {
         }
     }
 
-    /// Whether it is what a broker answers.
+    /// Whether this is the given broker error.
     pub fn is(&self, answer: ResponseError) -> bool {
         *self == Self::Answer(answer)
     }
@@ -44,7 +44,7 @@ impl fmt::Display for Error {
             | Self::Broken(why)
             | Self::Unreadable(why)
             | Self::Unauthenticated(why) => formatter.write_str(why),
-            Self::Answer(answer) => write!(formatter, "Kafka answers {answer}"),
+            Self::Answer(answer) => write!(formatter, "Kafka returned {answer}"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What groups there are, who is in them, and how far they have read.
+//! Lists consumer groups, their members and their committed offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,21 +17,21 @@ use crate::{
     wire::Line,
 };
 
-/// A group of readers.
+/// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// Its name.
+    /// The group ID.
     pub name: String,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
-    /// What they read at the moment.
+    /// The partitions currently assigned to its members.
     pub reads: BTreeSet<Partition>,
 }
 
-/// The groups that a broker keeps and that are wanted.
+/// Describes the selected groups that a broker coordinates.
 ///
 /// # Errors
-/// If it does not answer.
+/// If the broker does not respond.
 pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Group>, Error> {
     let listed = line.ask(&ListGroupsRequest::default()).await?;
     Error::check(listed.error_code)?;
@@ -58,8 +58,8 @@ pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Ve
             (&**group.group_id, described)
         })
         .collect();
-    // Groups of the newer kind are listed, too, and described by another request; how far they are is known all the
-    // same.
+    // Groups that use the new consumer protocol (KIP-848) are listed but need another describe
+    // request. Their offsets are still available.
     let groups = names.iter().map(|name| {
         let known = found.remove(&***name);
         known.unwrap_or_else(|| Group {
@@ -70,10 +70,10 @@ pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Ve
     Ok(groups.collect())
 }
 
-/// How far a group has read; those are missing of which it has noted nothing.
+/// Fetches a group's committed offsets, omitting partitions that have none.
 ///
 /// # Errors
-/// If the broker that keeps it does not answer.
+/// If the coordinator does not respond.
 #[boxed]
 pub async fn committed(
     line: &Line,

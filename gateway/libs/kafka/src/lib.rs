@@ -1,4 +1,14 @@
-//! A client of Kafka: groups that read topics, writing to them, and what a cluster tells of itself.
+//! A Kafka client: consumer groups, a producer and cluster metadata.
+//!
+//! - [`cluster`] finds brokers, partition leaders and group coordinators. It keeps one connection
+//!   per broker and reopens it after a failure. Requests on a connection are sequential, after TLS
+//!   and SASL.
+//! - [`consumer`] reads its assigned partitions and commits offsets once the records are processed.
+//! - [`producer`] writes records to the partitions that their keys select.
+//!
+//! Messages are encoded by `kafka-protocol`, which is generated from Kafka's definitions. Protocol
+//! versions are negotiated with each broker, so Kafka 2.1 and later and compatible brokers are
+//! supported.
 //!
 //! ```text
 //!  Cluster ── finds brokers, leaders, coordinators
@@ -30,5 +40,5 @@ pub use cluster::{Cluster, Settings};
 pub use error::Error;
 pub use kafka_protocol::{ResponseError, messages::ApiKey};
 
-// What other crates await is compiled here, and not in each of them.
+// Boxing the public futures compiles them once here instead of in every calling crate.
 use async_recursion::async_recursion as boxed;

@@ -1,4 +1,4 @@
-//! Writing records, each to the partition that its key says.
+//! Produces records and assigns them to partitions.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -31,86 +31,86 @@ use crate::{
     compression::Method,
 };
 
-/// How often what a broker does not take at the moment is sent again at once: leaders change within a second or two.
+/// Number of attempts after a retriable error. Leader elections take a second or two.
 const ATTEMPTS: u32 = 4;
 
-/// How long to wait before that.
+/// The backoff between attempts.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// How records are written.
+/// Producer options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Who must have a record before it counts as written.
+    /// The acknowledgements required for a write.
     pub acks: Acks,
-    /// How batches are compressed.
+    /// The compression of batches.
     pub compression: Method,
-    /// Which partition a record goes to.
+    /// How records are assigned to partitions.
     pub partitioner: Partitioner,
-    /// How long a broker may wait for the others.
+    /// How long the leader may wait for replicas.
     pub timeout: Duration,
-    /// Whether topics that are not there are made, if the cluster allows that.
+    /// Whether to create missing topics, if the cluster allows it.
     pub creates_topics: bool,
-    /// How long it is believed who leads what.
+    /// How long partition leaders are cached.
     pub refresh_interval: Duration,
-    /// Records of a partition that go in one request.
+    /// Maximum number of records per partition in one request.
     pub records_max: usize,
 }
 
-/// Who must have a record before it counts as written.
+/// The acknowledgements required for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Nobody: it is not known whether anything arrived.
+    /// None, so delivery is unconfirmed.
     None,
-    /// The broker that leads the partition.
+    /// The partition leader.
     Leader,
-    /// All brokers that have all of it.
+    /// All in-sync replicas.
     All,
 }
 
-/// Which partition a record goes to.
+/// Assigns records to partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Partitioner {
-    /// The one that its key says; without a key, those that are sent together go to one.
+    /// By key hash. Records without a key that are written together share a partition.
     Key(Hasher),
-    /// One after the other.
+    /// Each partition in rotation.
     RoundRobin,
-    /// The one with the least under way.
+    /// The partition with the fewest records in flight.
     LeastBackup,
 }
 
-/// How a key says it.
+/// The hash function for keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hasher {
-    /// FNV-1a, as clients in Go do.
+    /// FNV-1a, as in Go clients.
     Fnv,
-    /// Murmur 2, as those in Java do.
+    /// MurmurHash2, as in Java clients.
     Murmur2,
 }
 
-/// A record to be written.
+/// A record to produce.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// What it is kept by.
+    /// The record key.
     pub key: Option<Bytes>,
-    /// What it says.
+    /// The record value.
     pub value: Bytes,
-    /// What goes beside it.
+    /// The record headers.
     pub headers: Vec<(String, Bytes)>,
 }
 
-/// Writes records.
+/// A Kafka producer.
 #[derive(Debug)]
 pub struct Producer {
     cluster: Cluster,
     options: Options,
     known: Mutex<HashMap<String, (Instant, Metadata)>>,
     turn: AtomicUsize,
-    /// Messages under way, by partition.
+    /// Number of messages in flight per partition.
     under_way: Mutex<HashMap<Partition, AtomicU32>>,
 }
 
 impl Producer {
-    /// One for this cluster.
+    /// Creates a producer for `cluster`.
     pub fn new(cluster: Cluster, options: Options) -> Self {
         Self {
             cluster,
@@ -121,10 +121,10 @@ impl Producer {
         }
     }
 
-    /// Writes messages to a topic, and returns when they count as written.
+    /// Writes messages to a topic and waits for the required acknowledgements.
     ///
     /// # Errors
-    /// If some are not. Others may be.
+    /// If any message fails. Others may have been written.
     #[boxed]
     pub async fn write(&self, topic: &str, messages: Vec<Message>) -> Result<(), Error> {
         let mut rest = messages;
@@ -173,7 +173,7 @@ impl Producer {
         count.store(change(now), Ordering::Relaxed);
     }
 
-    /// Who leads the partitions of a topic.
+    /// Returns the topic's metadata, from the cache if it is fresh.
     async fn metadata(&self, topic: &str) -> Result<Metadata, Error> {
         let known = lock(&self.known).get(topic).cloned();
         if let Some((at, metadata)) = known
@@ -189,7 +189,7 @@ impl Producer {
                 .metadata(Topics::Named(&names), self.options.creates_topics);
             let metadata = asked.await?;
             let partitions = metadata.topics.get(topic);
-            // One that is being made has no leader for a moment.
+            // A topic that is being created briefly has no leaders.
             let is_ready = partitions.is_some_and(|partitions| {
                 partitions
                     .iter()
@@ -228,7 +228,7 @@ impl Producer {
         for message in messages {
             let key = message.key.as_deref().filter(|key| !key.is_empty());
             let number = match (self.options.partitioner, key) {
-                // A key belongs to one partition, whether that can be written to at the moment or not.
+                // A key always maps to the same partition, even while that is unavailable.
                 (Partitioner::Key(hasher), Some(key)) => {
                     partitions[hasher.choose(key, partitions.len())].number
                 }
@@ -306,7 +306,7 @@ impl Producer {
     }
 }
 
-/// Messages as a batch, packed in some way.
+/// Encodes messages as a compressed record batch.
 pub(crate) fn batch(messages: &[Message], method: Method) -> Result<Bytes, Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
@@ -323,7 +323,7 @@ pub(crate) fn batch(messages: &[Message], method: Method) -> Result<Bytes, Error
             producer_epoch: NO_PRODUCER_EPOCH,
             timestamp_type: TimestampType::Creation,
             offset,
-            // Counted from -1, which is none.
+            // The base sequence is -1, which means none.
             sequence: i32::try_from(offset).unwrap_or(i32::MAX) - 1,
             timestamp: now,
             key: message.key.clone(),
@@ -347,19 +347,19 @@ pub(crate) fn batch(messages: &[Message], method: Method) -> Result<Bytes, Error
         &options,
         Some(compress),
     )
-    .map_err(|error| Error::Unreadable(format!("records cannot be written: {error}")))?;
+    .map_err(|error| Error::Unreadable(format!("failed to encode records: {error}")))?;
     Ok(batch.freeze())
 }
 
 impl Hasher {
-    /// One of so many partitions.
+    /// Maps `key` to one of `count` partitions.
     fn choose(self, key: &[u8], count: usize) -> usize {
         match self {
             Self::Fnv => {
                 let hash = key.iter().fold(0x811c_9dc5_u32, |hash, byte| {
                     (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
                 });
-                // The sign is taken from what is left over, as others do.
+                // Take the absolute value of the remainder, as other clients do.
                 let rest = i64::from(hash.cast_signed()) % i64::try_from(count).unwrap_or(i64::MAX);
                 usize::try_from(rest.unsigned_abs()).unwrap_or_default()
             }
@@ -368,7 +368,7 @@ impl Hasher {
     }
 }
 
-/// Murmur 2 with the seed of Kafka's own client.
+/// MurmurHash2 with the seed of Kafka's Java client.
 fn murmur2(key: &[u8]) -> u32 {
     const MIX: u32 = 0x5bd1_e995;
     let mut hash = 0x9747_b28c ^ u32::try_from(key.len()).unwrap_or(u32::MAX);
@@ -393,8 +393,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_go_where_other_clients_send_them() {
-        // From the tests of Kafka's own client.
+    fn key_hashes_match_other_clients() {
+        // Test vectors of Kafka's Java client.
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),
@@ -404,7 +404,7 @@ mod tests {
         ] {
             assert_eq!(murmur2(key.as_bytes()).cast_signed(), hash, "{key}");
         }
-        // FNV-1a of "a" is 0xe40c292c, which is below zero: -468965076 % 10.
+        // FNV-1a of "a" is 0xe40c292c, which is negative: -468965076 % 10.
         assert_eq!(Hasher::Fnv.choose(b"a", 10), 6);
         assert_eq!(Hasher::Murmur2.choose(b"abc", 10), 7);
     }

@@ -1,4 +1,4 @@
-//! Records as brokers keep them: in batches, each with its compression.
+//! Decodes record batches.
 
 use std::ops::Range;
 
@@ -7,55 +7,55 @@ use kafka_protocol::records::{Compression, RecordBatchDecoder};
 
 use crate::compression::decompress;
 
-/// A record that was read.
+/// A consumed record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// Where it stands in its partition.
+    /// The offset in its partition.
     pub offset: i64,
-    /// Milliseconds since 1970: when it was made, or when the broker had it, as the topic says.
+    /// Unix milliseconds: the creation time or the log append time, depending on the topic.
     pub timestamp: i64,
-    /// What it is kept by.
+    /// The record key.
     pub key: Option<Bytes>,
-    /// What it says; nothing where it takes back what the key said before.
+    /// The record value, or `None` for a tombstone.
     pub value: Option<Bytes>,
-    /// What was sent beside it.
+    /// The record headers.
     pub headers: Vec<(String, Bytes)>,
 }
 
-/// What a broker gave of a partition.
+/// The records fetched from one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Read {
-    /// The records from the wanted one on.
+    /// The records from the requested offset on.
     pub records: Vec<Record>,
-    /// Where to go on.
+    /// The next offset to fetch.
     pub next: i64,
 }
 
-/// Where in a batch its length is told, from which on it is counted.
+/// The batch length field, which counts the bytes after it.
 const LENGTH: Range<usize> = 8..12;
 
-/// Where the version of its form stands.
+/// The position of the format version.
 const VERSION: usize = 16;
 
-/// Where it is said what is done to its records: compression, and whose time they have.
+/// The attributes field: compression and timestamp type.
 const ATTRIBUTES: Range<usize> = 21..23;
 
-/// Where the number of the last record stands, as it is counted from the first one's.
+/// The offset of the last record relative to the first.
 const LAST: Range<usize> = 23..27;
 
-/// Where the latest time stands.
+/// The maximum timestamp field.
 const LATEST: Range<usize> = 35..43;
 
-/// Bytes before the first record.
+/// The size of the batch header.
 const HEAD_BYTES: usize = 61;
 
-/// That the time is the broker's: then that of the batch counts for each record.
+/// The log append time flag. If set, the batch's timestamp applies to every record.
 const TIME_OF_BROKER: i16 = 1 << 3;
 
-/// Reads batches from an offset on. The last one may be cut off.
+/// Decodes the records from offset `from` on. A truncated last batch is ignored.
 ///
 /// # Errors
-/// If what is there cannot be read.
+/// If a batch is corrupt or in an unsupported format.
 pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
     let mut read = Read {
         records: Vec::new(),
@@ -68,7 +68,8 @@ pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
         let time = is_of_broker.then(|| batch.slice(LATEST).get_i64());
         let inflate = |packed: &mut Bytes, codec: Compression| Ok(decompress(packed, codec)?);
         let decoded = RecordBatchDecoder::decode_with_custom_compression(&mut batch, Some(inflate));
-        let decoded = decoded.map_err(|error| format!("the batch at {first}: {error}"))?;
+        let decoded =
+            decoded.map_err(|error| format!("invalid batch at offset {first}: {error}"))?;
         let wanted = decoded.records.into_iter();
         let wanted = wanted.filter(|record| record.offset >= from && !record.control);
         read.records.extend(wanted.map(|record| {
@@ -83,7 +84,7 @@ pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
                 headers: headers.collect(),
             }
         }));
-        // Records can be missing at the end of a batch: the topic forgets what was taken back.
+        // Compaction can remove records from the end of a batch.
         read.next = read.next.max(first.saturating_add(i64::from(last)) + 1);
     }
     Ok(read)
@@ -94,12 +95,12 @@ fn next_batch(bytes: &mut Bytes) -> Result<Option<Bytes>, String> {
         return Ok(None);
     }
     if bytes[VERSION] < 2 {
-        return Err("its records are in a form from before Kafka 0.11".to_owned());
+        return Err("record formats before Kafka 0.11 are not supported".to_owned());
     }
     let length = usize::try_from(bytes.slice(LENGTH).get_i32()).unwrap_or_default();
     let whole = LENGTH.end.saturating_add(length);
     if whole < HEAD_BYTES {
-        return Err("a batch is shorter than its head".to_owned());
+        return Err("batch is shorter than its header".to_owned());
     }
     Ok((bytes.len() >= whole).then(|| bytes.split_to(whole)))
 }
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_read_from_an_offset_on() {
+    fn reads_batches_from_an_offset() {
         let mut all = batch(0..3, false);
         all.extend(batch(3..4, true));
         all.extend(batch(4..6, false));
@@ -163,10 +164,10 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_the_broker_is_that_of_the_batch() {
+    fn log_append_time_applies_to_all_records() {
         let mut batch = batch(0..3, false);
         batch[ATTRIBUTES][1] |= 8;
-        // The sum over what stands behind it is made anew.
+        // Recompute the checksum.
         let sum = sum_of(&batch[ATTRIBUTES.start..]);
         batch[17..21].copy_from_slice(&sum.to_be_bytes());
         let read = read(batch.freeze(), 0).unwrap();
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_damaged_or_too_old_is_refused() {
+    fn rejects_corrupt_and_old_batches() {
         let good = batch(0..3, false);
         let mut damaged = good.clone();
         *damaged.last_mut().unwrap() ^= 1;

@@ -1,4 +1,4 @@
-//! Saying who we are: SASL's mechanisms, as brokers ask for them.
+//! SASL authentication.
 
 use std::{fmt, num::NonZeroU32, pin::Pin, sync::Arc, time::Duration};
 
@@ -13,33 +13,34 @@ use tokio::time::Instant;
 
 use crate::{Error, wire::Connection};
 
-/// Rounds of SCRAM above which a server does not want to know us, but to keep us busy. Kafka's own bound is 16384.
+/// Maximum SCRAM iteration count, so that a server cannot exhaust our CPU. Kafka's own limit is
+/// 16384.
 const ITERATIONS_MAX: u32 = 1 << 20;
 
-/// Who we are.
+/// A SASL mechanism and its credentials.
 #[derive(Clone)]
 pub enum Sasl {
-    /// `PLAIN`: a name and a password, which the broker sees.
+    /// `PLAIN`: sends the username and password to the broker.
     Plain {
-        /// The name.
+        /// The username.
         user: String,
         /// The password.
         password: String,
     },
-    /// `SCRAM-SHA-256` and `SCRAM-SHA-512`: a proof that we know the password.
+    /// `SCRAM-SHA-256` or `SCRAM-SHA-512`: proves the password without sending it.
     Scram {
-        /// With which digest.
+        /// The hash function.
         hash: Hash,
-        /// The name.
+        /// The username.
         user: String,
         /// The password.
         password: String,
     },
-    /// `OAUTHBEARER`: a token that somebody else gives out, asked for with each connection.
+    /// `OAUTHBEARER`: a token, requested for each connection.
     Token(Tokens),
 }
 
-/// A digest of SCRAM.
+/// A SCRAM hash function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hash {
     /// SHA-256.
@@ -48,15 +49,15 @@ pub enum Hash {
     Sha512,
 }
 
-/// Gives out a token for the broker at a host and port, or says why it cannot.
+/// Provides a token for the broker at a `host:port`.
 #[derive(Clone)]
 pub struct Tokens(Arc<dyn Fn(String) -> Asking + Send + Sync>);
 
-/// A token that is being asked for.
+/// A pending token request.
 pub type Asking = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 
 impl Tokens {
-    /// Tokens that come in this way.
+    /// Wraps a function that provides tokens.
     pub fn new(ask: impl Fn(String) -> Asking + Send + Sync + 'static) -> Self {
         Self(Arc::new(ask))
     }
@@ -81,7 +82,7 @@ impl fmt::Debug for Sasl {
     }
 }
 
-/// Says who we are on a connection.
+/// Authenticates a connection.
 pub(crate) async fn authenticate(
     connection: &mut Connection,
     sasl: &Sasl,
@@ -91,12 +92,15 @@ pub(crate) async fn authenticate(
     let wanted = StrBytes::from_static_str(mechanism);
     let request = SaslHandshakeRequest::default().with_mechanism(wanted);
     let answer = connection.exchange(&request, true).await?;
-    let answer = answer.ok_or("no answer")?;
+    let answer = answer.ok_or("no response")?;
     if Error::check(answer.error_code).is_err() {
         let known: Vec<&str> = answer.mechanisms.iter().map(|known| &**known).collect();
         return Err(match known.is_empty() {
-            true => "it asks for no authentication".to_owned(),
-            false => format!("it does not take {mechanism}, but {}", known.join(", ")),
+            true => "the broker has no SASL mechanisms enabled".to_owned(),
+            false => format!(
+                "the broker does not support {mechanism}: expected one of {}",
+                known.join(", ")
+            ),
         });
     }
     match sasl {
@@ -117,7 +121,7 @@ pub(crate) async fn authenticate(
             let is_known = text(&last)? == format!("v={}", STANDARD.encode(&expected));
             match is_known {
                 true => Ok(()),
-                false => Err("the broker does not know the password itself".to_owned()),
+                false => Err("invalid SCRAM server signature".to_owned()),
             }
         }
         Sasl::Token(tokens) => {
@@ -126,17 +130,17 @@ pub(crate) async fn authenticate(
             let answer = say(connection, said.into()).await?;
             match answer.is_empty() {
                 true => Ok(()),
-                false => Err(format!("it refuses the token: {}", text(&answer)?)),
+                false => Err(format!("the broker rejected the token: {}", text(&answer)?)),
             }
         }
     }
 }
 
-/// One step of a mechanism.
+/// Performs one SASL round trip.
 async fn say(connection: &mut Connection, said: Bytes) -> Result<Bytes, String> {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(said);
     let answer = connection.exchange(&request, true).await?;
-    let answer = answer.ok_or("no answer")?;
+    let answer = answer.ok_or("no response")?;
     if let Err(error) = Error::check(answer.error_code) {
         return Err(match &answer.error_message {
             Some(why) if !why.is_empty() => why.to_string(),
@@ -144,7 +148,7 @@ async fn say(connection: &mut Connection, said: Bytes) -> Result<Bytes, String> 
         });
     }
     if let Ok(lifetime @ 1..) = u64::try_from(answer.session_lifetime_ms) {
-        // A new connection is made a little before the broker ends this one.
+        // Reconnect shortly before the broker expires the session.
         let lifetime = Duration::from_millis(lifetime).mul_f64(0.85);
         connection.until = Some(Instant::now() + lifetime);
     }
@@ -152,14 +156,14 @@ async fn say(connection: &mut Connection, said: Bytes) -> Result<Bytes, String> 
 }
 
 fn text(bytes: &[u8]) -> Result<&str, String> {
-    std::str::from_utf8(bytes).map_err(|_| "its answer is no text".to_owned())
+    std::str::from_utf8(bytes).map_err(|_| "the SASL response is not valid UTF-8".to_owned())
 }
 
-/// A conversation of SCRAM (RFC 5802).
+/// The client state of a SCRAM exchange (RFC 5802).
 struct Scram {
     hash: Hash,
     nonce: String,
-    /// The first message without its beginning, which goes into the proof.
+    /// The first message without its GS2 header, which is part of the proof.
     bare: String,
 }
 
@@ -177,25 +181,24 @@ impl Scram {
         format!("n,,{}", self.bare)
     }
 
-    /// What is to be said to a challenge, and what only a server can know that knows the password.
+    /// Returns the client's final message and the expected server signature.
     fn answer(&self, challenge: &[u8], password: &str) -> Result<(String, Vec<u8>), String> {
         let challenge = text(challenge)?;
         let part = |name: &str| {
             let mut parts = challenge.split(',');
             let found = parts.find_map(|part| part.strip_prefix(name));
-            found.ok_or_else(|| format!("its challenge lacks {name:?}"))
+            found.ok_or_else(|| format!("the SCRAM challenge lacks {name:?}"))
         };
         let (nonce, salt, iterations) = (part("r=")?, part("s=")?, part("i=")?);
         if !nonce.starts_with(&self.nonce) {
-            return Err("its challenge is to somebody else".to_owned());
+            return Err("the SCRAM challenge has the wrong nonce".to_owned());
         }
         let salt = STANDARD.decode(salt);
-        let salt = salt.map_err(|_| "the salt of its challenge is no base64")?;
+        let salt = salt.map_err(|_| "the SCRAM salt is not valid base64")?;
         let iterations = iterations.parse::<u32>().ok();
         let iterations = iterations.filter(|iterations| *iterations <= ITERATIONS_MAX);
         let iterations = iterations.and_then(NonZeroU32::new);
-        let iterations =
-            iterations.ok_or("its challenge has no number of rounds, or too high a one")?;
+        let iterations = iterations.ok_or("the SCRAM iteration count is invalid or too high")?;
         let (derive, sign, digest) = match self.hash {
             Hash::Sha256 => (
                 pbkdf2::PBKDF2_HMAC_SHA256,
@@ -230,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_that_of_the_standard() {
+    fn scram_matches_rfc_example() {
         // RFC 7677, section 3.
         let scram = Scram::new(Hash::Sha256, "user", "rOprNGfwEbeRWgbNEkqO");
         assert_eq!(scram.first(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn challenges_that_are_none_are_refused() {
+    fn rejects_invalid_challenges() {
         let scram = Scram::new(Hash::Sha512, "a=b,c", "mine");
         assert_eq!(scram.first(), "n,,n=a=3Db=2Cc,r=mine");
         for bad in [

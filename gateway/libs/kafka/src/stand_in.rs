@@ -1,4 +1,4 @@
-//! A broker for tests: one node that keeps topics and groups in memory.
+//! A mock broker for tests: a single node that keeps topics and groups in memory.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -46,7 +46,7 @@ use crate::{
     records,
 };
 
-/// A broker that listens on this machine. It ends when it is dropped.
+/// A broker that listens on loopback until it is dropped.
 #[derive(Debug)]
 pub struct Broker {
     address: SocketAddr,
@@ -54,32 +54,32 @@ pub struct Broker {
     task: JoinHandle<()>,
 }
 
-/// What it has.
+/// The broker's state.
 #[derive(Debug, Default)]
 struct State {
-    /// Batches of each partition, as they were sent.
+    /// The batches of each partition, as produced.
     topics: BTreeMap<Arc<str>, Vec<Vec<Bytes>>>,
-    /// How far the one group has read.
+    /// The committed offsets of the only group.
     committed: HashMap<Partition, i64>,
     member: Option<(StrBytes, Bytes)>,
     assignment: Bytes,
-    /// Who may connect; anybody if nobody is named.
+    /// The required credentials, if any.
     user: Option<(String, String)>,
-    /// The requests, without their lengths, by what they are.
+    /// The received requests and their API keys, without length prefixes.
     requests: Vec<(ApiKey, Bytes)>,
-    /// Whether heartbeats say that the group is to be shared out anew.
+    /// Whether heartbeats announce a rebalance.
     rebalances: bool,
 }
 
 impl Broker {
-    /// One with these topics, each with so many partitions.
+    /// Starts a broker with these topics and partition counts.
     ///
     /// # Panics
     /// If it cannot listen.
     #[boxed]
     pub async fn start(topics: &[(&str, usize)]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await;
-        let listener = listener.expect("a free port can be listened on");
+        let listener = listener.expect("failed to bind a loopback port");
         let address = listener.local_addr().expect("a listener has an address");
         let topics = topics.iter();
         let topics = topics.map(|(name, count)| (Arc::from(*name), vec![Vec::new(); *count]));
@@ -101,20 +101,20 @@ impl Broker {
         }
     }
 
-    /// Where it listens.
+    /// Returns the broker's address.
     pub fn place(&self) -> String {
         self.address.to_string()
     }
 
-    /// Only this user may connect from now on.
+    /// Requires these credentials from now on.
     pub fn admit(&self, user: &str, password: &str) {
         lock(&self.state).user = Some((user.to_owned(), password.to_owned()));
     }
 
-    /// Puts records into a partition, as a producer would.
+    /// Appends records to a partition.
     ///
     /// # Panics
-    /// If there is no such partition.
+    /// If the partition does not exist.
     pub fn write(&self, topic: &str, number: i32, values: &[&str]) {
         let messages = values.iter().map(|value| Message {
             key: None,
@@ -122,39 +122,39 @@ impl Broker {
             headers: Vec::new(),
         });
         let messages: Vec<Message> = messages.collect();
-        let batch = batch(&messages, Method::default()).expect("records can be written");
+        let batch = batch(&messages, Method::default()).expect("failed to encode records");
         lock(&self.state).keep(&partition(topic, number), &batch);
     }
 
-    /// How far the group has read a partition.
+    /// Returns the committed offset of a partition.
     pub fn committed(&self, topic: &str, number: i32) -> Option<i64> {
         let topic = topic.into();
         let partition = Partition { topic, number };
         lock(&self.state).committed.get(&partition).copied()
     }
 
-    /// Notes how far the group has read.
+    /// Sets the committed offset of a partition.
     pub fn commit(&self, topic: &str, number: i32, offset: i64) {
         let topic = topic.into();
         let partition = Partition { topic, number };
         lock(&self.state).committed.insert(partition, offset);
     }
 
-    /// The values of what a partition has, with their keys.
+    /// Returns the keys and values in a partition.
     ///
     /// # Panics
-    /// If they cannot be read.
+    /// If they cannot be decoded.
     pub fn values(&self, topic: &str, number: usize) -> Vec<(Option<Bytes>, Bytes)> {
         let state = lock(&self.state);
         let batches = state.topics[topic][number].concat();
-        let read = records::read(batches.into(), 0).expect("batches can be read");
+        let read = records::read(batches.into(), 0).expect("failed to decode batches");
         let records = read.records.into_iter();
         records
             .map(|record| (record.key, record.value.unwrap_or_default()))
             .collect()
     }
 
-    /// The requests of a kind that came, each from its head on.
+    /// Returns the received requests of one kind, including their headers.
     pub fn requests(&self, of: ApiKey) -> Vec<Bytes> {
         let state = lock(&self.state);
         let requests = state.requests.iter();
@@ -164,7 +164,7 @@ impl Broker {
             .collect()
     }
 
-    /// Tells the members of the group to come again, once.
+    /// Triggers one rebalance.
     pub fn rebalance(&self) {
         lock(&self.state).rebalances = true;
     }
@@ -186,12 +186,12 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, address: SocketA
         let request = Bytes::from(request);
         let mut rest = request.clone();
         let (key, version) = (rest.slice(..2).get_i16(), rest.slice(2..4).get_i16());
-        let key = ApiKey::try_from(key).expect("the key of a request is known");
+        let key = ApiKey::try_from(key).expect("unknown API key");
         let header = RequestHeader::decode(&mut rest, key.request_header_version(version));
-        let header = header.expect("the head of a request can be read");
+        let header = header.expect("invalid request header");
         let asked = RequestKind::decode(key, &mut rest, version);
-        let asked = asked.expect("a request can be read");
-        assert!(rest.is_empty(), "nothing stands behind a request");
+        let asked = asked.expect("invalid request");
+        assert!(rest.is_empty(), "trailing bytes after the request");
         lock(&state).requests.push((key, request));
         if !is_known && !matches!(key, ApiKey::ApiVersions | ApiKey::SaslHandshake) {
             let RequestKind::SaslAuthenticate(said) = &asked else {
@@ -203,7 +203,7 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, address: SocketA
         let mut answer = BytesMut::from(&[0; 4][..]);
         let head = ResponseHeader::default().with_correlation_id(header.correlation_id);
         let written = head.encode(&mut answer, key.response_header_version(version));
-        written.expect("a head can be written");
+        written.expect("failed to encode the response header");
         if !respond(asked, &state, address, is_known, version, &mut answer).await {
             continue;
         }
@@ -215,7 +215,7 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>, address: SocketA
     }
 }
 
-/// Writes the answer; whether there is one.
+/// Writes the response and returns whether there is one.
 async fn respond(
     asked: RequestKind,
     state: &Mutex<State>,
@@ -225,7 +225,7 @@ async fn respond(
     answer: &mut BytesMut,
 ) -> bool {
     if let RequestKind::Fetch(request) = &asked {
-        // A reader waits for something to come.
+        // Long-poll for new records.
         for _ in 0..20 {
             if lock(state).has_news(request) {
                 break;
@@ -243,7 +243,7 @@ async fn respond(
     let group = || StrBytes::from_static_str("group");
     let written = match asked {
         RequestKind::ApiVersions(_) => {
-            // As Kafka 2.1 to 4 have them in common.
+            // The versions that Kafka 2.1 to 4 have in common.
             let versions = [
                 (ApiKey::Produce, 3, 7),
                 (ApiKey::Fetch, 4, 10),
@@ -451,9 +451,9 @@ async fn respond(
                 .with_responses(topics.collect())
                 .encode(answer, version)
         }
-        other => panic!("nobody answers {other:?}"),
+        other => panic!("unsupported request {other:?}"),
     };
-    written.expect("an answer can be written");
+    written.expect("failed to encode the response");
     true
 }
 
@@ -474,7 +474,7 @@ impl State {
         self.batches(partition).last().map_or(0, end_of)
     }
 
-    /// The batches from the one on that has an offset.
+    /// Returns the batches from the one that contains `offset` on.
     fn from(&self, partition: &Partition, offset: i64) -> Bytes {
         let batches = self.batches(partition).iter();
         let wanted = batches.filter(|batch| end_of(batch) > offset);
@@ -490,7 +490,7 @@ impl State {
         })
     }
 
-    /// Keeps batches, each with the offset that it has now.
+    /// Stores the produced batches and assigns their offsets.
     fn produce(&mut self, request: &kafka_protocol::messages::ProduceRequest) {
         for topic in &request.topic_data {
             for data in &topic.partition_data {
@@ -507,11 +507,11 @@ impl State {
         let partitions = self.topics.get_mut(&partition.topic);
         let number = usize::try_from(partition.number).unwrap_or(usize::MAX);
         let kept = partitions.and_then(|partitions| partitions.get_mut(number));
-        kept.expect("the partition is there").push(batch.freeze());
+        kept.expect("unknown partition").push(batch.freeze());
     }
 }
 
-/// The offset behind a batch.
+/// Returns the offset after a batch.
 fn end_of(batch: &Bytes) -> i64 {
     batch.slice(..8).get_i64() + i64::from(batch.slice(23..27).get_i32()) + 1
 }

@@ -1,4 +1,4 @@
-//! One connection to a broker: requests and answers, one after the other.
+//! A connection to one broker, with sequential requests and responses.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -18,10 +18,11 @@ use tokio::{
 
 use crate::{Error, Settings, dial::Stream, sasl};
 
-/// The largest answer that is read: brokers keep to what a request allows, but for one record that is larger.
+/// Maximum response size. Brokers respect the request's limits, except for a single oversized
+/// batch.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-/// A broker, to which there is a connection when it is needed.
+/// A client for one broker that connects on demand.
 #[derive(Debug)]
 pub struct Line {
     place: String,
@@ -29,22 +30,22 @@ pub struct Line {
     connection: Mutex<Option<Connection>>,
 }
 
-/// A connection on which we have said who we are.
+/// An established, authenticated connection.
 pub(crate) struct Connection {
     stream: Stream,
     client: StrBytes,
-    /// What the broker speaks, by the keys of its requests.
+    /// The broker's supported versions by API key.
     versions: HashMap<i16, VersionRange>,
-    /// The number of the next request.
+    /// The correlation ID.
     number: i32,
-    /// When it was last used.
+    /// When the connection was last used.
     used: Instant,
-    /// Until when the broker believes us who we are.
+    /// When the SASL session expires.
     pub(crate) until: Option<Instant>,
 }
 
 impl Line {
-    /// A line to what is at a host and port.
+    /// Creates a client for a `host:port`.
     pub(crate) fn new(place: String, settings: Arc<Settings>) -> Self {
         Self {
             place,
@@ -53,36 +54,36 @@ impl Line {
         }
     }
 
-    /// The host and port.
+    /// Returns the broker's `host:port`.
     pub fn place(&self) -> &str {
         &self.place
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for the response.
     ///
     /// # Errors
-    /// If there is none within the time of the settings.
+    /// If the request fails or exceeds the configured timeout.
     pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         self.ask_within(request, self.settings.timeout).await
     }
 
-    /// The same for an answer that may take so long.
+    /// Sends a request and waits up to `limit` for the response.
     ///
     /// # Errors
-    /// If there is none within it.
+    /// If the request fails or times out.
     pub async fn ask_within<R: Request>(
         &self,
         request: &R,
         limit: Duration,
     ) -> Result<R::Response, Error> {
         let answer = self.exchange(request, limit, true).await?;
-        answer.ok_or_else(|| Error::Broken(format!("{} does not answer", self.place)))
+        answer.ok_or_else(|| Error::Broken(format!("no response from {}", self.place)))
     }
 
-    /// Sends what is not answered.
+    /// Sends a request that has no response.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If sending fails.
     pub async fn tell<R: Request>(&self, request: &R) -> Result<(), Error> {
         let told = self.exchange(request, self.settings.timeout, false);
         told.await.map(drop)
@@ -95,15 +96,15 @@ impl Line {
         is_answered: bool,
     ) -> Result<Option<R::Response>, Error> {
         let mut slot = self.connection.lock().await;
-        // It is out of its place as long as an answer is under way: who stops waiting leaves no connection on which
-        // the next one hears it.
+        // Take the connection out of its slot during the exchange. If the caller is cancelled, the
+        // connection is dropped and the next caller cannot read a stale response.
         let known = slot.take().filter(|known| known.is_fresh(&self.settings));
         let mut connection = match known {
             Some(connection) => connection,
             None => self.connect().await?,
         };
         let exchanged = timeout(limit, connection.exchange(request, is_answered)).await;
-        let answer = exchanged.map_err(|_| format!("no answer within {limit:?}"));
+        let answer = exchanged.map_err(|_| format!("timed out after {limit:?}"));
         let answer = answer.and_then(|answer| answer);
         let answer =
             answer.map_err(|why| Error::Broken(format!("connection to {}: {why}", self.place)))?;
@@ -115,7 +116,10 @@ impl Line {
         let limit = self.settings.timeout;
         let connected = timeout(limit, Connection::open(&self.place, &self.settings)).await;
         connected.unwrap_or_else(|_| {
-            let why = format!("cannot connect to {}: not within {limit:?}", self.place);
+            let why = format!(
+                "failed to connect to {}: timed out after {limit:?}",
+                self.place
+            );
             Err(Error::Unreachable(why))
         })
     }
@@ -133,8 +137,8 @@ impl Connection {
             until: None,
         };
         connection.learn().await.map_err(|why| {
-            let hint = "is it a broker, and does it want TLS?";
-            Error::Unreachable(format!("cannot connect to {place}: {why} ({hint})"))
+            let hint = "check that it is a Kafka broker and whether it requires TLS";
+            Error::Unreachable(format!("failed to connect to {place}: {why} ({hint})"))
         })?;
         if let Some(sasl) = &settings.sasl {
             let greeted = sasl::authenticate(&mut connection, sasl, place).await;
@@ -143,13 +147,13 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Asks what the broker speaks, in the version that all brokers know.
+    /// Fetches the broker's API versions, using version 0, which every broker supports.
     async fn learn(&mut self) -> Result<(), String> {
         let key = ApiKey::ApiVersions as i16;
         self.versions.insert(key, VersionRange { min: 0, max: 0 });
         let request = ApiVersionsRequest::default();
         let answer = self.exchange(&request, true).await?;
-        let answer = answer.ok_or("it does not answer")?;
+        let answer = answer.ok_or("no response")?;
         Error::check(answer.error_code).map_err(|error| error.to_string())?;
         self.versions = answer
             .api_keys
@@ -182,8 +186,8 @@ impl Connection {
             .with_client_id(Some(self.client.clone()));
         let written = encode_request_header_into_buffer(&mut message, &header)
             .and_then(|()| request.encode(&mut message, version));
-        written.map_err(|error| format!("a request cannot be written: {error}"))?;
-        let length = u32::try_from(message.len() - 4).map_err(|_| "a request is too large")?;
+        written.map_err(|error| format!("failed to encode the request: {error}"))?;
+        let length = u32::try_from(message.len() - 4).map_err(|_| "the request is too large")?;
         message[..4].copy_from_slice(&length.to_be_bytes());
         let wrote = self.stream.write_all(&message).await;
         wrote.map_err(|error| error.to_string())?;
@@ -197,17 +201,17 @@ impl Connection {
         }
         let mut answer = self.read().await?;
         self.used = Instant::now();
-        let unreadable = |error| format!("an answer cannot be read: {error}");
+        let unreadable = |error| format!("failed to decode the response: {error}");
         let header = R::Response::header_version(version);
         let header = ResponseHeader::decode(&mut answer, header).map_err(unreadable)?;
         if header.correlation_id != self.number {
-            return Err("an answer is to another request".to_owned());
+            return Err("the response has the wrong correlation ID".to_owned());
         }
         let answer = R::Response::decode(&mut answer, version).map_err(unreadable)?;
         Ok(Some(answer))
     }
 
-    /// The latest version that both sides speak.
+    /// Returns the latest version that both sides support.
     fn version<R: Request>(&self) -> Result<i16, String> {
         let ours = VersionRange {
             max: R::VERSIONS.max.min(latest(R::KEY)),
@@ -221,7 +225,7 @@ impl Connection {
                 |_| format!("request {}", R::KEY),
                 |key| format!("request {key:?}"),
             );
-            format!("the broker does not speak a {name} that we know: it is too old or too new")
+            format!("no common protocol version for {name}: the broker is too old or too new")
         })
     }
 
@@ -231,22 +235,22 @@ impl Connection {
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > ANSWER_BYTES_MAX {
             return Err(format!(
-                "an answer of {length} bytes, where {ANSWER_BYTES_MAX} are the most"
+                "response of {length} bytes exceeds the limit of {ANSWER_BYTES_MAX}"
             ));
         }
-        // Room grows with what comes, and not with what is said to come.
+        // Grow the buffer as data arrives instead of trusting the declared length.
         let mut answer = Vec::new();
         let mut rest = (&mut self.stream).take(length as u64);
         rest.read_to_end(&mut answer).await.map_err(broken)?;
         match answer.len() == length {
             true => Ok(Bytes::from(answer)),
-            false => Err("it ended within an answer".to_owned()),
+            false => Err("the connection closed during a response".to_owned()),
         }
     }
 }
 
-/// The last version that is spoken of a request. Later ones call topics by ids instead of names, or ask for several
-/// groups at once; there is nothing in them that is needed.
+/// Returns the highest version used for a request. Later ones identify topics by ID or batch
+/// several groups, and add nothing that is needed.
 fn latest(key: i16) -> i16 {
     match ApiKey::try_from(key) {
         Ok(ApiKey::Fetch | ApiKey::Produce) => 12,
@@ -265,10 +269,10 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Reads what stands behind the version that it begins with, as the messages of group members do.
+/// Decodes a message with a version prefix, as the consumer protocol uses.
 pub(crate) fn versioned<T: Decodable>(mut bytes: Bytes, latest: i16) -> Result<T, String> {
     if bytes.remaining() < 2 {
-        return Err("it is too short".to_owned());
+        return Err("the message is too short".to_owned());
     }
     let version = bytes.get_i16().clamp(0, latest);
     T::decode(&mut bytes, version).map_err(|error| error.to_string())

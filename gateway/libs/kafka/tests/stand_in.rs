@@ -1,6 +1,6 @@
-//! The client against a broker that checks what it is sent.
+//! Tests the client against a mock broker that validates its requests.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::{
     collections::BTreeMap,
@@ -67,7 +67,7 @@ fn message(key: Option<&str>, value: &str) -> Message {
     }
 }
 
-/// What a reader has, by partition.
+/// Records what a consumer received, by partition.
 #[derive(Default)]
 struct Notes {
     values: Mutex<BTreeMap<i32, Vec<String>>>,
@@ -131,13 +131,13 @@ async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
         }
         sleep(Duration::from_millis(10)).await;
     }
-    panic!("{what} did not come about");
+    panic!("timed out waiting for {what}");
 }
 
 #[tokio::test]
-async fn what_is_written_is_read_once_and_noted() {
+async fn produced_records_are_consumed_once_and_committed() {
     let broker = Broker::start(&[("lines", 2), ("others", 1)]).await;
-    // The second partition was read before, up to its first record.
+    // The first record of the second partition was already consumed.
     broker.commit("lines", 1, 1);
     for codec in [
         Codec::None,
@@ -147,7 +147,7 @@ async fn what_is_written_is_read_once_and_noted() {
         Codec::Zstd,
     ] {
         let producer = producer(&broker, codec, Acks::All);
-        // FNV-1a leads "a" to partition 0 and "b" to partition 1.
+        // FNV-1a maps "a" to partition 0 and "b" to partition 1.
         let messages = vec![message(Some("a"), "one"), message(Some("b"), "two")];
         producer.write("lines", messages).await.unwrap();
     }
@@ -162,12 +162,12 @@ async fn what_is_written_is_read_once_and_noted() {
         eventually("reading", || (count(0), count(1)) == (5, 4)).await;
         broker.rebalance();
         let shared_out = || notes.assigned.lock().unwrap().len() == 2;
-        eventually("sharing out anew", shared_out).await;
+        eventually("the rebalance", shared_out).await;
         let late = producer(&broker, Codec::None, Acks::None);
         late.write("lines", vec![message(Some("a"), "late")])
             .await
             .unwrap();
-        eventually("reading on", || count(0) == 6).await;
+        eventually("the late record", || count(0) == 6).await;
         stop.cancel();
     };
     let (ended, ()) = tokio::join!(reading, acting);
@@ -181,12 +181,12 @@ async fn what_is_written_is_read_once_and_noted() {
 }
 
 #[tokio::test]
-async fn a_request_has_the_bytes_of_the_protocol() {
+async fn produce_request_matches_wire_format() {
     let broker = Broker::start(&[("t", 1)]).await;
     let producer = producer(&broker, Codec::None, Acks::Leader);
     producer.write("t", vec![message(None, "v")]).await.unwrap();
     let [request] = &broker.requests(ApiKey::Produce)[..] else {
-        panic!("there is one request");
+        panic!("expected one request");
     };
     let (head, batch) = request.split_at(49);
     #[rustfmt::skip]
@@ -204,10 +204,10 @@ async fn a_request_has_the_bytes_of_the_protocol() {
     let batch_length = u32::from_be_bytes(request[length..length + 4].try_into().unwrap());
     let batch = [&head[length + 4..], batch].concat();
     assert_eq!(batch.len(), batch_length as usize);
-    assert_eq!(batch[..8], [0; 8], "it begins at 0");
-    assert_eq!(batch[16], 2, "the form of batches since Kafka 0.11");
+    assert_eq!(batch[..8], [0; 8], "base offset");
+    assert_eq!(batch[16], 2, "batch format version");
     assert_eq!(batch[21..27], [0; 6], "no compression, one record");
-    assert_eq!(batch[43..57], [0xff; 14], "no sequence of a producer");
+    assert_eq!(batch[43..57], [0xff; 14], "no producer ID or sequence");
     assert_eq!(
         batch[57..],
         *b"\0\0\0\x01\x16\0\0\0\x01\x02v\x02\x02a\x02b",
@@ -216,7 +216,7 @@ async fn a_request_has_the_bytes_of_the_protocol() {
 }
 
 #[tokio::test]
-async fn who_we_are_is_said_with_each_connection() {
+async fn authenticates_each_connection() {
     let broker = Broker::start(&[("t", 1)]).await;
     broker.admit("me", "secret");
     let cluster = |password: &str| {
@@ -238,7 +238,7 @@ async fn who_we_are_is_said_with_each_connection() {
 }
 
 #[tokio::test]
-async fn groups_say_how_far_they_are() {
+async fn lists_groups_and_committed_offsets() {
     let broker = Broker::start(&[("t", 2)]).await;
     broker.commit("t", 1, 7);
     let cluster = Cluster::new(settings(&broker));
@@ -258,7 +258,7 @@ async fn groups_say_how_far_they_are() {
 }
 
 #[tokio::test]
-async fn what_is_no_broker_is_said() {
+async fn non_kafka_server_error_has_a_hint() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let place = listener.local_addr().unwrap().to_string();
     let broker = Broker::start(&[]).await;
@@ -276,5 +276,5 @@ async fn what_is_no_broker_is_said() {
     let (asked, ()) = tokio::join!(cluster.metadata(Topics::All, false), answering);
     let error = asked.unwrap_err().to_string();
     assert!(error.contains(&place), "{error}");
-    assert!(error.contains("does it want TLS?"), "{error}");
+    assert!(error.contains("whether it requires TLS"), "{error}");
 }

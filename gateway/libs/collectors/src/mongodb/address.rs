@@ -1,4 +1,4 @@
-//! Where servers are, and how they are asked: `mongodb://name:password@host:27017/?tls=true`.
+//! Parses MongoDB connection strings such as `mongodb://name:password@host:27017/?tls=true`.
 
 use hickory_resolver::{TokioResolver, proto::rr::RData};
 use syntax::Secret;
@@ -6,41 +6,41 @@ use syntax::Secret;
 use super::auth::Account;
 use crate::dial::decoded;
 
-/// MongoDB's port.
+/// The default port.
 const PORT: u16 = 27017;
 
-/// What stands in a connection string.
+/// A parsed connection string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// `host:port`, or paths of sockets.
+    /// `host:port` pairs or socket paths.
     pub(super) hosts: Vec<String>,
     pub(super) account: Option<Account>,
-    /// Whether the hosts are to be asked for in the DNS.
+    /// Whether the hosts are resolved through SRV records.
     pub(super) is_service: bool,
-    /// Whether the string says which database knows the name, and not the DNS.
+    /// Whether the string sets `authSource`, which overrides the DNS TXT record.
     pub(super) has_source: bool,
-    /// Whether only this server is wanted, whatever its part in a set.
+    /// Whether to use only this server, regardless of its role in a replica set.
     pub(super) is_direct: bool,
-    /// What is said of TLS.
+    /// The TLS options, if TLS is enabled.
     pub tls: Option<Tls>,
 }
 
-/// How encrypted connections are made.
+/// TLS options of a connection string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// Path of a file with the authorities that may vouch for the server.
+    /// Path of the CA certificate file.
     pub ca_file: String,
-    /// Path of a file with a certificate and its key.
+    /// Path of the file with the client certificate and key.
     pub certificate_file: String,
-    /// Whether any server is believed to be the right one.
+    /// Whether to skip verification of the server certificate.
     pub is_insecure: bool,
 }
 
 impl Address {
-    /// Reads a connection string.
+    /// Parses a connection string.
     ///
     /// # Errors
-    /// A sentence, to be read behind the argument's name, without what stands in the string.
+    /// A message meant to follow the argument's name. It never quotes the string.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (rest, is_service) = match text.split_once("://") {
             Some(("mongodb", rest)) => (rest, false),
@@ -48,7 +48,7 @@ impl Address {
             _ => return Err("must begin with mongodb:// or mongodb+srv://".to_owned()),
         };
         let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
-        // Passwords may have slashes that nobody encoded.
+        // Passwords may contain unescaped slashes.
         let (account, rest) = match rest.rsplit_once('@') {
             Some((account, rest)) => (Some(account), rest),
             None => (None, rest),
@@ -60,7 +60,7 @@ impl Address {
             .map(|host| place(host, is_service))
             .collect();
         if hosts.is_empty() {
-            return Err("lacks the host".to_owned());
+            return Err("has no host".to_owned());
         }
         if is_service && hosts.len() > 1 {
             return Err("may have only one host after mongodb+srv://".to_owned());
@@ -95,7 +95,7 @@ impl Address {
         Ok(address)
     }
 
-    /// The hosts as they stand in the string, for the label `instance`.
+    /// Returns the hosts as written, for the `instance` label.
     pub fn place(text: &str) -> String {
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let rest = rest.split('?').next().unwrap_or_default();
@@ -103,7 +103,8 @@ impl Address {
         rest.split('/').next().unwrap_or_default().to_owned()
     }
 
-    /// Takes options such as `authSource=admin&tls=true`. Those about writing and pools say nothing here.
+    /// Applies options such as `authSource=admin&tls=true`. Write concern and pool options are
+    /// irrelevant and ignored.
     fn take(&mut self, options: &str) {
         for option in options.split('&') {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
@@ -143,19 +144,20 @@ impl Address {
         }
     }
 
-    /// The servers, and in whose name they are asked: for `mongodb+srv://` both stand in the DNS.
+    /// Returns the servers and credentials, resolving `mongodb+srv://` through DNS.
     ///
     /// # Errors
-    /// If nobody is there.
+    /// If the lookup fails or finds no servers.
     pub(super) async fn servers(&self) -> Result<(Vec<String>, Option<Account>), String> {
         let mut account = self.account.clone();
         let (true, [host]) = (self.is_service, &self.hosts[..]) else {
             return Ok((self.hosts.clone(), account));
         };
         let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-        let resolver = resolver.map_err(|error| format!("cannot ask the DNS: {error}"))?;
+        let resolver =
+            resolver.map_err(|error| format!("failed to create a DNS resolver: {error}"))?;
         let found = resolver.srv_lookup(format!("_mongodb._tcp.{host}.")).await;
-        let found = found.map_err(|error| format!("{host} has no servers in the DNS: {error}"))?;
+        let found = found.map_err(|error| format!("SRV lookup for {host} failed: {error}"))?;
         let servers = found
             .answers()
             .iter()
@@ -165,10 +167,10 @@ impl Address {
             });
         let servers: Vec<String> = servers.collect();
         if servers.is_empty() {
-            let why = format!("{host} has no servers of its own domain in the DNS");
+            let why = format!("SRV lookup for {host} returned no servers in the same domain");
             return Err(why);
         }
-        // Options stand there, too: only one of them says something here.
+        // The TXT record holds options, of which only `authSource` is relevant.
         if let (Some(account), false) = (&mut account, self.has_source)
             && let Ok(found) = resolver.txt_lookup(format!("{host}.")).await
         {
@@ -183,8 +185,8 @@ impl Address {
     }
 }
 
-/// A server that the DNS names for a host, if it is of the same domain: whoever answers for one must not get the
-/// password sent into another.
+/// Accepts an SRV target only within the host's domain, so that a DNS response cannot direct the
+/// password elsewhere.
 fn within(host: &str, server: &str, port: u16) -> Option<String> {
     let (_, domain) = host.split_once('.')?;
     let server = server.trim_end_matches('.');
@@ -192,7 +194,7 @@ fn within(host: &str, server: &str, port: u16) -> Option<String> {
     rest.ends_with('.').then(|| format!("{server}:{port}"))
 }
 
-/// A host with its port, or the path of a socket.
+/// Adds the default port to a host, leaving socket paths unchanged.
 fn place(host: &str, is_service: bool) -> String {
     let host = decoded(host);
     let has_port = host
@@ -209,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connection_strings_are_read_as_drivers_read_them() {
+    fn parses_connection_strings() {
         let text = "mongodb://me:p%40ss@a,b:1/shop?replicaSet=rs&tlsCAFile=/ca.pem&unknown=1";
         let address = Address::parse(text).unwrap();
         assert_eq!(address.hosts, ["a:27017", "b:1"]);

@@ -1,4 +1,4 @@
-//! How a client proves that it knows a password: SCRAM, of RFC 5802 and 7677, and for directories in the open.
+//! MongoDB authentication: SCRAM (RFC 5802 and 7677), X.509, and PLAIN for LDAP.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use md5::Md5;
@@ -11,25 +11,25 @@ use super::{
     wire::Connection,
 };
 
-/// Rounds of hashing that a server may ask for. MongoDB has 15,000 where nobody says otherwise.
+/// Maximum iteration count that a server may request. MongoDB's default is 15,000.
 const ROUNDS_MAX: u32 = 1_000_000;
 
-/// In whose name a server is asked.
+/// The credentials of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) name: String,
     pub(super) password: syntax::Secret,
-    /// The database that knows the name.
+    /// The authentication database.
     pub(super) source: String,
-    /// How the password is proved; none for what the server has.
+    /// The mechanism, or `None` to negotiate one.
     pub(super) mechanism: Option<String>,
 }
 
 impl Account {
-    /// Signs in. `offered` are the ways that the server has for this name.
+    /// Authenticates. `offered` lists the mechanisms that the server supports for this user.
     ///
     /// # Errors
-    /// A sentence, without the password.
+    /// If authentication fails. The message never contains the password.
     pub(super) async fn sign_in(
         &self,
         offered: &[&str],
@@ -42,8 +42,9 @@ impl Account {
         let (name, password) = (&*self.name, self.password.expose());
         match self.mechanism.as_deref().unwrap_or(strongest) {
             "SCRAM-SHA-256" => {
-                let password = stringprep::saslprep(password)
-                    .map_err(|_| "the password has letters that SCRAM does not allow".to_owned())?;
+                let password = stringprep::saslprep(password).map_err(|_| {
+                    "the password contains characters that SCRAM does not allow".to_owned()
+                })?;
                 let proof = Proof::<Sha256>::new(name, password.as_bytes());
                 self.scram("SCRAM-SHA-256", proof, connection).await
             }
@@ -68,7 +69,8 @@ impl Account {
                 connection.run(&self.source, command).await.map(drop)
             }
             other => Err(format!(
-                "authMechanism {other} is not there: use SCRAM-SHA-256, SCRAM-SHA-1, MONGODB-X509 or PLAIN"
+                "unsupported authMechanism {other}: use SCRAM-SHA-256, SCRAM-SHA-1, \
+                 MONGODB-X509 or PLAIN"
             )),
         }
     }
@@ -101,7 +103,7 @@ impl Account {
         let mut answer = self.start(mechanism, first, connection).await?;
         let (last, signature) = proof.last(&payload(&answer))?;
         let mut next = last.into_bytes();
-        // Twice: older servers want to hear an empty word at the end.
+        // Older servers need a second, empty message to finish.
         for _ in 0..2 {
             let conversation = answer.get("conversationId").cloned();
             let command = Document::default()
@@ -110,9 +112,9 @@ impl Account {
                 .with("payload", Value::Binary(next));
             answer = connection.run(&self.source, command).await?;
             let told = payload(&answer);
-            // It has to prove that it knows the password, too.
+            // The server must prove that it knows the password too.
             if !told.is_empty() && told != format!("v={signature}") {
-                return Err("the server does not know the password itself".to_owned());
+                return Err("invalid SCRAM server signature".to_owned());
             }
             if answer.get("done") == Some(&Value::Bool(true)) {
                 return Ok(());
@@ -133,11 +135,11 @@ fn payload(answer: &Document) -> String {
 fn finished(answer: &Document) -> Result<(), String> {
     match answer.get("done") {
         Some(Value::Bool(true)) => Ok(()),
-        _ => Err("the server does not come to an end with signing in".to_owned()),
+        _ => Err("the server did not complete authentication".to_owned()),
     }
 }
 
-/// One proof of a password.
+/// The client state of a SCRAM exchange.
 struct Proof<D> {
     name: String,
     password: Vec<u8>,
@@ -160,9 +162,9 @@ impl<D: Digest> Proof<D> {
         format!("n,,n={},r={}", self.name, self.nonce)
     }
 
-    /// What proves the password, and what the server has to say to that.
+    /// Returns the client's final message and the expected server signature.
     fn last(&self, challenge: &str) -> Result<(String, String), String> {
-        let wrong = || "the server's challenge cannot be read".to_owned();
+        let wrong = || "invalid SCRAM challenge".to_owned();
         let part = |name: &str| {
             let mut parts = challenge.split(',');
             parts
@@ -188,7 +190,7 @@ impl<D: Digest> Proof<D> {
     }
 }
 
-/// PBKDF2 of RFC 8018, for one block.
+/// PBKDF2 (RFC 8018) for a single block.
 fn salted<D: Digest>(password: &[u8], salt: &[u8], rounds: u32) -> Vec<u8> {
     let mut last = hmac::<D>(password, &[salt, &[0, 0, 0, 1]].concat());
     let mut all = last.clone();
@@ -201,7 +203,7 @@ fn salted<D: Digest>(password: &[u8], salt: &[u8], rounds: u32) -> Vec<u8> {
     all
 }
 
-/// HMAC of RFC 2104, for hashes with blocks of 64 bytes.
+/// HMAC (RFC 2104) for hashes with 64-byte blocks.
 fn hmac<D: Digest>(key: &[u8], text: &[u8]) -> Vec<u8> {
     let mut block = [0; 64];
     match key.len() > block.len() {
@@ -225,7 +227,7 @@ mod tests {
 
     /// The examples of RFC 5802 and RFC 7677.
     #[test]
-    fn a_password_is_proved_as_the_standards_have_it() {
+    fn scram_matches_rfc_examples() {
         let proof = |nonce: &str| (nonce.to_owned(), b"pencil".to_vec());
         let (nonce, password) = proof("fyko+d2lbbFgONRv9qkxdawL");
         let sha1 = Proof::<Sha1> {

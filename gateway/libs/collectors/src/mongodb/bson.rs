@@ -1,9 +1,9 @@
-//! The documents that MongoDB speaks in.
+//! Encodes and decodes BSON documents.
 
-/// Documents within documents, at most: the server's own limit.
+/// Maximum nesting depth, the same as the server's.
 const DEPTH: usize = 100;
 
-/// A document: names and values, in their order.
+/// An ordered list of named values.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Document(Vec<(String, Value)>);
 
@@ -16,13 +16,13 @@ pub(super) enum Value {
     Binary(Vec<u8>),
     Id([u8; 12]),
     Bool(bool),
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     Date(i64),
-    /// Seconds since 1970. What happened in the same second is told apart by another number, which nobody needs here.
+    /// Unix seconds. The ordinal within the second is not needed and is dropped.
     Timestamp(u32),
     Int(i32),
     Long(i64),
-    /// What there is nothing to count in.
+    /// Any type that does not yield a metric.
     Other,
 }
 
@@ -42,7 +42,7 @@ from! {
 }
 
 impl Value {
-    /// The number that stands for it on a page: none for texts and the like.
+    /// Returns the sample value, or `None` for strings and other non-numeric types.
     pub(super) fn number(&self) -> Option<f64> {
         match self {
             Self::Double(value) => Some(*value),
@@ -70,7 +70,7 @@ impl Value {
 }
 
 impl Document {
-    /// The same with one value more.
+    /// Appends a field.
     #[must_use]
     pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.push((name.to_owned(), value.into()));
@@ -86,7 +86,7 @@ impl Document {
         values.find_map(|(found, value)| (found == name).then_some(value))
     }
 
-    /// The value at a path of names.
+    /// Returns the value at a path of field names.
     pub(super) fn at(&self, path: &[&str]) -> Option<&Value> {
         let (last, folders) = path.split_last()?;
         let folder = folders
@@ -95,17 +95,17 @@ impl Document {
         folder?.get(last)
     }
 
-    /// The number at a path, or zero.
+    /// Returns the number at `path`, or zero.
     pub(super) fn number(&self, path: &[&str]) -> f64 {
         self.at(path).and_then(Value::number).unwrap_or_default()
     }
 
-    /// The text at a path, or none.
+    /// Returns the string at `path`, or an empty string.
     pub(super) fn text(&self, path: &[&str]) -> &str {
         self.at(path).and_then(Value::text).unwrap_or_default()
     }
 
-    /// The documents in an array; there are none if it is something else.
+    /// Returns the documents in the array at `path`, or none if it is not an array.
     pub(super) fn documents(&self, path: &[&str]) -> impl Iterator<Item = &Self> {
         let values = match self.at(path) {
             Some(Value::Array(values)) => &values[..],
@@ -114,7 +114,7 @@ impl Document {
         values.iter().filter_map(Value::document)
     }
 
-    /// Takes a document apart in which others are, as MongoDB 8 does with what it tells of itself.
+    /// Merges the nested documents into one. MongoDB 8 groups its diagnostic data that way.
     pub(super) fn flattened(self) -> Self {
         let inner = self.0.into_iter().filter_map(|(_, value)| match value {
             Value::Document(document) => Some(document.0),
@@ -134,19 +134,19 @@ impl Document {
         text
     }
 
-    /// Reads a document that is all of `text`.
+    /// Decodes a document that spans all of `text`.
     ///
     /// # Errors
-    /// If it is none.
+    /// If the input is not valid BSON.
     pub(super) fn decode(text: &[u8]) -> Result<Self, String> {
         let mut reader = Reader(text);
         let document = reader.document(DEPTH);
         let document = document.filter(|_| reader.0.is_empty());
-        document.ok_or_else(|| "its answer is no document of BSON".to_owned())
+        document.ok_or_else(|| "invalid BSON in the response".to_owned())
     }
 }
 
-/// A length as it stands in a document. No document that is written here has more than a few hundred bytes.
+/// Encodes a length. The documents written here are only a few hundred bytes long.
 fn length(length: usize) -> [u8; 4] {
     u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
 }
@@ -198,7 +198,7 @@ impl Value {
     }
 }
 
-/// What is still to be read.
+/// The unread input.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -216,7 +216,7 @@ impl<'a> Reader<'a> {
         i32::from_le_bytes(self.array()?).try_into().ok()
     }
 
-    /// A text that ends with a zero.
+    /// Reads a NUL-terminated string.
     fn name(&mut self) -> Option<String> {
         let end = self.0.iter().position(|byte| *byte == 0)?;
         let name = self.take(end)?;
@@ -224,7 +224,7 @@ impl<'a> Reader<'a> {
         Some(String::from_utf8_lossy(name).into_owned())
     }
 
-    /// A text with its length.
+    /// Reads a length-prefixed string.
     fn text(&mut self) -> Option<String> {
         let length = self.length()?;
         let text = self.take(length)?.strip_suffix(&[0])?;
@@ -269,7 +269,7 @@ impl<'a> Reader<'a> {
                 Value::Timestamp(seconds)
             }
             0x12 => Value::Long(i64::from_le_bytes(self.array()?)),
-            // Undefined, null, and the ends of the order.
+            // Undefined, null, max key and min key.
             0x06 | 0x0a | 0x7f | 0xff => Value::Other,
             // A regular expression and its flags.
             0x0b => {
@@ -277,24 +277,24 @@ impl<'a> Reader<'a> {
                 self.name()?;
                 Value::Other
             }
-            // A pointer into another collection.
+            // A DBPointer.
             0x0c => {
                 self.text()?;
                 self.take(12)?;
                 Value::Other
             }
-            // A program.
+            // JavaScript code.
             0x0d => {
                 self.text()?;
                 Value::Other
             }
-            // A program with its variables.
+            // JavaScript code with scope.
             0x0f => {
                 let length = self.length()?;
                 self.take(length.checked_sub(4)?)?;
                 Value::Other
             }
-            // A decimal number of 128 bits.
+            // Decimal128.
             0x13 => {
                 self.take(16)?;
                 Value::Other
@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn documents_are_as_the_specification_has_them() {
+    fn matches_specification_examples() {
         // The examples of bsonspec.org.
         let hello = b"\x16\0\0\0\x02hello\0\x06\0\0\0world\0\0";
         let document = Document::default().with("hello", "world");
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_written_is_read_again() {
+    fn round_trips_all_types() {
         let document = Document::default()
             .with(
                 "a",
@@ -346,7 +346,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nonsense_is_refused(mut text: Vec<u8>) {
+        fn arbitrary_input_does_not_panic(mut text: Vec<u8>) {
             let _ = Document::decode(&text);
             let length = length(text.len() + 4);
             text.splice(0..0, length);

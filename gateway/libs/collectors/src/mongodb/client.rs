@@ -1,4 +1,4 @@
-//! Which server of a set is asked, and in whose name.
+//! Selects a MongoDB server, authenticates and runs commands.
 
 use tokio::time::{Instant, timeout};
 
@@ -9,16 +9,16 @@ use super::{
 };
 use crate::dial::{Dialer, LIMIT};
 
-/// What the server's log calls the connection, as people know it.
+/// The application name in the server's log, the same as upstream's.
 const NAME: &str = "mongodb_exporter";
 
-/// A server that answers, and its part in a cluster.
+/// A connected server.
 #[derive(Debug)]
 pub(super) struct Server {
     connection: Connection,
-    /// Its answer to `isMaster`.
+    /// Its response to `isMaster`.
     pub(super) hello: Document,
-    /// When it gives up on a command.
+    /// The deadline for commands.
     end: Instant,
 }
 
@@ -40,11 +40,11 @@ impl Role {
 }
 
 impl Server {
-    /// Finds the server that is to be shown: the primary of a set, or another one if it has none, and with `is_direct`
-    /// the one that is named.
+    /// Connects to the server to monitor: the replica set's primary, or another member if there is
+    /// none. With `is_direct`, uses the named server.
     ///
     /// # Errors
-    /// Why nobody answers.
+    /// If no server is reachable.
     pub(super) async fn find(
         address: &Address,
         dialer: &Dialer,
@@ -66,7 +66,7 @@ impl Server {
                     continue;
                 }
             };
-            // It knows who the primary is.
+            // Try the primary that this member reports.
             let primary = server.hello.text(&["primary"]).to_owned();
             if !primary.is_empty()
                 && let Ok(primary) = Self::reach(&address, dialer, &primary, end).await
@@ -95,7 +95,7 @@ impl Server {
                     _ => &[],
                 };
                 let offered: Vec<_> = offered.iter().filter_map(Value::text).collect();
-                // An arbiter knows no names, and answers a few questions without one.
+                // An arbiter has no users and accepts a few commands without authentication.
                 if hello.get("arbiterOnly") != Some(&Value::Bool(true)) {
                     account.sign_in(&offered, &mut connection).await?;
                 }
@@ -107,14 +107,15 @@ impl Server {
             })
         };
         let reached = timeout(LIMIT, reached).await;
-        let reached = reached.unwrap_or_else(|_| Err(format!("no answer within {LIMIT:?}")));
+        let reached = reached.unwrap_or_else(|_| Err(format!("timed out after {LIMIT:?}")));
         reached.map_err(|why: String| match why.contains(place) {
             true => why,
             false => format!("{place}: {why}"),
         })
     }
 
-    /// The same server for another look, which ends at `end`; none if it does not answer or has another part now.
+    /// Reuses the connection for a scrape that ends at `end`. Returns `None` if the server is
+    /// unresponsive or its role changed.
     pub(super) async fn again(
         mut self,
         address: &Address,
@@ -127,7 +128,7 @@ impl Server {
         (is_direct || self.is_first()).then_some(self)
     }
 
-    /// Whether it is the one that is asked in a cluster: a primary, a router, or one without a set.
+    /// Whether this is the preferred server: a primary, a router or a standalone server.
     fn is_first(&self) -> bool {
         let is_primary = self.hello.get("ismaster") == Some(&Value::Bool(true));
         is_primary || self.role() == Role::Mongos
@@ -141,7 +142,8 @@ impl Server {
         }
     }
 
-    /// Runs a command in a database. After the end of the look there is no answer, and the connection is closed.
+    /// Runs a command in a database. Past the scrape deadline it fails, and the connection is
+    /// closed.
     ///
     /// # Errors
     /// As [`Connection::run`].
@@ -154,7 +156,7 @@ impl Server {
         self.connection.run(database, command).await
     }
 
-    /// Runs a command that gives documents, and takes them all.
+    /// Runs a cursor command and returns all of its documents.
     ///
     /// # Errors
     /// As [`Connection::run`].
@@ -167,7 +169,7 @@ impl Server {
         self.connection.all(database, command).await
     }
 
-    /// What an aggregation gives.
+    /// Runs an aggregation pipeline.
     ///
     /// # Errors
     /// As [`Connection::run`].
@@ -183,7 +185,7 @@ impl Server {
         self.all(database, command).await
     }
 
-    /// How many documents of a collection fit.
+    /// Counts the documents of a collection that match `filter`.
     ///
     /// # Errors
     /// As [`Connection::run`].
@@ -199,22 +201,22 @@ impl Server {
         Ok(found.first().map_or(0.0, |found| found.number(&["n"])))
     }
 
-    /// Milliseconds that are left.
+    /// Returns the milliseconds until the deadline.
     fn left(&self) -> Result<i32, String> {
         let left = self.end.saturating_duration_since(Instant::now());
         match i32::try_from(left.as_millis()) {
-            Ok(0) => Err("there was no time left for it".to_owned()),
+            Ok(0) => Err("the scrape deadline has passed".to_owned()),
             left => Ok(left.unwrap_or(i32::MAX)),
         }
     }
 }
 
-/// A step of an aggregation.
+/// Builds an aggregation stage.
 pub(super) fn step(name: &str, what: impl Into<Value>) -> Value {
     Document::default().with(name, what).into()
 }
 
-/// What a server says of itself. By its old name, which all know.
+/// Runs the `hello` command under its old name, which every server version supports.
 async fn hello(address: &Address, connection: &mut Connection) -> Result<Document, String> {
     let name = |name: &str| Document::default().with("name", name);
     let driver = name("corten").with("version", env!("CARGO_PKG_VERSION"));
@@ -224,7 +226,7 @@ async fn hello(address: &Address, connection: &mut Connection) -> Result<Documen
         .with("driver", driver)
         .with("os", system);
     let mut command = Document::default().with("isMaster", 1);
-    // A connection is introduced once.
+    // Client metadata may be sent only once per connection.
     if connection.is_new() {
         command = command.with("client", client);
         if let Some(account) = &address.account {

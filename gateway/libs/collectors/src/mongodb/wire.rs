@@ -1,4 +1,4 @@
-//! Commands and answers on a connection: `OP_MSG`, which all servers since 3.6 speak.
+//! Exchanges commands and responses using `OP_MSG`, which MongoDB supports since 3.6.
 
 use std::fmt;
 
@@ -7,13 +7,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::bson::{Document, Value};
 use crate::dial::Stream;
 
-/// Bytes of an answer: the most that a server sends.
+/// The largest message that a server sends.
 const MAX_RESPONSE_BYTES: usize = 48_000_000;
 
 /// `OP_MSG`.
 const MESSAGE: i32 = 2013;
 
-/// Bytes before a document: the length, two numbers of the message, its kind, flags, and what kind of part follows.
+/// Bytes before the document: length, request ID, response ID, opcode, flags and section kind.
 const HEAD: usize = 21;
 
 /// A connection to a server.
@@ -33,21 +33,21 @@ impl Connection {
         Self { stream, sent: 0 }
     }
 
-    /// Whether nothing was sent yet.
+    /// Whether nothing has been sent yet.
     pub(super) fn is_new(&self) -> bool {
         self.sent == 0
     }
 
-    /// Runs a command in a database. Whoever gives up waiting has to close the connection.
+    /// Runs a command in a database. A caller that cancels this must close the connection.
     ///
     /// # Errors
-    /// What went wrong, or why the server refuses.
+    /// If the connection fails or the server rejects the command.
     pub(super) async fn run(
         &mut self,
         database: &str,
         command: Document,
     ) -> Result<Document, String> {
-        // Secondaries answer only if that is wanted.
+        // Secondaries reject reads without a read preference.
         let preference = Document::default().with("mode", "primaryPreferred");
         let command = command
             .with("$db", database)
@@ -61,7 +61,7 @@ impl Connection {
         }
         request.push(0);
         request.extend(body);
-        let broke = |error: std::io::Error| format!("the connection broke: {error}");
+        let broke = |error: std::io::Error| format!("connection failed: {error}");
         self.stream.write_all(&request).await.map_err(broke)?;
         self.stream.flush().await.map_err(broke)?;
 
@@ -76,7 +76,7 @@ impl Connection {
             || head[HEAD - 1] != 0
             || !(HEAD..=MAX_RESPONSE_BYTES).contains(&length)
         {
-            return Err("who answers there does not speak MongoDB's protocol".to_owned());
+            return Err("the server does not use the MongoDB wire protocol".to_owned());
         }
         let mut body = vec![0; length - HEAD];
         self.stream.read_exact(&mut body).await.map_err(broke)?;
@@ -87,7 +87,7 @@ impl Connection {
         }
     }
 
-    /// Runs a command that gives documents, and takes them all.
+    /// Runs a cursor command and returns all of its documents.
     ///
     /// # Errors
     /// As [`Connection::run`].
@@ -106,7 +106,7 @@ impl Connection {
                 Some(Value::Long(id)) if *id != 0 => *id,
                 _ => return Ok(all),
             };
-            // `database.collection`, of which the second may have points.
+            // `database.collection`, where the collection name may contain dots.
             let place = answer.text(&["cursor", "ns"]);
             let collection = place
                 .split_once('.')
@@ -119,7 +119,7 @@ impl Connection {
     }
 }
 
-/// Why a server refuses a command.
+/// Formats the error in a command response.
 fn refusal(answer: &Document) -> String {
     let (name, why) = (answer.text(&["codeName"]), answer.text(&["errmsg"]));
     match name {

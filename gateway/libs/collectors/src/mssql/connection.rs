@@ -1,4 +1,4 @@
-//! One connection to a server: greeting, encryption, login, queries.
+//! A SQL Server connection: pre-login, encryption, login and queries.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,23 +19,23 @@ use crate::{
     sql::{self, PING, Query, QueryError, Rows},
 };
 
-/// Who says on which port an instance listens.
+/// The port of the SQL Server Browser, which resolves instance names to ports.
 const BROWSER: u16 = 1434;
 
-/// Servers that send us elsewhere, one after the other.
+/// Maximum number of login redirects.
 const REDIRECTS_MAX: usize = 3;
 
-/// What both sides say of encryption.
+/// Pre-login encryption values.
 const ENCRYPTED: u8 = 1;
 const NOT_ENCRYPTED: u8 = 2;
 
-/// How connections are made.
+/// Connection settings.
 #[derive(Clone)]
 pub(super) struct Login {
     pub(super) source: Source,
     pub(super) dialer: Dialer,
     pub(super) tls: Option<Arc<ClientConfig>>,
-    /// For how long a connection is used; 0 for as long as it holds.
+    /// Maximum connection lifetime, or 0 for unlimited.
     pub(super) lifetime: Duration,
 }
 
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Login {
 
 pub(super) struct Connection {
     stream: Stream,
-    /// When it is too old.
+    /// When the connection's lifetime ends.
     end: Option<Instant>,
 }
 
@@ -56,13 +56,15 @@ impl sql::Connection for Connection {
 
     async fn open(login: &Login, deadline: Instant) -> Result<Self, String> {
         let opened = timeout_at(deadline, Self::log_in(login)).await;
-        opened.unwrap_or_else(|_| Err("it did not let us in within a few seconds".to_owned()))
+        opened.unwrap_or_else(|_| Err("login timed out".to_owned()))
     }
 
     async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
         let is_old = self.end.is_some_and(|end| end <= Instant::now());
         if query.sql == PING && is_old {
-            return Err(QueryError::Connection("it is too old".to_owned()));
+            return Err(QueryError::Connection(
+                "the connection exceeded its maximum lifetime".to_owned(),
+            ));
         }
         let answer = timeout_at(deadline, self.ask(&query.sql)).await;
         let answer = answer.map_err(|_| QueryError::Timeout)?;
@@ -94,11 +96,11 @@ impl Connection {
                 }
             }
         }
-        Err("each server sends us to another one".to_owned())
+        Err("too many login redirects".to_owned())
     }
 
     async fn ask(&mut self, sql: &str) -> Result<Answer, String> {
-        // Says that there is no transaction.
+        // The header of a batch outside a transaction.
         let mut batch = Vec::from([22, 0, 0, 0, 18, 0, 0, 0, 2, 0]);
         batch.extend([0; 8]);
         batch.extend([1, 0, 0, 0]);
@@ -107,19 +109,19 @@ impl Connection {
     }
 }
 
-/// Letters of two bytes.
+/// Encodes `text` as UTF-16LE.
 fn wide(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
 async fn exchange(stream: &mut Stream, kind: Kind, message: &[u8]) -> Result<Answer, String> {
-    let broke = |error| format!("the connection broke: {error}");
+    let broke = |error| format!("connection failed: {error}");
     packets::send(stream, kind, message).await.map_err(broke)?;
     let answer = packets::receive(stream).await.map_err(broke)?;
-    Answer::read(&answer).ok_or_else(|| "its answer cannot be read".to_owned())
+    Answer::read(&answer).ok_or_else(|| "failed to decode the response".to_owned())
 }
 
-/// The port of a server, which it has to be asked for if only its instance is known.
+/// Returns the configured port, or resolves the instance name to one.
 async fn port(source: &Source) -> Result<u16, String> {
     match source.port {
         Some(port) => Ok(port),
@@ -131,7 +133,8 @@ async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, String> 
     let (host, _) = place;
     let failed = |why: String| {
         format!(
-            "{host} does not say the port of {instance}: {why}; write it into the connection string"
+            "failed to resolve the port of instance {instance} on {host}: {why}; set the port \
+             in the connection string"
         )
     };
     let asked = async {
@@ -144,15 +147,15 @@ async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, String> 
         std::io::Result::Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
     };
     let answer = timeout_at(Instant::now() + LIMIT, asked).await;
-    let answer = answer.map_err(|_| failed("no answer".to_owned()))?;
+    let answer = answer.map_err(|_| failed("timed out".to_owned()))?;
     let answer = answer.map_err(|error| failed(error.to_string()))?;
-    // Names and values, as in `...;tcp;49172;;`.
+    // Names and values, such as `...;tcp;49172;;`.
     let mut words = answer.split(';').skip_while(|word| *word != "tcp").skip(1);
     let port = words.next().and_then(|port| port.parse().ok());
-    port.ok_or_else(|| failed("it does not listen".to_owned()))
+    port.ok_or_else(|| failed("the instance has no TCP port".to_owned()))
 }
 
-/// Agrees on encryption and logs in.
+/// Negotiates encryption and logs in.
 async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Answer), String> {
     let source = &login.source;
     let mut stream = match source.encryption {
@@ -163,8 +166,8 @@ async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Ans
         Encryption::Never | Encryption::Strict => NOT_ENCRYPTED,
         Encryption::Preferred | Encryption::Required => ENCRYPTED,
     };
-    let broke = |error| format!("the connection broke: {error}");
-    // Two things with their places and lengths: a version, which nobody looks at, and encryption.
+    let broke = |error| format!("connection failed: {error}");
+    // Two options, each with an offset and a length: the version, which is ignored, and encryption.
     let greeting = [
         0, 0, 11, 0, 6, 1, 0, 17, 0, 1, 0xff, 16, 0, 0, 0, 0, 0, wanted,
     ];
@@ -172,14 +175,16 @@ async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Ans
         .await
         .map_err(broke)?;
     let answer = packets::receive(&mut stream).await.map_err(broke)?;
-    let can = encryption(&answer).ok_or_else(|| "its greeting cannot be read".to_owned())?;
+    let can = encryption(&answer).ok_or_else(|| "invalid pre-login response".to_owned())?;
     match (source.encryption, can) {
         (Encryption::Strict, _) | (Encryption::Never | Encryption::Preferred, NOT_ENCRYPTED) => {}
         (Encryption::Never, _) => {
-            return Err("the server wants encryption, which encrypt=disable forbids".to_owned());
+            return Err("the server requires encryption, but encrypt=disable is set".to_owned());
         }
         (Encryption::Required, NOT_ENCRYPTED) => {
-            return Err("the server cannot encrypt, which encrypt=true demands".to_owned());
+            return Err(
+                "the server does not support encryption, but encrypt=true is set".to_owned(),
+            );
         }
         _ => {
             let mut wrapped = connect(login, host, Wrapped::new(stream)).await?;
@@ -190,7 +195,7 @@ async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Ans
     let answer = exchange(&mut stream, Kind::Login, &form(source, host)).await?;
     match (answer.error, answer.is_logged_in) {
         (Some(why), _) => Err(why),
-        (None, false) => Err("it did not let us in".to_owned()),
+        (None, false) => Err("the server did not acknowledge the login".to_owned()),
         (None, true) => Ok((
             stream,
             Answer {
@@ -201,7 +206,7 @@ async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Ans
     }
 }
 
-/// What a server's greeting says of encryption.
+/// Returns the encryption option of a pre-login response.
 fn encryption(greeting: &[u8]) -> Option<u8> {
     let mut things = greeting.chunks(5);
     let place = things.find_map(|thing| match thing {
@@ -221,22 +226,22 @@ async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     stream: S,
 ) -> Result<tokio_rustls::client::TlsStream<S>, String> {
     let config = login.tls.clone();
-    let config = config.ok_or_else(|| "there is nothing to encrypt with".to_owned())?;
+    let config = config.ok_or_else(|| "TLS is not configured".to_owned())?;
     let name = match &*login.source.server_name {
         "" => host,
         name => name,
     };
     let name = ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("{name:?} is not a name that a certificate can carry"))?;
+        .map_err(|_| format!("invalid TLS server name {name:?}"))?;
     let connected = TlsConnector::from(config).connect(name, stream).await;
-    connected.map_err(|error| format!("cannot encrypt: {error}"))
+    connected.map_err(|error| format!("TLS handshake failed: {error}"))
 }
 
-/// The form with which a client logs in.
+/// Builds the LOGIN7 message.
 fn form(source: &Source, host: &str) -> Vec<u8> {
-    /// Bytes before the texts.
+    /// The size of the fixed part before the strings.
     const HEAD: u16 = 94;
-    // Not encrypted, but turned so that nobody reads it by accident.
+    // The protocol obfuscates the password; this is not encryption.
     let password = wide(source.password.expose()).into_iter();
     let password = password.map(|byte| byte.rotate_left(4) ^ 0xa5).collect();
     let texts = [
@@ -251,11 +256,11 @@ fn form(source: &Source, host: &str) -> Vec<u8> {
         wide(&source.database),
     ];
     let mut form = Vec::new();
-    // Version 7.4, packets of 4096 bytes, and numbers that say nothing of this client.
+    // TDS 7.4, 4096-byte packets, and zeroed client identifiers.
     for number in [0, 0x7400_0004, 4096, 0, 0, 0_u32] {
         form.extend(number.to_le_bytes());
     }
-    // A database that cannot be had is an error; as ODBC has it; whether only reading is meant.
+    // Flags: fail if the database is unavailable, ODBC defaults, and read-only intent.
     form.extend([0xe0, 0x03, if source.is_read_only { 0x20 } else { 0 }, 0]);
     form.extend([0; 8]);
     let (mut place, mut all) = (HEAD, Vec::new());
@@ -266,7 +271,7 @@ fn form(source: &Source, host: &str) -> Vec<u8> {
         place = place.saturating_add(letters * 2);
         all.extend(text);
     }
-    // The machine's address, and three texts that are empty.
+    // The client's MAC address and three empty strings.
     form.extend([0; 6]);
     for _ in 0..3 {
         form.extend(place.to_le_bytes());
@@ -284,7 +289,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_instance_s_port_is_asked_for() {
+    async fn resolves_instance_port() {
         let browser = UdpSocket::bind(("127.0.0.1", 0)).await.unwrap();
         let port = browser.local_addr().unwrap().port();
         let asked = ask_browser(("127.0.0.1", port), "SECOND");

@@ -1,4 +1,4 @@
-//! Messages of SQL Server's protocol, TDS: each is one or more packets with a head of eight bytes.
+//! TDS framing. Each message consists of packets with an eight-byte header.
 
 use std::{
     io,
@@ -10,18 +10,18 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use crate::dial::{ReadWrite, Stream};
 
-/// Bytes of a packet, as many as a server takes before somebody says otherwise.
+/// The default packet size.
 const PACKET: usize = 4096;
 
 const HEAD: usize = 8;
 
-/// Bytes of an answer: a hundred thousand rows.
+/// Maximum response size, enough for a hundred thousand rows.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Marks the last packet of a message.
 const LAST: u8 = 1;
 
-/// What a message is.
+/// The message type.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     Batch = 0x01,
@@ -33,7 +33,7 @@ fn head(kind: Kind, length: usize, is_last: bool, number: usize) -> [u8; HEAD] {
     let [high, low] = u16::try_from(HEAD + length)
         .unwrap_or(u16::MAX)
         .to_be_bytes();
-    // Numbers begin again after 255.
+    // Packet numbers wrap after 255.
     let [number, ..] = number.to_le_bytes();
     [kind as u8, u8::from(is_last), high, low, 0, 0, number, 0]
 }
@@ -41,7 +41,7 @@ fn head(kind: Kind, length: usize, is_last: bool, number: usize) -> [u8; HEAD] {
 /// Sends a message.
 ///
 /// # Errors
-/// If the connection breaks.
+/// If the connection fails.
 pub(super) async fn send(stream: &mut Stream, kind: Kind, message: &[u8]) -> io::Result<()> {
     let parts: Vec<&[u8]> = message.chunks(PACKET - HEAD).collect();
     let mut text = Vec::with_capacity(message.len() + parts.len() * HEAD);
@@ -53,10 +53,10 @@ pub(super) async fn send(stream: &mut Stream, kind: Kind, message: &[u8]) -> io:
     stream.flush().await
 }
 
-/// Reads an answer.
+/// Reads a response.
 ///
 /// # Errors
-/// If the connection breaks, or it is none.
+/// If the connection fails or the response is not valid TDS.
 pub(super) async fn receive(stream: &mut Stream) -> io::Result<Vec<u8>> {
     let mut message = Vec::new();
     loop {
@@ -67,7 +67,7 @@ pub(super) async fn receive(stream: &mut Stream) -> io::Result<Vec<u8>> {
             .checked_sub(HEAD)
             .filter(|length| message.len() + length <= MAX_RESPONSE_BYTES);
         let Some(length) = length else {
-            let why = "its answer is too long, or none of SQL Server's protocol";
+            let why = "the response is too large or not valid TDS";
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         };
         let begin = message.len();
@@ -79,15 +79,14 @@ pub(super) async fn receive(stream: &mut Stream) -> io::Result<Vec<u8>> {
     }
 }
 
-/// A connection on which TLS begins within the protocol's packets: until both sides agree, what they say to each
-/// other stands in packets, and afterwards by itself.
+/// A stream that wraps the TLS handshake in TDS packets and passes data through afterwards.
 pub(super) struct Wrapped {
     inner: Stream,
     is_open: bool,
-    /// What is still to be sent: a whole packet at a time.
+    /// The packet being sent.
     out: Vec<u8>,
     sent: usize,
-    /// Of the packet that is being read.
+    /// The header of the packet being read.
     head: Vec<u8>,
     left: usize,
 }
@@ -104,7 +103,7 @@ impl Wrapped {
         }
     }
 
-    /// What follows stands by itself.
+    /// Ends the handshake and switches to pass-through.
     pub(super) fn open(&mut self) {
         self.is_open = true;
     }
@@ -113,7 +112,7 @@ impl Wrapped {
         Pin::new(&mut *self.inner)
     }
 
-    /// Reads the next bytes, at most as many as `bytes` has room for.
+    /// Reads up to `bytes.len()` bytes.
     fn next(&mut self, context: &mut Context<'_>, bytes: &mut [u8]) -> Poll<io::Result<usize>> {
         let mut buffer = ReadBuf::new(bytes);
         ready!(self.inner().poll_read(context, &mut buffer))?;

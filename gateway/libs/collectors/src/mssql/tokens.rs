@@ -1,30 +1,30 @@
-//! What stands in a server's answers: rows, errors, and where else to go.
+//! Parses the TDS token stream: rows, errors and redirects.
 
 use super::values::{Type, utf16};
 use crate::sql::Rows;
 
-/// An answer, taken apart.
+/// A parsed response.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
-    /// The first rows that it gives.
+    /// The first result set.
     pub(super) rows: Rows,
-    /// Why the server refuses.
+    /// The first error message.
     pub(super) error: Option<String>,
     pub(super) is_logged_in: bool,
-    /// Another server that is to be asked, as Azure says it.
+    /// The server to reconnect to, as Azure SQL may request.
     pub(super) elsewhere: Option<(String, u16)>,
 }
 
 impl Answer {
-    /// Reads an answer; none if it is not one.
+    /// Parses a response, or returns `None` if it is malformed.
     pub(super) fn read(message: &[u8]) -> Option<Self> {
         let mut answer = Self::default();
         let (mut reader, mut columns) = (Reader::new(message), Vec::new());
-        // Rows that come after the first ones are read and left out.
+        // Later result sets are parsed and discarded.
         let mut is_first = true;
         while let Some(token) = reader.byte() {
             match token {
-                // What the columns are called and hold.
+                // Column names and types.
                 0x81 => {
                     is_first = answer.rows.columns.is_empty();
                     columns = self::columns(&mut reader)?;
@@ -33,7 +33,7 @@ impl Answer {
                         answer.rows.columns = names.collect();
                     }
                 }
-                // A row, or one that says first which values it lacks.
+                // A row, with or without a null bitmap.
                 0xd1 | 0xd2 => {
                     let missing = match token {
                         0xd2 => reader.take(columns.len().div_ceil(8))?,
@@ -56,7 +56,7 @@ impl Answer {
                 0xaa => {
                     let length = reader.short()?;
                     let mut error = Reader::new(reader.take(length.into())?);
-                    // Its number, state and severity.
+                    // The error number, state and severity.
                     error.take(6)?;
                     let why = error.short_text()?;
                     answer.error.get_or_insert(why);
@@ -66,7 +66,7 @@ impl Answer {
                     let mut change = Reader::new(reader.take(length.into())?);
                     const ELSEWHERE: u8 = 20;
                     if change.byte()? == ELSEWHERE {
-                        // A length, and the protocol.
+                        // The length and the protocol.
                         change.take(3)?;
                         let port = change.short()?;
                         answer.elsewhere = Some((change.short_text()?, port));
@@ -77,7 +77,7 @@ impl Answer {
                     reader.take(length.into())?;
                     answer.is_logged_in = true;
                 }
-                // Messages, orders, names of tables and columns.
+                // Informational messages, ordering, and table and column names.
                 0xab | 0xa9 | 0xa4 | 0xa5 | 0xed => {
                     let length = reader.short()?;
                     reader.take(length.into())?;
@@ -102,12 +102,12 @@ impl Answer {
 
 fn columns(reader: &mut Reader<'_>) -> Option<Vec<(String, Type)>> {
     let count = match reader.short()? {
-        // The same as before, which is not asked for.
+        // "No metadata", which this client never requests.
         u16::MAX => 0,
         count => count,
     };
     let column = |_| {
-        // What users call the type, and flags.
+        // The user type and flags.
         reader.take(6)?;
         let kind = Type::read(reader)?;
         Some((reader.byte_text()?, kind))
@@ -115,7 +115,7 @@ fn columns(reader: &mut Reader<'_>) -> Option<Vec<(String, Type)>> {
     (0..count).map(column).collect()
 }
 
-/// What is still to be read.
+/// The unread input.
 #[derive(Debug)]
 pub(super) struct Reader<'a>(&'a [u8]);
 
@@ -150,13 +150,13 @@ impl<'a> Reader<'a> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// A text whose length stands in a byte.
+    /// Reads a string with a one-byte length.
     pub(super) fn byte_text(&mut self) -> Option<String> {
         let length = self.byte()?;
         self.take(usize::from(length) * 2).map(utf16)
     }
 
-    /// A text whose length stands in two bytes.
+    /// Reads a string with a two-byte length.
     pub(super) fn short_text(&mut self) -> Option<String> {
         let length = self.short()?;
         self.take(usize::from(length) * 2).map(utf16)
@@ -171,7 +171,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nonsense_is_refused(text: Vec<u8>) {
+        fn arbitrary_input_does_not_panic(text: Vec<u8>) {
             let _ = Answer::read(&text);
             let _ = Answer::read(&[&[0x81, 1, 0, 0, 0, 0, 0, 0, 0][..], &text].concat());
         }

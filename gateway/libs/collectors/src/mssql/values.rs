@@ -1,4 +1,4 @@
-//! Values as SQL Server sends them, and as texts.
+//! Decodes TDS values to strings.
 
 use std::fmt::Write as _;
 
@@ -9,35 +9,35 @@ use jiff::{
 
 use super::tokens::Reader;
 
-/// How long values of a column are, and what they are.
+/// The type and length encoding of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Type {
     kind: u8,
-    /// Bytes of a value that always has as many.
+    /// The size of a fixed-length value.
     length: usize,
     scale: u8,
     form: Form,
 }
 
-/// What stands before a value.
+/// The length prefix of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// Nothing.
+    /// No prefix.
     Fixed,
-    /// Its length in a byte, which is 0 for no value.
+    /// One byte, where 0 means `NULL`.
     Byte,
-    /// Its length in two bytes, with the highest number for no value.
+    /// Two bytes, where the maximum means `NULL`.
     Short,
-    /// Its length in four bytes, after a pointer that is missing if there is no value.
+    /// Four bytes, after a text pointer that is absent for `NULL`.
     Long,
-    /// Parts, each with its length.
+    /// Chunks, each with its own length.
     Parts,
-    /// A type of its own, with its length in four bytes.
+    /// An embedded type, with a four-byte length.
     Variant,
 }
 
 impl Type {
-    /// Reads what a column's values are.
+    /// Reads a column's type information.
     pub(super) fn read(reader: &mut Reader<'_>) -> Option<Self> {
         let kind = reader.byte()?;
         let mut found = Self {
@@ -80,7 +80,7 @@ impl Type {
                     reader.take(COLLATION)?;
                 }
                 found.form = Form::Long;
-                // The table that it comes from.
+                // The name of the source table.
                 for _ in 0..reader.byte()? {
                     reader.short_text()?;
                 }
@@ -110,7 +110,7 @@ impl Type {
         Some(found)
     }
 
-    /// Reads a value of a row: none within if the server has none.
+    /// Reads a value. The inner `None` means `NULL`.
     pub(super) fn value(self, reader: &mut Reader<'_>) -> Option<Option<String>> {
         let bytes = match self.form {
             Form::Fixed if self.length == 0 => None,
@@ -157,7 +157,7 @@ impl Type {
 
     fn text(self, bytes: &[u8]) -> String {
         let whole = || {
-            // Little-endian, with its sign; a single byte has none.
+            // Little-endian and signed, except for single bytes.
             let mut all = match bytes.last() {
                 Some(last) if bytes.len() > 1 && *last >= 0x80 => [0xff; 8],
                 _ => [0; 8],
@@ -172,7 +172,7 @@ impl Type {
             (0x3b | 0x6d, 4) => f32::from_le_bytes(array(bytes)).to_string(),
             (0x3e | 0x6d, 8) => f64::from_le_bytes(array(bytes)).to_string(),
             (0x7a | 0x6e, 4) => decimal(whole().into(), 4),
-            // The higher half comes first.
+            // The high half comes first.
             (0x3c | 0x6e, 8) => {
                 let (high, low) = bytes.split_at(4);
                 let high = i64::from(i32::from_le_bytes(array(high)));
@@ -202,7 +202,7 @@ impl Type {
             }
             (0x3a | 0x3d | 0x6f | 0x28..=0x2b, _) => self.time(bytes).unwrap_or_default(),
             (0xe7 | 0xef | 0x63 | 0xf1, _) => utf16(bytes),
-            // One byte for a letter, unless the collation is UTF-8.
+            // One byte per character, unless the collation is UTF-8.
             (0x23 | 0x27 | 0x2f | 0xa7 | 0xaf, _) => match std::str::from_utf8(bytes) {
                 Ok(text) => text.to_owned(),
                 Err(_) => bytes.iter().copied().map(char::from).collect(),
@@ -214,14 +214,14 @@ impl Type {
         }
     }
 
-    /// Times, without a zone where there is none.
+    /// Formats a date or time, with a zone only if the type has one.
     fn time(self, bytes: &[u8]) -> Option<String> {
         let days = |first: Date, days: u32| first.checked_add(Span::new().days(i64::from(days)));
         let number = |bytes: &[u8]| {
             let bytes = bytes.iter().rev();
             bytes.fold(0_i64, |value, byte| value << 8 | i64::from(*byte))
         };
-        // Counted in parts of a second that the scale says.
+        // The scale determines the fraction of a second.
         let since_midnight = |bytes: &[u8]| {
             let parts = 10_i64.checked_pow(9_u32.checked_sub(self.scale.into())?)?;
             Some(SignedDuration::from_nanos(number(bytes) * parts))
@@ -258,7 +258,7 @@ impl Type {
                 Some(at(day, since_midnight(time)?)?.to_string())
             }
             (0x2b, length) => {
-                // Universal time, and minutes by which the clocks there differ, which say nothing here.
+                // The time is in UTC, followed by an offset in minutes that is ignored.
                 let (time, rest) = bytes.split_at_checked(split(length)?.checked_sub(2)?)?;
                 let day = days(new, u32::try_from(number(&rest[..3])).ok()?).ok()?;
                 Some(format!("{}Z", at(day, since_midnight(time)?)?))
@@ -268,10 +268,10 @@ impl Type {
     }
 }
 
-/// Bytes that say how texts of a column are sorted.
+/// The size of a collation descriptor.
 const COLLATION: usize = 5;
 
-/// A value that says itself what it is.
+/// Decodes a `sql_variant`, which carries its own type.
 fn variant(bytes: &[u8]) -> Option<String> {
     let mut reader = Reader::new(bytes);
     let (kind, count) = (reader.byte()?, reader.byte()?);
@@ -290,7 +290,7 @@ fn variant(bytes: &[u8]) -> Option<String> {
     Some(found.text(reader.rest()))
 }
 
-/// The first bytes.
+/// Returns the first `N` bytes.
 fn array<const N: usize>(bytes: &[u8]) -> [u8; N] {
     bytes.first_chunk().copied().unwrap_or([0; N])
 }
@@ -303,7 +303,7 @@ pub(super) fn utf16(bytes: &[u8]) -> String {
     String::from_utf16_lossy(&letters)
 }
 
-/// A number with its last digits behind the point.
+/// Formats `value` with `scale` decimal places.
 fn decimal(value: i128, scale: u8) -> String {
     let scale = usize::from(scale);
     let sign = if value < 0 { "-" } else { "" };
@@ -320,8 +320,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_whatever_their_type() {
-        // The type, the value, and its text.
+    fn decodes_all_types() {
+        // The type, the encoded value and the expected string.
         let table: &[(&[u8], &[u8], &str)] = &[
             (&[0x38], &[0xfe, 0xff, 0xff, 0xff], "-2"),
             (&[0x30], &[0xff], "255"),

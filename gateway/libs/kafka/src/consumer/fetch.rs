@@ -1,4 +1,4 @@
-//! Reading partitions: from each broker those that it leads, all at once.
+//! Fetches assigned partitions from all of their brokers concurrently.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,20 +27,21 @@ use crate::{
     wire::Line,
 };
 
-/// How long to wait before it is looked again who leads what.
+/// The backoff before refreshing partition leaders.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What came of a partition.
+/// The fetch result for one partition.
 enum Outcome {
     Read(Read),
-    /// Another broker is to be asked.
+    /// Fetch from another broker: the preferred replica, or else the new leader.
     Elsewhere(Option<i32>),
-    /// What we want is not there any more.
+    /// The requested offset is out of range.
     OutOfRange,
 }
 
 impl<R: Reader> Session<'_, R> {
-    /// Reads all partitions until told to halt. What is taken by then is taken whole.
+    /// Fetches all partitions until `halt` is cancelled. Records already handed to the reader are
+    /// processed completely.
     pub(super) async fn read(&self, halt: &CancellationToken) -> Result<(), Error> {
         while !halt.is_cancelled() {
             let partitions: Vec<Partition> = lock(&self.places).keys().cloned().collect();
@@ -56,15 +57,15 @@ impl<R: Reader> Session<'_, R> {
             };
             match metadata {
                 Ok(metadata) => self.read_by_leader(&metadata, &partitions, halt).await?,
-                // The group hears of us, or does not: that decides.
-                Err(error) => tracing::debug!("the cluster does not say who leads what: {error}"),
+                // The heartbeats decide whether the session has failed.
+                Err(error) => tracing::debug!("failed to fetch partition leaders: {error}"),
             }
             let _ = timeout(PAUSE, halt.cancelled()).await;
         }
         Ok(())
     }
 
-    /// Reads until another broker is to be asked for one of the partitions.
+    /// Fetches until one of the partitions moves to another broker.
     async fn read_by_leader(
         &self,
         metadata: &Metadata,
@@ -87,9 +88,9 @@ impl<R: Reader> Session<'_, R> {
             let line = session.member.cluster.own_line(place);
             let ended = session.read_from(&line, &partitions, round).await;
             if let Err(Error::Broken(why) | Error::Unreachable(why)) = &ended {
-                // The others go on meanwhile.
+                // The other brokers' fetches continue during the backoff.
                 let group = &*session.options().group;
-                tracing::warn!(group, "cannot read from a broker, trying again: {why}");
+                tracing::warn!(group, "failed to fetch from a broker, retrying: {why}");
                 let _ = timeout(2 * PAUSE, round.cancelled()).await;
             }
             round.cancel();
@@ -102,7 +103,7 @@ impl<R: Reader> Session<'_, R> {
         let ended = match is_complete {
             true => all.await,
             false => {
-                // Partitions without a leader are looked for again.
+                // End the round soon, to look up the partitions that have no leader.
                 let look = async {
                     sleep(2 * PAUSE).await;
                     round.cancel();
@@ -157,7 +158,7 @@ impl<R: Reader> Session<'_, R> {
         places.get(partition).and_then(|place: &Place| place.next)
     }
 
-    /// Finds out where to begin in partitions of which nobody knows it.
+    /// Resolves the start offset of partitions that have none.
     async fn find_starts(&self, line: &Line, partitions: &[Partition]) -> Result<(), Error> {
         let unknown = partitions.iter();
         let unknown = unknown.filter(|partition| self.next(partition).is_none());
@@ -206,7 +207,7 @@ impl<R: Reader> Session<'_, R> {
             .with_rack_id(StrBytes::from_string(fetch.rack.clone()))
     }
 
-    /// What came, and whether another broker is to be asked for something.
+    /// Returns the fetched records and whether any partition has moved.
     fn sort(&self, answer: FetchResponse) -> Result<(Vec<(Partition, Read)>, bool), Error> {
         let (mut read, mut has_moved) = (Vec::new(), false);
         for topic in answer.responses {
@@ -230,7 +231,7 @@ impl<R: Reader> Session<'_, R> {
                         };
                     }
                     Outcome::OutOfRange if lock(&self.nearby).remove(&partition).is_some() => {
-                        // Who leads may have more than who is near.
+                        // The leader may have records that the nearby replica lacks.
                         has_moved = true;
                     }
                     Outcome::OutOfRange => {
@@ -239,7 +240,7 @@ impl<R: Reader> Session<'_, R> {
                             topic = &**topic,
                             partition = number,
                             offset = from,
-                            "what is to be read next is not there any more: beginning at the {:?} record",
+                            "offset out of range; resetting to the {:?} record",
                             self.options().initial
                         );
                         self.set(&partition, None);
@@ -258,7 +259,7 @@ fn outcome(partition: &Partition, data: PartitionData, from: i64) -> Result<Outc
         Err(Error::Answer(ResponseError::OffsetOutOfRange)) => return Ok(Outcome::OutOfRange),
         Err(Error::Answer(answer)) if answer.is_retriable() => return Ok(Outcome::Elsewhere(None)),
         Err(error) => {
-            let why = format!("cannot read partition {number} of {topic}: {error}");
+            let why = format!("failed to read partition {number} of {topic}: {error}");
             return Err(match error {
                 Error::Answer(ResponseError::TopicAuthorizationFailed) => {
                     Error::Unauthenticated(why)

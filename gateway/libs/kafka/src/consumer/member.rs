@@ -1,4 +1,4 @@
-//! Being a member of a group: joining it, sharing partitions out if it is our turn, and leaving.
+//! Consumer group membership: joining, assigning partitions as the leader, and leaving.
 
 use std::{
     collections::BTreeSet,
@@ -27,24 +27,24 @@ use crate::{
     wire::{Line, versioned},
 };
 
-/// The version in which members tell what they want, and are told what they get: all clients know it.
+/// The version used to encode subscriptions and assignments, which all clients understand.
 const VERSION: i16 = 1;
 
-/// The latest version of these that is read.
+/// The latest version that can be decoded.
 const LATEST: i16 = 3;
 
-/// How long to wait when the group is busy.
+/// The backoff after a retriable group error.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// A member.
+/// A member of a consumer group.
 pub(super) struct Member<'m> {
     pub(super) cluster: &'m Cluster,
     pub(super) options: &'m Options,
     pub(super) group: GroupId,
-    /// What the group calls us; empty before it does.
+    /// The member ID, empty until the coordinator assigns one.
     pub(super) id: StrBytes,
     pub(super) generation: i32,
-    /// What we read last.
+    /// The previous assignment.
     had: Vec<Partition>,
     coordinator: Mutex<Option<Arc<Line>>>,
 }
@@ -67,13 +67,13 @@ impl<'m> Member<'m> {
         instance.map(StrBytes::from_string)
     }
 
-    /// The group does not know us any more.
+    /// Resets the member ID and generation after the group has evicted this member.
     pub(super) fn forget(&mut self) {
         self.id = StrBytes::default();
         self.generation = -1;
     }
 
-    /// Asks the broker that keeps the group, which is looked for anew when it is gone.
+    /// Sends a request to the coordinator, discovering it first if necessary.
     pub(super) async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         self.ask_within(request, None).await
     }
@@ -102,12 +102,12 @@ impl<'m> Member<'m> {
         answer
     }
 
-    /// Another broker keeps the group.
+    /// Discards the cached coordinator.
     pub(super) fn look_again(&self) {
         *lock(&self.coordinator) = None;
     }
 
-    /// Joins the group, and hears what it wants us to read.
+    /// Joins the group and returns the assigned partitions.
     pub(super) async fn join(&mut self, layout: &Layout) -> Result<Vec<Partition>, Error> {
         loop {
             let answer = self
@@ -115,7 +115,7 @@ impl<'m> Member<'m> {
                 .await?;
             match Error::check(answer.error_code) {
                 Ok(()) => {}
-                // The first answer only gives a name.
+                // The first response only assigns a member ID.
                 Err(Error::Answer(ResponseError::MemberIdRequired)) => {
                     self.id = answer.member_id;
                     continue;
@@ -160,7 +160,7 @@ impl<'m> Member<'m> {
         }
     }
 
-    /// Waits a little over what passes by itself.
+    /// Backs off after a retriable error, and returns any other.
     async fn bear(&self, error: Error) -> Result<(), Error> {
         match error {
             Error::Answer(
@@ -168,7 +168,8 @@ impl<'m> Member<'m> {
             ) => {}
             Error::Answer(ResponseError::InconsistentGroupProtocol) => {
                 let why = format!(
-                    "the other members of the group {:?} share partitions out in another way than {}",
+                    "the other members of group {:?} support none of the assignment strategies \
+                     {}",
                     self.options.group,
                     self.options
                         .strategies
@@ -186,7 +187,7 @@ impl<'m> Member<'m> {
         Ok(())
     }
 
-    /// How long the group may take to answer: it waits for all members.
+    /// The timeout for joining, during which the coordinator waits for all members.
     fn patience(&self) -> Duration {
         self.options.rebalance_timeout + self.options.session_timeout
     }
@@ -216,14 +217,16 @@ impl<'m> Member<'m> {
             .with_protocols(strategies)
     }
 
-    /// Shares partitions out among all members.
+    /// Computes the assignment for all members.
     async fn share_out(
         &self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, Error> {
         let name = joined.protocol_name.as_deref().unwrap_or_default();
         let strategy = Strategy::named(name).ok_or_else(|| {
-            Error::Broken(format!("the group wants {name:?}, which we do not know"))
+            Error::Broken(format!(
+                "the group selected the unsupported assignment strategy {name:?}"
+            ))
         })?;
         let members = joined.members.iter().map(|member| {
             let read = versioned(member.metadata.clone(), LATEST);
@@ -276,7 +279,7 @@ impl<'m> Member<'m> {
         Ok(shares.collect())
     }
 
-    /// Leaves, unless we are one that comes back under the same name.
+    /// Leaves the group, unless this is a static member.
     pub(super) async fn leave(&self) {
         if self.id.is_empty() || self.options.instance.is_some() {
             return;
@@ -284,22 +287,22 @@ impl<'m> Member<'m> {
         let request = LeaveGroupRequest::default()
             .with_group_id(self.group.clone())
             .with_member_id(self.id.clone());
-        // It notices by itself, only later.
+        // On failure, the session timeout removes the member later.
         let limit = Some(Duration::from_secs(2));
         if let Err(error) = self.ask_within(&request, limit).await {
-            tracing::debug!("the group did not hear that we leave: {error}");
+            tracing::debug!("failed to leave the group: {error}");
         }
     }
 }
 
-/// What a member is told to read.
+/// Decodes a member's assignment.
 pub(crate) fn assignment(told: Bytes) -> Result<Vec<Partition>, Error> {
     if told.is_empty() {
         return Ok(Vec::new());
     }
     let assignment = versioned::<ConsumerProtocolAssignment>(told, LATEST);
     let assignment = assignment.map_err(|why| {
-        Error::Broken(format!("what the group wants us to read is unclear: {why}"))
+        Error::Broken(format!("failed to decode the partition assignment: {why}"))
     })?;
     let partitions = assignment.assigned_partitions.iter().flat_map(|assigned| {
         let topic: Arc<str> = Arc::from(&**assigned.topic);
@@ -312,13 +315,13 @@ pub(crate) fn assignment(told: Bytes) -> Result<Vec<Partition>, Error> {
     Ok(partitions.collect())
 }
 
-/// A message of members, behind its version.
+/// Encodes a consumer protocol message with its version prefix.
 fn written(message: &impl Encodable) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(VERSION);
-    // Only what is longer than four gigabytes cannot be written.
+    // Encoding fails only above four gigabytes.
     if let Err(error) = message.encode(&mut bytes, VERSION) {
-        tracing::error!("a message for the group cannot be written: {error}");
+        tracing::error!("failed to encode a consumer protocol message: {error}");
     }
     bytes.freeze()
 }

@@ -1,4 +1,10 @@
-//! A member of a group that reads topics.
+//! A consumer group member.
+//!
+//! It joins the group, then fetches its assigned partitions while sending heartbeats and committing
+//! offsets. When membership or topics change, it finishes the records in flight and joins again.
+//!
+//! Records count as consumed only once [`Reader::take`] has returned. A consumer that stops or is
+//! killed before then receives them again.
 //!
 //! ```text
 //!  join ── the group says what we read ──► read ◄── heartbeats, and commits of what is safe
@@ -28,58 +34,59 @@ use member::Member;
 pub(crate) use member::assignment;
 use session::{Ended, Session};
 
-/// How often it is looked for topics while there is none to read.
+/// How often to look for topics while none exists.
 const FIRST_LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Who reads what, and how.
+/// Consumer options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The group's name.
+    /// The group ID.
     pub group: String,
-    /// A name that stays over restarts, so that the group waits for us instead of sharing out anew.
+    /// The static member ID. It survives restarts, so the group waits for this member instead of
+    /// rebalancing.
     pub instance: Option<String>,
-    /// Which topics.
+    /// The topics to consume.
     pub wanted: Wanted,
-    /// Ways to share partitions out, the best first; all members must know one of them.
+    /// Assignment strategies in order of preference. All members must have one in common.
     pub strategies: Vec<Strategy>,
-    /// After which silence the group takes us for gone.
+    /// How long without a heartbeat before the group evicts this member.
     pub session_timeout: Duration,
-    /// How often we say that we are there.
+    /// The interval between heartbeats.
     pub heartbeat_interval: Duration,
-    /// How long the group waits for members to finish what they have under way.
+    /// How long the group waits for members to finish their records during a rebalance.
     pub rebalance_timeout: Duration,
-    /// How often the group is told how far we are.
+    /// The interval between offset commits.
     pub commit_interval: Duration,
-    /// Where to begin in a partition of which the group knows nothing.
+    /// Where to start in a partition without a committed offset.
     pub initial: End,
-    /// How much is asked for at once.
+    /// Fetch limits.
     pub fetch: Fetch,
 }
 
-/// How much is asked for at once.
+/// The limits of a fetch request.
 #[derive(Clone, Debug)]
 pub struct Fetch {
-    /// Bytes that a broker waits for.
+    /// The number of bytes that a broker waits for before responding.
     pub bytes_min: i32,
-    /// For how long.
+    /// How long a broker waits for `bytes_min`.
     pub wait_max: Duration,
-    /// The most bytes of all partitions together, but for a batch that is larger.
+    /// Maximum bytes across all partitions. A single larger batch is still returned.
     pub bytes_max: i32,
-    /// The most bytes of one.
+    /// Maximum bytes per partition.
     pub partition_bytes_max: i32,
-    /// Where we stand: a broker nearby may have the same.
+    /// The client's rack, which allows fetching from a nearby replica.
     pub rack: String,
 }
 
-/// Whether a topic is wanted, by its name.
+/// A predicate on topic names.
 pub type Matches = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// Which topics are read.
+/// Selects the topics to consume.
 #[derive(Clone)]
 pub struct Wanted {
-    /// Their names, if there is nothing but names.
+    /// The topic names, if no patterns are used.
     pub names: Option<Vec<String>>,
-    /// Whether one is.
+    /// Whether a topic is selected.
     pub matches: Matches,
 }
 
@@ -89,30 +96,30 @@ impl fmt::Debug for Wanted {
     }
 }
 
-/// Who takes what is read.
+/// Processes consumed records.
 pub trait Reader: Send + Sync {
-    /// The group has said what we read, and calls us so.
+    /// Called with the member ID and partitions after each assignment.
     fn assigned(&self, _member: &str, _partitions: &[Partition]) {}
 
-    /// Where to begin in a partition, if the group has noted this.
+    /// Chooses a partition's start offset, given its committed offset.
     fn start(&self, _partition: &Partition, committed: Option<i64>) -> Option<i64> {
         committed
     }
 
-    /// Takes what came, and returns when it is safe.
+    /// Processes fetched records and returns once their offsets may be committed.
     fn take(&self, read: Vec<(Partition, Read)>) -> impl Future<Output = ()> + Send;
 
-    /// The group has noted how far we are.
+    /// Called after an offset was committed.
     fn committed(&self, _partition: &Partition, _next: i64) {}
 }
 
-/// Topics with their partitions.
+/// The partition numbers of each topic.
 type Layout = BTreeMap<Arc<str>, Vec<i32>>;
 
-/// Reads as a member of a group, until told to stop.
+/// Consumes as a group member until `stop` is cancelled.
 ///
 /// # Errors
-/// Why it cannot go on. It can be begun again at any time.
+/// If consuming cannot continue. It is safe to call this again.
 pub async fn run(
     cluster: &Cluster,
     options: &Options,
@@ -121,7 +128,7 @@ pub async fn run(
 ) -> Result<(), Error> {
     let mut member = Member::new(cluster, options);
     let ended = read(&mut member, reader, stop).await;
-    // The others need not wait until it is noticed.
+    // Leaving spares the other members the session timeout.
     member.leave().await;
     ended
 }
@@ -141,7 +148,7 @@ async fn read(
                 tracing::warn!(
                     group,
                     ?topics,
-                    "there is no topic to read yet: looking again every 5 s"
+                    "no matching topic exists yet; retrying every 5s"
                 );
                 was_said = true;
             }
@@ -166,7 +173,7 @@ async fn read(
     Ok(())
 }
 
-/// The topics that are there and wanted.
+/// Returns the selected topics that exist.
 async fn layout(cluster: &Cluster, wanted: &Wanted) -> Result<Layout, Error> {
     let topics = match &wanted.names {
         Some(names) => Topics::Named(names),

@@ -1,4 +1,4 @@
-//! The time between two sharings-out: partitions are read, the group hears that we are there and how far we are.
+//! A session between two rebalances: fetching, heartbeats and offset commits.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
@@ -20,41 +20,41 @@ use crate::{
     cluster::{Partition, by_topic, lock, topic_name},
 };
 
-/// How often it is looked for new topics and partitions, as in Alloy.
+/// How often to look for new topics and partitions, as in Alloy.
 const LAYOUT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Why a session ended.
+/// The reason a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
-    /// We were told to stop.
+    /// The consumer was stopped.
     Stopped,
-    /// The group shares out anew, or there is something else to read.
+    /// The group is rebalancing, or the topics changed.
     Changed,
-    /// The group does not know us any more.
+    /// The group has evicted this member.
     Forgotten,
 }
 
-/// How far a partition was read.
+/// The progress in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
-    /// The next record; nothing where that is still to be found out.
+    /// The next offset, or `None` until it is resolved.
     pub(super) next: Option<i64>,
-    /// What the group has noted.
+    /// The committed offset.
     committed: Option<i64>,
 }
 
 pub(super) struct Session<'s, R> {
     pub(super) member: &'s Member<'s>,
     pub(super) reader: &'s R,
-    /// What there was when we joined.
+    /// The topics and partitions at the time of joining.
     layout: Layout,
     pub(super) places: Mutex<BTreeMap<Partition, Place>>,
-    /// Brokers nearby that have the same as the one who leads.
+    /// The preferred read replica of each partition.
     pub(super) nearby: Mutex<BTreeMap<Partition, i32>>,
 }
 
 impl<'s, R: Reader> Session<'s, R> {
-    /// Begins where the group left off.
+    /// Starts a session at the committed offsets.
     pub(super) async fn new(
         member: &'s Member<'s>,
         reader: &'s R,
@@ -80,19 +80,19 @@ impl<'s, R: Reader> Session<'s, R> {
         self.member.options
     }
 
-    /// Reads until something else is to be done.
+    /// Consumes until the session ends.
     pub(super) async fn run(&self, stop: &CancellationToken) -> Result<Ended, Error> {
         let halt = CancellationToken::new();
         let reading = self.read(&halt);
         tokio::pin!(reading);
         let ended = tokio::select! {
             error = &mut reading => return Err(error.err().unwrap_or_else(|| {
-                Error::Broken("reading ended by itself".to_owned())
+                Error::Broken("the fetch loop ended unexpectedly".to_owned())
             })),
             ended = self.attend(stop) => ended,
         };
         halt.cancel();
-        // The group waits for what is under way, as long as it hears of us.
+        // Keep sending heartbeats, so that the group waits for the records in flight.
         let finishing = async {
             tokio::select! {
                 finished = &mut reading => finished,
@@ -104,19 +104,20 @@ impl<'s, R: Reader> Session<'s, R> {
             Ok(finished) => finished?,
             Err(_) => tracing::warn!(
                 group = &*self.options().group,
-                "what was read is not taken within {limit:?}: others of the group may read it again"
+                "records were not processed within {limit:?}; other group members may consume \
+                 them again"
             ),
         }
         if ended != Ok(Ended::Forgotten)
             && let Err(error) = self.commit().await
         {
             let group = &*self.options().group;
-            tracing::warn!(group, "the group did not hear how far was read: {error}");
+            tracing::warn!(group, "failed to commit offsets: {error}");
         }
         ended
     }
 
-    /// Says that we are there and how far we are, until there is something else to do.
+    /// Sends heartbeats and commits offsets until the session must end.
     async fn attend(&self, stop: &CancellationToken) -> Result<Ended, Error> {
         let options = self.options();
         let mut beats = interval(options.heartbeat_interval);
@@ -128,7 +129,7 @@ impl<'s, R: Reader> Session<'s, R> {
             tokio::select! {
                 () = stop.cancelled() => return Ok(Ended::Stopped),
                 _ = looks.tick() => {
-                    // A cluster that does not answer has not changed.
+                    // Treat a failed metadata request as no change.
                     let found = layout(self.member.cluster, &options.wanted).await;
                     if found.is_ok_and(|found| found != self.layout) {
                         return Ok(Ended::Changed);
@@ -136,7 +137,7 @@ impl<'s, R: Reader> Session<'s, R> {
                 }
                 _ = commits.tick() => {
                     if let Err(error) = self.commit().await {
-                        tracing::debug!("the group did not hear how far was read: {error}");
+                        tracing::debug!("failed to commit offsets: {error}");
                     }
                 }
                 _ = beats.tick() => match self.beat().await {
@@ -150,7 +151,7 @@ impl<'s, R: Reader> Session<'s, R> {
                     Err(Error::Answer(answer)) if !answer.is_retriable() => {
                         return Err(Error::Answer(answer));
                     }
-                    // The group may have moved to another broker, which knows us, too.
+                    // The coordinator may have moved, in which case the membership is still valid.
                     Err(error) => {
                         self.member.look_again();
                         if heard.elapsed() > options.session_timeout {
@@ -162,12 +163,12 @@ impl<'s, R: Reader> Session<'s, R> {
         }
     }
 
-    /// Says that we are still there, whatever the group answers.
+    /// Keeps sending heartbeats, ignoring errors.
     async fn stay(&self) -> std::convert::Infallible {
         loop {
             sleep(self.options().heartbeat_interval).await;
             if let Err(error) = self.beat().await {
-                tracing::debug!("while reading is finished: {error}");
+                tracing::debug!("heartbeat failed while finishing records: {error}");
             }
         }
     }
@@ -182,7 +183,7 @@ impl<'s, R: Reader> Session<'s, R> {
         Error::check(member.ask(&request).await?.error_code)
     }
 
-    /// Tells the group how far we are, where that is news.
+    /// Commits the offsets that have changed.
     async fn commit(&self) -> Result<(), Error> {
         let news = {
             let places = lock(&self.places);
@@ -242,7 +243,7 @@ impl<'s, R: Reader> Session<'s, R> {
     }
 }
 
-/// What the group has noted of partitions.
+/// Fetches the committed offsets of `partitions`.
 async fn committed(
     member: &Member<'_>,
     partitions: &[Partition],
