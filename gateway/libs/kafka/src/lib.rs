@@ -9,18 +9,6 @@
 //! Messages are encoded by `kafka-protocol`, which is generated from Kafka's definitions. Protocol
 //! versions are negotiated with each broker, so Kafka 2.1 and later and compatible brokers are
 //! supported.
-//!
-//! ```text
-//!  Cluster ── finds brokers, leaders, coordinators
-//!     └── Line ── a connection to one broker, made anew when it breaks
-//!           └── wire: TLS and SASL, then requests and answers, one after the other
-//!
-//!  consumer ── a member of a group: reads what it is given, and says how far when that is safe
-//!  producer ── writes records, each to the partition that its key says
-//! ```
-//!
-//! Messages are written and read by `kafka-protocol`, which is made from Kafka's own definitions. What is spoken is
-//! agreed on with each broker, so that it works from Kafka 2.1 on, and with those that only look like Kafka.
 
 pub mod balance;
 pub mod cluster;

@@ -134,8 +134,8 @@ async fn queries_succeed_with_and_without_tls() {
 async fn login_failures_name_the_cause() {
     for (user, is_encrypted, parameters, expected) in [
         ("you", false, "", "Login failed."),
-        ("me", false, "?encrypt=true", "cannot encrypt"),
-        ("me", true, "?encrypt=disable", "wants encryption"),
+        ("me", false, "?encrypt=true", "does not support encryption"),
+        ("me", true, "?encrypt=disable", "requires encryption"),
     ] {
         let mut page = Exposition::new();
         let server = server(user, is_encrypted, parameters);

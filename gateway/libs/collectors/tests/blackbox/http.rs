@@ -193,7 +193,7 @@ async fn validates_responses() {
         ("fail_if_not_ssl: true", "did not use TLS"),
         (
             "preferred_ip_protocol: ip6, ip_protocol_fallback: false",
-            "no address of IPv6",
+            "has no IPv6 address",
         ),
     ];
     for (settings, reason) in table {

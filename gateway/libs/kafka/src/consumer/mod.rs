@@ -5,15 +5,6 @@
 //!
 //! Records count as consumed only once [`Reader::take`] has returned. A consumer that stops or is
 //! killed before then receives them again.
-//!
-//! ```text
-//!  join ── the group says what we read ──► read ◄── heartbeats, and commits of what is safe
-//!   ▲                                        │
-//!   └── others came or went, topics changed ─┘   what is under way is finished first
-//! ```
-//!
-//! What was read counts as such when [`Reader::take`] has returned, and not before: who stops within it, or is killed,
-//! gets the same again.
 
 mod fetch;
 mod member;
