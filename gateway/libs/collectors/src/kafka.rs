@@ -160,15 +160,15 @@ impl Kafka {
         place: &str,
         all: &BTreeSet<&Partition>,
     ) -> Result<Vec<GroupOffsets>, Error> {
-        let line = self.cluster.line(place);
-        let groups = groups::kept_by(&line, &self.options.groups).await?;
+        let client = self.cluster.client(place);
+        let groups = groups::coordinated_by(&client, &self.options.groups).await?;
         let mut group_offsets = Vec::new();
         for group in groups {
             let wanted = all.iter().copied();
             let wanted = wanted
                 .filter(|partition| self.options.all_offsets || group.reads.contains(*partition));
             let wanted: Vec<Partition> = wanted.cloned().collect();
-            let offsets = groups::committed(&line, &group.name, &wanted).await?;
+            let offsets = groups::committed(&client, &group.name, &wanted).await?;
             group_offsets.push(GroupOffsets { group, offsets });
         }
         Ok(group_offsets)
@@ -178,9 +178,9 @@ impl Kafka {
         let leaders = metadata.by_leader(partitions).into_iter();
         let leaders = leaders.filter_map(|(place, partitions)| Some((place?, partitions)));
         let asked = leaders.map(async |(place, partitions)| {
-            let line = self.cluster.line(&place);
-            let latest = self.cluster.ends(&line, &partitions, End::Latest).await;
-            let earliest = self.cluster.ends(&line, &partitions, End::Earliest).await;
+            let client = self.cluster.client(&place);
+            let latest = self.cluster.ends(&client, &partitions, End::Latest).await;
+            let earliest = self.cluster.ends(&client, &partitions, End::Earliest).await;
             self.missing(&place, latest.as_ref().err().or(earliest.as_ref().err()));
             (latest.unwrap_or_default(), earliest.unwrap_or_default())
         });

@@ -37,7 +37,7 @@ pub(crate) struct Member {
 }
 
 /// The partitions assigned to each member.
-pub(crate) type Shares = BTreeMap<String, Vec<Partition>>;
+pub(crate) type Assignments = BTreeMap<String, Vec<Partition>>;
 
 impl Strategy {
     /// Returns the strategy's protocol name.
@@ -62,20 +62,24 @@ impl Strategy {
     }
 
     /// Assigns the partitions of `topics` to the members that subscribe to them.
-    pub(crate) fn share(self, members: &[Member], topics: &BTreeMap<Arc<str>, Vec<i32>>) -> Shares {
-        let mut shares: Shares = members
+    pub(crate) fn share(
+        self,
+        members: &[Member],
+        topics: &BTreeMap<Arc<str>, Vec<i32>>,
+    ) -> Assignments {
+        let mut assignments: Assignments = members
             .iter()
             .map(|member| (member.id.clone(), Vec::new()))
             .collect();
         let mut members: Vec<&Member> = members.iter().collect();
         members.sort_by(|one, other| one.id.cmp(&other.id));
         match self {
-            Self::Range => range(&members, topics, &mut shares),
-            Self::RoundRobin => round_robin(&members, topics, &mut shares),
-            Self::Sticky => sticky(&members, topics, &mut shares),
+            Self::Range => range(&members, topics, &mut assignments),
+            Self::RoundRobin => round_robin(&members, topics, &mut assignments),
+            Self::Sticky => sticky(&members, topics, &mut assignments),
             Self::CooperativeSticky => {
-                sticky(&members, topics, &mut shares);
-                for (id, share) in &mut shares {
+                sticky(&members, topics, &mut assignments);
+                for (id, share) in &mut assignments {
                     let others = members.iter().filter(|member| member.id != *id);
                     let taken: BTreeSet<&Partition> =
                         others.flat_map(|member| &member.reads).collect();
@@ -83,7 +87,7 @@ impl Strategy {
                 }
             }
         }
-        shares
+        assignments
     }
 }
 
@@ -96,7 +100,11 @@ fn partitions(topics: &BTreeMap<Arc<str>, Vec<i32>>) -> impl Iterator<Item = Par
     })
 }
 
-fn range(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &mut Shares) {
+fn range(
+    members: &[&Member],
+    topics: &BTreeMap<Arc<str>, Vec<i32>>,
+    assignments: &mut Assignments,
+) {
     for (topic, numbers) in topics {
         let readers = members
             .iter()
@@ -112,12 +120,19 @@ fn range(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &mu
                 topic: topic.clone(),
                 number: *number,
             });
-            shares.entry(reader.id.clone()).or_default().extend(own);
+            assignments
+                .entry(reader.id.clone())
+                .or_default()
+                .extend(own);
         }
     }
 }
 
-fn round_robin(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &mut Shares) {
+fn round_robin(
+    members: &[&Member],
+    topics: &BTreeMap<Arc<str>, Vec<i32>>,
+    assignments: &mut Assignments,
+) {
     let mut next = 0;
     for partition in partitions(topics) {
         let wants = |at: &usize| {
@@ -127,13 +142,17 @@ fn round_robin(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, share
         let found = (next..next + members.len()).find(wants);
         if let Some(at) = found {
             let id = members[at % members.len()].id.clone();
-            shares.entry(id).or_default().push(partition);
+            assignments.entry(id).or_default().push(partition);
             next = at + 1;
         }
     }
 }
 
-fn sticky(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &mut Shares) {
+fn sticky(
+    members: &[&Member],
+    topics: &BTreeMap<Arc<str>, Vec<i32>>,
+    assignments: &mut Assignments,
+) {
     // If two members claim a partition, the later generation wins.
     let mut owners: HashMap<&Partition, &Member> = HashMap::new();
     for member in members {
@@ -194,12 +213,15 @@ fn sticky(members: &[&Member], topics: &BTreeMap<Arc<str>, Vec<i32>>, shares: &m
         }
     }
     for (partition, id) in given {
-        shares.entry(id.to_owned()).or_default().push(partition);
+        assignments
+            .entry(id.to_owned())
+            .or_default()
+            .push(partition);
     }
 }
 
 /// Encodes the sticky assignor's user data: the previous assignment and its generation.
-pub(crate) fn write_had(had: &[Partition], generation: i32) -> Bytes {
+pub(crate) fn encode_sticky_data(had: &[Partition], generation: i32) -> Bytes {
     let topics = by_topic(had);
     let mut written = BytesMut::new();
     written.put_i32(i32::try_from(topics.len()).unwrap_or_default());
@@ -215,7 +237,7 @@ pub(crate) fn write_had(had: &[Partition], generation: i32) -> Bytes {
 
 /// Decodes another member's sticky user data. If that fails, the member may lose its previous
 /// partitions.
-pub(crate) fn read_had(mut said: &[u8]) -> Option<(Vec<Partition>, i32)> {
+pub(crate) fn decode_sticky_data(mut said: &[u8]) -> Option<(Vec<Partition>, i32)> {
     let mut had = Vec::new();
     let topics = said.try_get_i32().ok()?;
     for _ in 0..topics {
@@ -255,14 +277,14 @@ mod tests {
             .collect()
     }
 
-    fn shown(shares: &Shares) -> Vec<String> {
+    fn shown(assignments: &Assignments) -> Vec<String> {
         let share = |(id, share): (&String, &Vec<Partition>)| {
             let share = share
                 .iter()
                 .map(|partition| format!("{}{}", partition.topic, partition.number));
             format!("{id}: {}", share.collect::<Vec<_>>().join(" "))
         };
-        shares.iter().map(share).collect()
+        assignments.iter().map(share).collect()
     }
 
     #[test]
@@ -293,20 +315,20 @@ mod tests {
         members[1].had = had(2..6);
         members[1].generation = 2;
         let topics = topics(&[("a", 6)]);
-        let shares = Strategy::Sticky.share(&members, &topics);
-        assert_eq!(shown(&shares), ["1: a0 a1", "2: a4 a5", "3: a2 a3"]);
+        let assignments = Strategy::Sticky.share(&members, &topics);
+        assert_eq!(shown(&assignments), ["1: a0 a1", "2: a4 a5", "3: a2 a3"]);
         // Partitions that the second member still owns are not given to the third yet.
         members[1].reads = had(2..6);
-        let shares = Strategy::CooperativeSticky.share(&members, &topics);
-        assert_eq!(shown(&shares), ["1: a0 a1", "2: a4 a5", "3: "]);
+        let assignments = Strategy::CooperativeSticky.share(&members, &topics);
+        assert_eq!(shown(&assignments), ["1: a0 a1", "2: a4 a5", "3: "]);
     }
 
     #[test]
     fn unsubscribed_topics_are_not_assigned() {
         let members = [member("1", &["a"])];
         for strategy in [Strategy::Range, Strategy::RoundRobin, Strategy::Sticky] {
-            let shares = strategy.share(&members, &topics(&[("b", 2)]));
-            assert_eq!(shown(&shares), ["1: "], "{strategy:?}");
+            let assignments = strategy.share(&members, &topics(&[("b", 2)]));
+            assert_eq!(shown(&assignments), ["1: "], "{strategy:?}");
             assert_eq!(Strategy::named(strategy.name()), Some(strategy));
         }
     }
@@ -323,10 +345,13 @@ mod tests {
                 number: 0,
             },
         ];
-        let written = write_had(&had, 7);
-        assert_eq!(read_had(&written), Some((had.clone(), 7)));
-        assert_eq!(read_had(&written[..written.len() - 4]), Some((had, -1)));
-        assert_eq!(read_had(&written[..9]), None);
-        assert_eq!(read_had(&[0x7f, 0xff, 0xff, 0xff, 0, 0]), None);
+        let written = encode_sticky_data(&had, 7);
+        assert_eq!(decode_sticky_data(&written), Some((had.clone(), 7)));
+        assert_eq!(
+            decode_sticky_data(&written[..written.len() - 4]),
+            Some((had, -1))
+        );
+        assert_eq!(decode_sticky_data(&written[..9]), None);
+        assert_eq!(decode_sticky_data(&[0x7f, 0xff, 0xff, 0xff, 0, 0]), None);
     }
 }

@@ -19,13 +19,13 @@ use kafka_protocol::{
 
 use tokio::time::sleep;
 
-use crate::{Error, boxed, dial::Dialer, sasl::Sasl, wire::Line};
+use crate::{Error, boxed, dial::Dialer, sasl::Sasl, wire::BrokerClient};
 
 /// Number of attempts to find a group coordinator.
 const ATTEMPTS: u32 = 20;
 
 /// The backoff between those attempts.
-const PAUSE: Duration = Duration::from_millis(250);
+const BACKOFF: Duration = Duration::from_millis(250);
 
 /// Connection settings for a cluster.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ pub enum Topics<'a> {
 #[derive(Debug)]
 pub struct Cluster {
     settings: Arc<Settings>,
-    lines: Mutex<HashMap<String, Arc<Line>>>,
+    clients: Mutex<HashMap<String, Arc<BrokerClient>>>,
     /// The broker addresses from the last metadata response.
     known: Mutex<BTreeSet<String>>,
 }
@@ -108,29 +108,29 @@ impl Cluster {
     pub fn new(settings: Settings) -> Self {
         Self {
             settings: Arc::new(settings),
-            lines: Mutex::default(),
+            clients: Mutex::default(),
             known: Mutex::default(),
         }
     }
 
     /// Returns the shared connection to a `host:port`.
-    pub fn line(&self, place: &str) -> Arc<Line> {
-        let mut lines = lock(&self.lines);
-        if let Some(line) = lines.get(place) {
-            return line.clone();
+    pub fn client(&self, place: &str) -> Arc<BrokerClient> {
+        let mut clients = lock(&self.clients);
+        if let Some(client) = clients.get(place) {
+            return client.clone();
         }
-        let line = Arc::new(self.own_line(place));
-        lines.insert(place.to_owned(), line.clone());
-        line
+        let client = Arc::new(self.dedicated_client(place));
+        clients.insert(place.to_owned(), client.clone());
+        client
     }
 
     /// Returns a dedicated connection, for long-polling requests.
-    pub fn own_line(&self, place: &str) -> Line {
-        Line::new(place.to_owned(), self.settings.clone())
+    pub fn dedicated_client(&self, place: &str) -> BrokerClient {
+        BrokerClient::new(place.to_owned(), self.settings.clone())
     }
 
     /// Sends a request to each known broker until one responds.
-    async fn ask_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+    async fn send_to_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         let known = lock(&self.known).clone();
         let first = self.settings.brokers.iter().cloned();
         let mut last = Error::Unreachable("no brokers are configured".to_owned());
@@ -139,7 +139,7 @@ impl Cluster {
             if !asked.insert(place.clone()) {
                 continue;
             }
-            match self.line(&place).ask(request).await {
+            match self.client(&place).send(request).await {
                 Ok(answer) => return Ok(answer),
                 // Other brokers would reject the credentials too.
                 Err(refused @ Error::Unauthenticated(_)) => return Err(refused),
@@ -167,7 +167,7 @@ impl Cluster {
 
     #[boxed]
     async fn describe(&self, request: MetadataRequest) -> Result<Metadata, Error> {
-        let metadata = Metadata::read(&self.ask_any(&request).await?);
+        let metadata = Metadata::read(&self.send_to_any(&request).await?);
         let places = metadata.brokers.values().cloned().collect();
         *lock(&self.known) = places;
         Ok(metadata)
@@ -178,16 +178,16 @@ impl Cluster {
     /// # Errors
     /// If no coordinator is available.
     #[boxed]
-    pub async fn coordinator(&self, group: &GroupId) -> Result<Line, Error> {
+    pub async fn coordinator(&self, group: &GroupId) -> Result<BrokerClient, Error> {
         let request = FindCoordinatorRequest::default().with_key(group.0.clone());
         let mut attempt = 1;
         loop {
-            let answer = self.ask_any(&request).await?;
+            let answer = self.send_to_any(&request).await?;
             match Error::check(answer.error_code) {
-                Ok(()) => return Ok(self.own_line(&place(&answer.host, answer.port))),
+                Ok(()) => return Ok(self.dedicated_client(&place(&answer.host, answer.port))),
                 // The first group of a cluster must wait for the offsets topic to be created.
                 Err(Error::Answer(answer)) if answer.is_retriable() && attempt < ATTEMPTS => {
-                    sleep(PAUSE).await;
+                    sleep(BACKOFF).await;
                     attempt += 1;
                 }
                 Err(error) => return Err(error),
@@ -203,7 +203,7 @@ impl Cluster {
     #[boxed]
     pub async fn ends(
         &self,
-        line: &Line,
+        client: &BrokerClient,
         partitions: &[Partition],
         end: End,
     ) -> Result<HashMap<Partition, i64>, Error> {
@@ -224,7 +224,7 @@ impl Cluster {
         let request = ListOffsetsRequest::default()
             .with_replica_id((-1).into())
             .with_topics(topics.collect());
-        let answer = line.ask(&request).await?;
+        let answer = client.send(&request).await?;
         let mut ends = HashMap::new();
         for topic in &answer.topics {
             let name: Arc<str> = Arc::from(&**topic.name);

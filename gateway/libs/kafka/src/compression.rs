@@ -84,13 +84,13 @@ impl Method {
 ///
 /// # Errors
 /// If the data is corrupt or too large.
-pub(crate) fn decompress(packed: &Bytes, codec: Compression) -> io::Result<Bytes> {
+pub(crate) fn decompress(compressed: &Bytes, codec: Compression) -> io::Result<Bytes> {
     let plain = match codec {
-        Compression::None => return Ok(packed.clone()),
-        Compression::Gzip => read(MultiGzDecoder::new(&packed[..]))?,
-        Compression::Snappy => unsnap(packed)?,
-        Compression::Lz4 => read(lz4_flex::frame::FrameDecoder::new(&packed[..]))?,
-        Compression::Zstd => read(zstd::Decoder::new(&packed[..])?)?,
+        Compression::None => return Ok(compressed.clone()),
+        Compression::Gzip => read(MultiGzDecoder::new(&compressed[..]))?,
+        Compression::Snappy => decompress_snappy(compressed)?,
+        Compression::Lz4 => read(lz4_flex::frame::FrameDecoder::new(&compressed[..]))?,
+        Compression::Zstd => read(zstd::Decoder::new(&compressed[..])?)?,
     };
     Ok(plain.into())
 }
@@ -110,7 +110,7 @@ fn check(length: usize) -> io::Result<()> {
 }
 
 /// Decompresses Snappy in Java's block format, or in the raw format that other clients write.
-fn unsnap(packed: &[u8]) -> io::Result<Vec<u8>> {
+fn decompress_snappy(compressed: &[u8]) -> io::Result<Vec<u8>> {
     let mut decoder = snap::raw::Decoder::new();
     let mut plain = Vec::new();
     let mut add = |block: &[u8]| {
@@ -118,11 +118,11 @@ fn unsnap(packed: &[u8]) -> io::Result<Vec<u8>> {
         plain.extend(decoder.decompress_vec(block)?);
         io::Result::Ok(())
     };
-    if !packed.starts_with(BLOCKS_NAME) {
-        add(packed)?;
+    if !compressed.starts_with(BLOCKS_NAME) {
+        add(compressed)?;
         return Ok(plain);
     }
-    let mut rest = packed.get(BLOCKS.len()..).unwrap_or_default();
+    let mut rest = compressed.get(BLOCKS.len()..).unwrap_or_default();
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let length = u32::from_be_bytes(*length) as usize;
         let block = after.get(..length);
@@ -146,9 +146,9 @@ mod tests {
             Codec::Lz4,
             Codec::Zstd,
         ] {
-            let packed = Method { codec, level: None }.compress(&plain).unwrap();
-            assert!(codec == Codec::None || packed.len() < plain.len() / 10);
-            let again = decompress(&packed.into(), codec.number()).unwrap();
+            let compressed = Method { codec, level: None }.compress(&plain).unwrap();
+            assert!(codec == Codec::None || compressed.len() < plain.len() / 10);
+            let again = decompress(&compressed.into(), codec.number()).unwrap();
             assert!(again[..] == plain[..], "{codec:?}");
         }
         let bare = snap::raw::Encoder::new().compress_vec(&plain).unwrap();

@@ -13,15 +13,15 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 pub type Stream = Box<dyn ReadWrite>;
 
 /// A pending connection, or the message of the error that prevented it.
-pub type Dialling = Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>;
+pub type DialFuture = Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>;
 
 /// Opens connections to a `host:port`.
 #[derive(Clone)]
-pub struct Dialer(Arc<dyn Fn(String) -> Dialling + Send + Sync>);
+pub struct Dialer(Arc<dyn Fn(String) -> DialFuture + Send + Sync>);
 
 impl Dialer {
     /// Wraps a function that opens a connection.
-    pub fn new(dial: impl Fn(String) -> Dialling + Send + Sync + 'static) -> Self {
+    pub fn new(dial: impl Fn(String) -> DialFuture + Send + Sync + 'static) -> Self {
         Self(Arc::new(dial))
     }
 

@@ -14,7 +14,7 @@ use crate::{
     Error, boxed,
     cluster::{Partition, by_topic, topic_name},
     consumer::assignment,
-    wire::Line,
+    wire::BrokerClient,
 };
 
 /// A consumer group.
@@ -32,8 +32,11 @@ pub struct Group {
 ///
 /// # Errors
 /// If the broker does not respond.
-pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Group>, Error> {
-    let listed = line.ask(&ListGroupsRequest::default()).await?;
+pub async fn coordinated_by(
+    client: &BrokerClient,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<Group>, Error> {
+    let listed = client.send(&ListGroupsRequest::default()).await?;
     Error::check(listed.error_code)?;
     let names = listed.groups.iter().map(|group| group.group_id.clone());
     let names: Vec<GroupId> = names.filter(|name| is_wanted(name)).collect();
@@ -41,7 +44,7 @@ pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Ve
         return Ok(Vec::new());
     }
     let request = DescribeGroupsRequest::default().with_groups(names.clone());
-    let described = line.ask(&request).await?;
+    let described = client.send(&request).await?;
     let described = described.groups.iter();
     let described = described.filter(|group| Error::check(group.error_code).is_ok());
     let mut found: BTreeMap<&str, Group> = described
@@ -76,7 +79,7 @@ pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Ve
 /// If the coordinator does not respond.
 #[boxed]
 pub async fn committed(
-    line: &Line,
+    client: &BrokerClient,
     group: &str,
     partitions: &[Partition],
 ) -> Result<BTreeMap<Partition, i64>, Error> {
@@ -88,7 +91,7 @@ pub async fn committed(
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
         .with_topics(Some(topics.collect()));
-    let answer = line.ask(&request).await?;
+    let answer = client.send(&request).await?;
     Error::check(answer.error_code)?;
     let mut committed = BTreeMap::new();
     for topic in &answer.topics {

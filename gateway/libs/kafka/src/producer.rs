@@ -35,7 +35,7 @@ use crate::{
 const ATTEMPTS: u32 = 4;
 
 /// The backoff between attempts.
-const PAUSE: Duration = Duration::from_millis(250);
+const BACKOFF: Duration = Duration::from_millis(250);
 
 /// Producer options.
 #[derive(Clone, Debug)]
@@ -106,7 +106,7 @@ pub struct Producer {
     known: Mutex<HashMap<String, (Instant, Metadata)>>,
     turn: AtomicUsize,
     /// Number of messages in flight per partition.
-    under_way: Mutex<HashMap<Partition, AtomicU32>>,
+    in_flight: Mutex<HashMap<Partition, AtomicU32>>,
 }
 
 impl Producer {
@@ -117,7 +117,7 @@ impl Producer {
             options,
             known: Mutex::default(),
             turn: AtomicUsize::new(0),
-            under_way: Mutex::default(),
+            in_flight: Mutex::default(),
         }
     }
 
@@ -130,8 +130,8 @@ impl Producer {
         let mut rest = messages;
         for attempt in 1.. {
             let metadata = self.metadata(topic).await?;
-            let shares = self.share_out(topic, rest, &metadata)?;
-            let writes = shares.into_iter().map(|(partition, messages)| {
+            let assignments = self.assign_partitions(topic, rest, &metadata)?;
+            let writes = assignments.into_iter().map(|(partition, messages)| {
                 let metadata = &metadata;
                 async move {
                     let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
@@ -161,14 +161,14 @@ impl Producer {
             if rest.is_empty() {
                 break;
             }
-            sleep(PAUSE * attempt).await;
+            sleep(BACKOFF * attempt).await;
         }
         Ok(())
     }
 
     fn count(&self, partition: &Partition, change: impl Fn(u32) -> u32) {
-        let mut under_way = lock(&self.under_way);
-        let count = under_way.entry(partition.clone()).or_default();
+        let mut in_flight = lock(&self.in_flight);
+        let count = in_flight.entry(partition.clone()).or_default();
         let now = count.load(Ordering::Relaxed);
         count.store(change(now), Ordering::Relaxed);
     }
@@ -204,12 +204,12 @@ impl Producer {
                 let missing = ResponseError::UnknownTopicOrPartition;
                 return Err(Error::Answer(missing));
             }
-            sleep(PAUSE * attempt).await;
+            sleep(BACKOFF * attempt).await;
             attempt += 1;
         }
     }
 
-    fn share_out(
+    fn assign_partitions(
         &self,
         topic: &str,
         messages: Vec<Message>,
@@ -224,7 +224,7 @@ impl Producer {
         }
         let in_turn = || led[self.turn.fetch_add(1, Ordering::Relaxed) % led.len()];
         let together = in_turn();
-        let mut shares: BTreeMap<Partition, Vec<Message>> = BTreeMap::new();
+        let mut assignments: BTreeMap<Partition, Vec<Message>> = BTreeMap::new();
         for message in messages {
             let key = message.key.as_deref().filter(|key| !key.is_empty());
             let number = match (self.options.partitioner, key) {
@@ -235,15 +235,15 @@ impl Producer {
                 (Partitioner::Key(_), None) => together,
                 (Partitioner::RoundRobin, _) => in_turn(),
                 (Partitioner::LeastBackup, _) => {
-                    let under_way = lock(&self.under_way);
+                    let in_flight = lock(&self.in_flight);
                     let load = |number: &i32| {
                         let partition = Partition {
                             topic: topic.into(),
                             number: *number,
                         };
-                        let sent = under_way.get(&partition);
+                        let sent = in_flight.get(&partition);
                         let sent = sent.map_or(0, |sent| sent.load(Ordering::Relaxed) as usize);
-                        sent + shares.get(&partition).map_or(0, Vec::len)
+                        sent + assignments.get(&partition).map_or(0, Vec::len)
                     };
                     led.iter().copied().min_by_key(load).unwrap_or(together)
                 }
@@ -252,9 +252,9 @@ impl Producer {
                 topic: topic.into(),
                 number,
             };
-            shares.entry(partition).or_default().push(message);
+            assignments.entry(partition).or_default().push(message);
         }
-        Ok(shares)
+        Ok(assignments)
     }
 
     async fn write_to(
@@ -265,15 +265,15 @@ impl Producer {
     ) -> Result<(), Error> {
         let leader = metadata.leader(partition);
         let leader = leader.ok_or(Error::Answer(ResponseError::LeaderNotAvailable))?;
-        let line = self.cluster.line(leader);
+        let client = self.cluster.client(leader);
         for messages in messages.chunks(self.options.records_max.max(1)) {
             let records = batch(messages, self.options.compression)?;
             let request = self.request(partition, records);
             if self.options.acks == Acks::None {
-                line.tell(&request).await?;
+                client.send_without_response(&request).await?;
                 continue;
             }
-            let answer = line.ask(&request).await?;
+            let answer = client.send(&request).await?;
             let answers = answer.responses.iter();
             for answer in answers.flat_map(|topic| &topic.partition_responses) {
                 Error::check(answer.error_code)?;
@@ -336,8 +336,8 @@ pub(crate) fn batch(messages: &[Message], method: Method) -> Result<Bytes, Error
         version: 2,
         compression: method.codec.number(),
     };
-    let compress = |plain: &mut BytesMut, packed: &mut BytesMut, _: Compression| {
-        packed.extend_from_slice(&method.compress(plain)?);
+    let compress = |plain: &mut BytesMut, compressed: &mut BytesMut, _: Compression| {
+        compressed.extend_from_slice(&method.compress(plain)?);
         Ok(())
     };
     let mut batch = BytesMut::new();

@@ -50,7 +50,7 @@ const LATEST: Range<usize> = 35..43;
 const HEAD_BYTES: usize = 61;
 
 /// The log append time flag. If set, the batch's timestamp applies to every record.
-const TIME_OF_BROKER: i16 = 1 << 3;
+const LOG_APPEND_TIME: i16 = 1 << 3;
 
 /// Decodes the records from offset `from` on. A truncated last batch is ignored.
 ///
@@ -64,9 +64,10 @@ pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
     while let Some(mut batch) = next_batch(&mut bytes)? {
         let first = batch.slice(..LENGTH.start).get_i64();
         let last = batch.slice(LAST).get_i32();
-        let is_of_broker = batch.slice(ATTRIBUTES).get_i16() & TIME_OF_BROKER != 0;
+        let is_of_broker = batch.slice(ATTRIBUTES).get_i16() & LOG_APPEND_TIME != 0;
         let time = is_of_broker.then(|| batch.slice(LATEST).get_i64());
-        let inflate = |packed: &mut Bytes, codec: Compression| Ok(decompress(packed, codec)?);
+        let inflate =
+            |compressed: &mut Bytes, codec: Compression| Ok(decompress(compressed, codec)?);
         let decoded = RecordBatchDecoder::decode_with_custom_compression(&mut batch, Some(inflate));
         let decoded =
             decoded.map_err(|error| format!("invalid batch at offset {first}: {error}"))?;

@@ -51,15 +51,15 @@ pub enum Hash {
 
 /// Provides a token for the broker at a `host:port`.
 #[derive(Clone)]
-pub struct Tokens(Arc<dyn Fn(String) -> Asking + Send + Sync>);
+pub struct Tokens(Arc<dyn Fn(String) -> TokenFuture + Send + Sync>);
 
 /// A pending token request.
-pub type Asking = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+pub type TokenFuture = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 
 impl Tokens {
     /// Wraps a function that provides tokens.
-    pub fn new(ask: impl Fn(String) -> Asking + Send + Sync + 'static) -> Self {
-        Self(Arc::new(ask))
+    pub fn new(send: impl Fn(String) -> TokenFuture + Send + Sync + 'static) -> Self {
+        Self(Arc::new(send))
     }
 }
 
@@ -106,7 +106,7 @@ pub(crate) async fn authenticate(
     match sasl {
         Sasl::Plain { user, password } => {
             let said = format!("\0{user}\0{password}");
-            say(connection, said.into()).await.map(drop)
+            authenticate_step(connection, said.into()).await.map(drop)
         }
         Sasl::Scram {
             hash,
@@ -115,9 +115,9 @@ pub(crate) async fn authenticate(
         } => {
             let nonce = STANDARD.encode(rand::random::<[u8; 24]>());
             let scram = Scram::new(*hash, user, &nonce);
-            let challenge = say(connection, scram.first().into()).await?;
+            let challenge = authenticate_step(connection, scram.first().into()).await?;
             let (proof, expected) = scram.answer(&challenge, password)?;
-            let last = say(connection, proof.into()).await?;
+            let last = authenticate_step(connection, proof.into()).await?;
             let is_known = text(&last)? == format!("v={}", STANDARD.encode(&expected));
             match is_known {
                 true => Ok(()),
@@ -127,7 +127,7 @@ pub(crate) async fn authenticate(
         Sasl::Token(tokens) => {
             let token = (tokens.0)(place.to_owned()).await?;
             let said = format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}");
-            let answer = say(connection, said.into()).await?;
+            let answer = authenticate_step(connection, said.into()).await?;
             match answer.is_empty() {
                 true => Ok(()),
                 false => Err(format!("the broker rejected the token: {}", text(&answer)?)),
@@ -137,7 +137,7 @@ pub(crate) async fn authenticate(
 }
 
 /// Performs one SASL round trip.
-async fn say(connection: &mut Connection, said: Bytes) -> Result<Bytes, String> {
+async fn authenticate_step(connection: &mut Connection, said: Bytes) -> Result<Bytes, String> {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(said);
     let answer = connection.exchange(&request, true).await?;
     let answer = answer.ok_or("no response")?;

@@ -227,7 +227,7 @@ async fn respond(
     if let RequestKind::Fetch(request) = &asked {
         // Long-poll for new records.
         for _ in 0..20 {
-            if lock(state).has_news(request) {
+            if lock(state).has_new_records(request) {
                 break;
             }
             sleep(Duration::from_millis(5)).await;
@@ -481,7 +481,7 @@ impl State {
         wanted.cloned().collect::<Vec<Bytes>>().concat().into()
     }
 
-    fn has_news(&self, request: &kafka_protocol::messages::FetchRequest) -> bool {
+    fn has_new_records(&self, request: &kafka_protocol::messages::FetchRequest) -> bool {
         request.topics.iter().any(|topic| {
             let mut asked = topic.partitions.iter();
             asked.any(|asked| {

@@ -20,11 +20,11 @@ use crate::{Error, Settings, dial::Stream, sasl};
 
 /// Maximum response size. Brokers respect the request's limits, except for a single oversized
 /// batch.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// A client for one broker that connects on demand.
 #[derive(Debug)]
-pub struct Line {
+pub struct BrokerClient {
     place: String,
     settings: Arc<Settings>,
     connection: Mutex<Option<Connection>>,
@@ -44,7 +44,7 @@ pub(crate) struct Connection {
     pub(crate) until: Option<Instant>,
 }
 
-impl Line {
+impl BrokerClient {
     /// Creates a client for a `host:port`.
     pub(crate) fn new(place: String, settings: Arc<Settings>) -> Self {
         Self {
@@ -63,15 +63,15 @@ impl Line {
     ///
     /// # Errors
     /// If the request fails or exceeds the configured timeout.
-    pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
-        self.ask_within(request, self.settings.timeout).await
+    pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+        self.send_with_timeout(request, self.settings.timeout).await
     }
 
     /// Sends a request and waits up to `limit` for the response.
     ///
     /// # Errors
     /// If the request fails or times out.
-    pub async fn ask_within<R: Request>(
+    pub async fn send_with_timeout<R: Request>(
         &self,
         request: &R,
         limit: Duration,
@@ -84,7 +84,7 @@ impl Line {
     ///
     /// # Errors
     /// If sending fails.
-    pub async fn tell<R: Request>(&self, request: &R) -> Result<(), Error> {
+    pub async fn send_without_response<R: Request>(&self, request: &R) -> Result<(), Error> {
         let told = self.exchange(request, self.settings.timeout, false);
         told.await.map(drop)
     }
@@ -136,7 +136,7 @@ impl Connection {
             used: Instant::now(),
             until: None,
         };
-        connection.learn().await.map_err(|why| {
+        connection.fetch_versions().await.map_err(|why| {
             let hint = "check that it is a Kafka broker and whether it requires TLS";
             Error::Unreachable(format!("failed to connect to {place}: {why} ({hint})"))
         })?;
@@ -148,7 +148,7 @@ impl Connection {
     }
 
     /// Fetches the broker's API versions, using version 0, which every broker supports.
-    async fn learn(&mut self) -> Result<(), String> {
+    async fn fetch_versions(&mut self) -> Result<(), String> {
         let key = ApiKey::ApiVersions as i16;
         self.versions.insert(key, VersionRange { min: 0, max: 0 });
         let request = ApiVersionsRequest::default();
@@ -233,9 +233,9 @@ impl Connection {
         let broken = |error: std::io::Error| error.to_string();
         let length = self.stream.read_u32().await.map_err(broken)?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
-        if length > ANSWER_BYTES_MAX {
+        if length > MAX_RESPONSE_BYTES {
             return Err(format!(
-                "response of {length} bytes exceeds the limit of {ANSWER_BYTES_MAX}"
+                "response of {length} bytes exceeds the limit of {MAX_RESPONSE_BYTES}"
             ));
         }
         // Grow the buffer as data arrives instead of trusting the declared length.

@@ -242,8 +242,8 @@ async fn lists_groups_and_committed_offsets() {
     let broker = Broker::start(&[("t", 2)]).await;
     broker.commit("t", 1, 7);
     let cluster = Cluster::new(settings(&broker));
-    let line = cluster.line(&broker.place());
-    let groups = groups::kept_by(&line, |name| name == "group")
+    let client = cluster.client(&broker.place());
+    let groups = groups::coordinated_by(&client, |name| name == "group")
         .await
         .unwrap();
     assert_eq!((groups.len(), groups[0].members), (1, 0));
@@ -251,10 +251,15 @@ async fn lists_groups_and_committed_offsets() {
         topic: "t".into(),
         number,
     });
-    let committed = groups::committed(&line, "group", &partitions).await;
+    let committed = groups::committed(&client, "group", &partitions).await;
     let [_, second] = partitions;
     assert_eq!(committed.unwrap(), BTreeMap::from([(second, 7)]));
-    assert!(groups::kept_by(&line, |_| false).await.unwrap().is_empty());
+    assert!(
+        groups::coordinated_by(&client, |_| false)
+            .await
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[tokio::test]

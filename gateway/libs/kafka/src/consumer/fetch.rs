@@ -18,17 +18,17 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Reader,
     member::milliseconds,
-    session::{Place, Session},
+    session::{PartitionProgress, Session},
 };
 use crate::{
     Error,
     cluster::{Metadata, Partition, Topics, by_topic, lock, topic_name},
     records::{self, Read},
-    wire::Line,
+    wire::BrokerClient,
 };
 
 /// The backoff before refreshing partition leaders.
-const PAUSE: Duration = Duration::from_millis(500);
+const BACKOFF: Duration = Duration::from_millis(500);
 
 /// The fetch result for one partition.
 enum Outcome {
@@ -60,7 +60,7 @@ impl<R: Reader> Session<'_, R> {
                 // The heartbeats decide whether the session has failed.
                 Err(error) => tracing::debug!("failed to fetch partition leaders: {error}"),
             }
-            let _ = timeout(PAUSE, halt.cancelled()).await;
+            let _ = timeout(BACKOFF, halt.cancelled()).await;
         }
         Ok(())
     }
@@ -85,13 +85,13 @@ impl<R: Reader> Session<'_, R> {
         }
         let (session, round) = (self, &round);
         let reads = places.into_iter().map(|(place, partitions)| async move {
-            let line = session.member.cluster.own_line(place);
-            let ended = session.read_from(&line, &partitions, round).await;
+            let client = session.member.cluster.dedicated_client(place);
+            let ended = session.read_from(&client, &partitions, round).await;
             if let Err(Error::Broken(why) | Error::Unreachable(why)) = &ended {
                 // The other brokers' fetches continue during the backoff.
                 let group = &*session.options().group;
                 tracing::warn!(group, "failed to fetch from a broker, retrying: {why}");
-                let _ = timeout(2 * PAUSE, round.cancelled()).await;
+                let _ = timeout(2 * BACKOFF, round.cancelled()).await;
             }
             round.cancel();
             match ended {
@@ -105,7 +105,7 @@ impl<R: Reader> Session<'_, R> {
             false => {
                 // End the round soon, to look up the partitions that have no leader.
                 let look = async {
-                    sleep(2 * PAUSE).await;
+                    sleep(2 * BACKOFF).await;
                     round.cancel();
                 };
                 futures::join!(all, look).0
@@ -116,18 +116,18 @@ impl<R: Reader> Session<'_, R> {
 
     async fn read_from(
         &self,
-        line: &Line,
+        client: &BrokerClient,
         partitions: &[Partition],
         round: &CancellationToken,
     ) -> Result<(), Error> {
         let fetch = &self.options().fetch;
         let limit = fetch.wait_max + Duration::from_secs(30);
         while !round.is_cancelled() {
-            self.find_starts(line, partitions).await?;
+            self.find_starts(client, partitions).await?;
             let request = self.request(partitions);
             let answer = tokio::select! {
                 () = round.cancelled() => return Ok(()),
-                answer = line.ask_within(&request, limit) => answer?,
+                answer = client.send_with_timeout(&request, limit) => answer?,
             };
             Error::check(answer.error_code)?;
             let (read, has_moved) = self.sort(answer)?;
@@ -155,11 +155,17 @@ impl<R: Reader> Session<'_, R> {
 
     fn next(&self, partition: &Partition) -> Option<i64> {
         let places = lock(&self.places);
-        places.get(partition).and_then(|place: &Place| place.next)
+        places
+            .get(partition)
+            .and_then(|place: &PartitionProgress| place.next)
     }
 
     /// Resolves the start offset of partitions that have none.
-    async fn find_starts(&self, line: &Line, partitions: &[Partition]) -> Result<(), Error> {
+    async fn find_starts(
+        &self,
+        client: &BrokerClient,
+        partitions: &[Partition],
+    ) -> Result<(), Error> {
         let unknown = partitions.iter();
         let unknown = unknown.filter(|partition| self.next(partition).is_none());
         let unknown: Vec<Partition> = unknown.cloned().collect();
@@ -167,7 +173,9 @@ impl<R: Reader> Session<'_, R> {
             return Ok(());
         }
         let cluster = self.member.cluster;
-        let ends = cluster.ends(line, &unknown, self.options().initial).await?;
+        let ends = cluster
+            .ends(client, &unknown, self.options().initial)
+            .await?;
         for (partition, start) in ends {
             self.set(&partition, Some(start));
         }

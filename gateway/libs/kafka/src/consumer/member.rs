@@ -22,9 +22,9 @@ use tokio::time::sleep;
 use super::{Layout, Options};
 use crate::{
     Cluster, Error,
-    balance::{self, Strategy, read_had, write_had},
+    balance::{self, Strategy, decode_sticky_data, encode_sticky_data},
     cluster::{Partition, Topics, by_topic, lock, topic_name},
-    wire::{Line, versioned},
+    wire::{BrokerClient, versioned},
 };
 
 /// The version used to encode subscriptions and assignments, which all clients understand.
@@ -34,7 +34,7 @@ const VERSION: i16 = 1;
 const LATEST: i16 = 3;
 
 /// The backoff after a retriable group error.
-const PAUSE: Duration = Duration::from_millis(250);
+const BACKOFF: Duration = Duration::from_millis(250);
 
 /// A member of a consumer group.
 pub(super) struct Member<'m> {
@@ -46,7 +46,7 @@ pub(super) struct Member<'m> {
     pub(super) generation: i32,
     /// The previous assignment.
     had: Vec<Partition>,
-    coordinator: Mutex<Option<Arc<Line>>>,
+    coordinator: Mutex<Option<Arc<BrokerClient>>>,
 }
 
 impl<'m> Member<'m> {
@@ -74,36 +74,36 @@ impl<'m> Member<'m> {
     }
 
     /// Sends a request to the coordinator, discovering it first if necessary.
-    pub(super) async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
-        self.ask_within(request, None).await
+    pub(super) async fn send<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+        self.send_with_timeout(request, None).await
     }
 
-    async fn ask_within<R: Request>(
+    async fn send_with_timeout<R: Request>(
         &self,
         request: &R,
         limit: Option<Duration>,
     ) -> Result<R::Response, Error> {
         let known = lock(&self.coordinator).clone();
-        let line = match known {
-            Some(line) => line,
+        let client = match known {
+            Some(client) => client,
             None => {
-                let line = Arc::new(self.cluster.coordinator(&self.group).await?);
-                *lock(&self.coordinator) = Some(line.clone());
-                line
+                let client = Arc::new(self.cluster.coordinator(&self.group).await?);
+                *lock(&self.coordinator) = Some(client.clone());
+                client
             }
         };
         let answer = match limit {
-            Some(limit) => line.ask_within(request, limit).await,
-            None => line.ask(request).await,
+            Some(limit) => client.send_with_timeout(request, limit).await,
+            None => client.send(request).await,
         };
         if answer.is_err() {
-            self.look_again();
+            self.reset_coordinator();
         }
         answer
     }
 
     /// Discards the cached coordinator.
-    pub(super) fn look_again(&self) {
+    pub(super) fn reset_coordinator(&self) {
         *lock(&self.coordinator) = None;
     }
 
@@ -111,7 +111,7 @@ impl<'m> Member<'m> {
     pub(super) async fn join(&mut self, layout: &Layout) -> Result<Vec<Partition>, Error> {
         loop {
             let answer = self
-                .ask_within(&self.wish(layout), Some(self.patience()))
+                .send_with_timeout(&self.join_request(layout), Some(self.join_timeout()))
                 .await?;
             match Error::check(answer.error_code) {
                 Ok(()) => {}
@@ -125,14 +125,14 @@ impl<'m> Member<'m> {
                     continue;
                 }
                 Err(error) => {
-                    self.bear(error).await?;
+                    self.back_off(error).await?;
                     continue;
                 }
             }
             self.id = answer.member_id.clone();
             self.generation = answer.generation_id;
-            let shares = match answer.leader == answer.member_id {
-                true => self.share_out(&answer).await?,
+            let assignments = match answer.leader == answer.member_id {
+                true => self.assign_partitions(&answer).await?,
                 false => Vec::new(),
             };
             let request = SyncGroupRequest::default()
@@ -142,8 +142,10 @@ impl<'m> Member<'m> {
                 .with_group_instance_id(self.instance())
                 .with_protocol_type(answer.protocol_type.clone())
                 .with_protocol_name(answer.protocol_name.clone())
-                .with_assignments(shares);
-            let synced = self.ask_within(&request, Some(self.patience())).await?;
+                .with_assignments(assignments);
+            let synced = self
+                .send_with_timeout(&request, Some(self.join_timeout()))
+                .await?;
             match Error::check(synced.error_code) {
                 Ok(()) => {}
                 Err(Error::Answer(ResponseError::UnknownMemberId)) => {
@@ -151,7 +153,7 @@ impl<'m> Member<'m> {
                     continue;
                 }
                 Err(error) => {
-                    self.bear(error).await?;
+                    self.back_off(error).await?;
                     continue;
                 }
             }
@@ -161,7 +163,7 @@ impl<'m> Member<'m> {
     }
 
     /// Backs off after a retriable error, and returns any other.
-    async fn bear(&self, error: Error) -> Result<(), Error> {
+    async fn back_off(&self, error: Error) -> Result<(), Error> {
         match error {
             Error::Answer(
                 ResponseError::RebalanceInProgress | ResponseError::IllegalGeneration,
@@ -180,26 +182,26 @@ impl<'m> Member<'m> {
                 );
                 return Err(Error::Unreadable(why));
             }
-            Error::Answer(answer) if answer.is_retriable() => self.look_again(),
+            Error::Answer(answer) if answer.is_retriable() => self.reset_coordinator(),
             error => return Err(error),
         }
-        sleep(PAUSE).await;
+        sleep(BACKOFF).await;
         Ok(())
     }
 
     /// The timeout for joining, during which the coordinator waits for all members.
-    fn patience(&self) -> Duration {
+    fn join_timeout(&self) -> Duration {
         self.options.rebalance_timeout + self.options.session_timeout
     }
 
-    fn wish(&self, layout: &Layout) -> JoinGroupRequest {
+    fn join_request(&self, layout: &Layout) -> JoinGroupRequest {
         let topics = layout.keys();
         let topics = topics.map(|topic| StrBytes::from_string(topic.to_string()));
         let mut subscription =
             ConsumerProtocolSubscription::default().with_topics(topics.collect());
         let strategies = self.options.strategies.iter().map(|strategy| {
             subscription.user_data = match strategy {
-                Strategy::Sticky => Some(write_had(&self.had, self.generation)),
+                Strategy::Sticky => Some(encode_sticky_data(&self.had, self.generation)),
                 _ => None,
             };
             JoinGroupRequestProtocol::default()
@@ -218,7 +220,7 @@ impl<'m> Member<'m> {
     }
 
     /// Computes the assignment for all members.
-    async fn share_out(
+    async fn assign_partitions(
         &self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, Error> {
@@ -242,7 +244,7 @@ impl<'m> Member<'m> {
             });
             let owned: Vec<Partition> = owned.collect();
             let (had, generation) = match strategy {
-                Strategy::Sticky => read_had(said).unwrap_or_default(),
+                Strategy::Sticky => decode_sticky_data(said).unwrap_or_default(),
                 _ => (owned.clone(), subscription.generation_id),
             };
             let topics = subscription.topics.iter();
@@ -263,8 +265,8 @@ impl<'m> Member<'m> {
             let numbers = partitions.iter().map(|partition| partition.number);
             (name, numbers.collect())
         });
-        let shares = strategy.share(&members, &topics.collect());
-        let shares = shares.into_iter().map(|(id, share)| {
+        let assignments = strategy.share(&members, &topics.collect());
+        let assignments = assignments.into_iter().map(|(id, share)| {
             let assigned = by_topic(&share).into_iter().map(|(topic, numbers)| {
                 TopicPartition::default()
                     .with_topic(topic_name(&topic))
@@ -276,7 +278,7 @@ impl<'m> Member<'m> {
                 .with_member_id(StrBytes::from_string(id))
                 .with_assignment(written(&assignment))
         });
-        Ok(shares.collect())
+        Ok(assignments.collect())
     }
 
     /// Leaves the group, unless this is a static member.
@@ -289,7 +291,7 @@ impl<'m> Member<'m> {
             .with_member_id(self.id.clone());
         // On failure, the session timeout removes the member later.
         let limit = Some(Duration::from_secs(2));
-        if let Err(error) = self.ask_within(&request, limit).await {
+        if let Err(error) = self.send_with_timeout(&request, limit).await {
             tracing::debug!("failed to leave the group: {error}");
         }
     }

@@ -26,7 +26,7 @@ pub(crate) use member::assignment;
 use session::{Ended, Session};
 
 /// How often to look for topics while none exists.
-const FIRST_LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Consumer options.
 #[derive(Clone, Debug)]
@@ -130,22 +130,22 @@ async fn read(
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let (cluster, wanted) = (member.cluster, &member.options.wanted);
-    let mut was_said = false;
+    let mut was_logged = false;
     while !stop.is_cancelled() {
         let layout = layout(cluster, wanted).await?;
         if layout.is_empty() {
-            if !was_said {
+            if !was_logged {
                 let (group, topics) = (&*member.options.group, &wanted.names);
                 tracing::warn!(
                     group,
                     ?topics,
                     "no matching topic exists yet; retrying every 5s"
                 );
-                was_said = true;
+                was_logged = true;
             }
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = sleep(FIRST_LOOK_INTERVAL) => {}
+                () = sleep(TOPIC_WAIT_INTERVAL) => {}
             }
             continue;
         }

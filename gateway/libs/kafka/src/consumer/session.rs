@@ -36,7 +36,7 @@ pub(super) enum Ended {
 
 /// The progress in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct PartitionProgress {
     /// The next offset, or `None` until it is resolved.
     pub(super) next: Option<i64>,
     /// The committed offset.
@@ -48,7 +48,7 @@ pub(super) struct Session<'s, R> {
     pub(super) reader: &'s R,
     /// The topics and partitions at the time of joining.
     layout: Layout,
-    pub(super) places: Mutex<BTreeMap<Partition, Place>>,
+    pub(super) places: Mutex<BTreeMap<Partition, PartitionProgress>>,
     /// The preferred read replica of each partition.
     pub(super) nearby: Mutex<BTreeMap<Partition, i32>>,
 }
@@ -65,7 +65,7 @@ impl<'s, R: Reader> Session<'s, R> {
         let places = partitions.into_iter().map(|partition| {
             let committed = committed.get(&partition).copied();
             let next = reader.start(&partition, committed);
-            (partition, Place { next, committed })
+            (partition, PartitionProgress { next, committed })
         });
         Ok(Self {
             member,
@@ -89,14 +89,14 @@ impl<'s, R: Reader> Session<'s, R> {
             error = &mut reading => return Err(error.err().unwrap_or_else(|| {
                 Error::Broken("the fetch loop ended unexpectedly".to_owned())
             })),
-            ended = self.attend(stop) => ended,
+            ended = self.maintain(stop) => ended,
         };
         halt.cancel();
         // Keep sending heartbeats, so that the group waits for the records in flight.
         let finishing = async {
             tokio::select! {
                 finished = &mut reading => finished,
-                never = self.stay() => match never {},
+                never = self.keep_alive() => match never {},
             }
         };
         let limit = self.options().rebalance_timeout;
@@ -118,7 +118,7 @@ impl<'s, R: Reader> Session<'s, R> {
     }
 
     /// Sends heartbeats and commits offsets until the session must end.
-    async fn attend(&self, stop: &CancellationToken) -> Result<Ended, Error> {
+    async fn maintain(&self, stop: &CancellationToken) -> Result<Ended, Error> {
         let options = self.options();
         let mut beats = interval(options.heartbeat_interval);
         let mut commits = interval(options.commit_interval);
@@ -140,7 +140,7 @@ impl<'s, R: Reader> Session<'s, R> {
                         tracing::debug!("failed to commit offsets: {error}");
                     }
                 }
-                _ = beats.tick() => match self.beat().await {
+                _ = beats.tick() => match self.heartbeat().await {
                     Ok(()) => heard = Instant::now(),
                     Err(Error::Answer(ResponseError::RebalanceInProgress)) => {
                         return Ok(Ended::Changed);
@@ -153,7 +153,7 @@ impl<'s, R: Reader> Session<'s, R> {
                     }
                     // The coordinator may have moved, in which case the membership is still valid.
                     Err(error) => {
-                        self.member.look_again();
+                        self.member.reset_coordinator();
                         if heard.elapsed() > options.session_timeout {
                             return Err(error);
                         }
@@ -164,23 +164,23 @@ impl<'s, R: Reader> Session<'s, R> {
     }
 
     /// Keeps sending heartbeats, ignoring errors.
-    async fn stay(&self) -> std::convert::Infallible {
+    async fn keep_alive(&self) -> std::convert::Infallible {
         loop {
             sleep(self.options().heartbeat_interval).await;
-            if let Err(error) = self.beat().await {
+            if let Err(error) = self.heartbeat().await {
                 tracing::debug!("heartbeat failed while finishing records: {error}");
             }
         }
     }
 
-    async fn beat(&self) -> Result<(), Error> {
+    async fn heartbeat(&self) -> Result<(), Error> {
         let member = self.member;
         let request = HeartbeatRequest::default()
             .with_group_id(member.group.clone())
             .with_generation_id(member.generation)
             .with_member_id(member.id.clone())
             .with_group_instance_id(member.instance());
-        Error::check(member.ask(&request).await?.error_code)
+        Error::check(member.send(&request).await?.error_code)
     }
 
     /// Commits the offsets that have changed.
@@ -219,7 +219,7 @@ impl<'s, R: Reader> Session<'s, R> {
             .with_member_id(member.id.clone())
             .with_group_instance_id(member.instance())
             .with_topics(topics.collect());
-        let answer = member.ask(&request).await?;
+        let answer = member.send(&request).await?;
         let mut result = Ok(());
         for topic in &answer.topics {
             for answered in &topic.partitions {
@@ -259,7 +259,7 @@ async fn committed(
     let request = OffsetFetchRequest::default()
         .with_group_id(member.group.clone())
         .with_topics(Some(topics.collect()));
-    let answer = member.ask(&request).await?;
+    let answer = member.send(&request).await?;
     Error::check(answer.error_code)?;
     let mut committed = BTreeMap::new();
     for topic in &answer.topics {

@@ -79,7 +79,7 @@ pub struct Errors {
     counts: Mutex<BTreeMap<Kind, u64>>,
     unreadable: AtomicU64,
     /// Whether to report errors with their statements.
-    are_told: bool,
+    emits_entries: bool,
     pub(super) failures: Mutex<Failures>,
 }
 
@@ -94,7 +94,7 @@ impl Errors {
     pub(super) fn new(
         excluded_databases: Vec<String>,
         excluded_users: Vec<String>,
-        are_told: bool,
+        emits_entries: bool,
     ) -> Self {
         let who = ServerSettings {
             excluded_users,
@@ -106,7 +106,7 @@ impl Errors {
             begun: Timestamp::now(),
             counts: Mutex::default(),
             unreadable: AtomicU64::default(),
-            are_told,
+            emits_entries,
             failures: Mutex::default(),
         }
     }
@@ -125,11 +125,11 @@ impl Errors {
         let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
         // Continuation lines are indented with a tab.
         if let Some(text) = line.strip_prefix('\t') {
-            return self.are_told.then(|| Seen::More(text.to_owned()));
+            return self.emits_entries.then(|| Seen::More(text.to_owned()));
         }
-        let other = self.are_told.then_some(Seen::Other);
+        let other = self.emits_entries.then_some(Seen::Other);
         let is_error = has(&["ERROR:", "FATAL:", "PANIC:"]);
-        let is_statement = self.are_told && has(&["STATEMENT:"]);
+        let is_statement = self.emits_entries && has(&["STATEMENT:"]);
         if !is_error && !is_statement {
             return other;
         }
@@ -146,7 +146,7 @@ impl Errors {
         };
         match label {
             "ERROR" | "FATAL" | "PANIC" => {}
-            "STATEMENT" if self.are_told => {
+            "STATEMENT" if self.emits_entries => {
                 let (process, text) = (process.to_owned(), text.to_owned());
                 return Some(Seen::Statement { process, text });
             }
@@ -188,7 +188,7 @@ impl Errors {
                     if counts.len() < KINDS || counts.contains_key(&failure.kind) {
                         *counts.entry(failure.kind.clone()).or_default() += 1;
                     }
-                    if self.are_told {
+                    if self.emits_entries {
                         failures.begin(failure.clone());
                     }
                 }
@@ -227,7 +227,7 @@ impl Errors {
             "database_observability_logs_processing_enabled",
             help,
             &[],
-            f64::from(u8::from(self.are_told)),
+            f64::from(u8::from(self.emits_entries)),
         );
     }
 }

@@ -116,9 +116,9 @@ impl Failure {
 }
 
 /// The `logs` collector, which sends errors with their statement fingerprints.
-pub(super) struct Told(pub(super) Arc<Errors>);
+pub(super) struct ErrorLogCollector(pub(super) Arc<Errors>);
 
-impl Collector for Told {
+impl Collector for ErrorLogCollector {
     const NAME: &'static str = "logs";
 
     fn interval(&self) -> Duration {

@@ -196,7 +196,7 @@ impl Observer for Watched {
             looking.push(run_periodically(collector, &teller));
         }
         if options.tells_errors {
-            let told = failures::Told(self.errors.clone());
+            let told = failures::ErrorLogCollector(self.errors.clone());
             looking.push(run_periodically(told, &teller));
         }
         let checks = checks::Checks {
