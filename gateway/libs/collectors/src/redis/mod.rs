@@ -152,7 +152,7 @@ impl Redis {
             }
             Err(error) => Err(error),
         };
-        let error = looked.err().map(Error::to_message);
+        let error = looked.err().map(Error::into_message);
         if self.said.should_log("server", error.as_deref()) {
             let (address, why) = (&self.options.address, error.as_deref().unwrap_or_default());
             tracing::warn!("failed to collect metrics from Redis at {address}: {why}");

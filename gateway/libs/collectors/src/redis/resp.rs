@@ -76,7 +76,7 @@ pub(super) enum Error {
 }
 
 impl Error {
-    pub(super) fn to_message(self) -> String {
+    pub(super) fn into_message(self) -> String {
         match self {
             Self::Refused(why) | Self::Broken(why) => why,
         }
@@ -294,7 +294,7 @@ mod tests {
             ("$99999999999\r\n", "more than"),
             (&nested, "levels deep"),
         ] {
-            let error = read(bytes.as_bytes()).await.unwrap_err().to_message();
+            let error = read(bytes.as_bytes()).await.unwrap_err().into_message();
             assert!(error.contains(why), "{bytes:?}: {error}");
         }
     }
