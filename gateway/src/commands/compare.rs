@@ -1,4 +1,5 @@
-//! `corten compare`: whether two programs have delivered the same, by what their backends count.
+//! `corten compare`: compares the data that two agents delivered by querying their backends for
+//! counts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,28 +16,29 @@ use super::{
     admin::{plain, wait},
     fail, write_out,
 };
-use crate::cli::{CompareOptions, Compared};
+use crate::cli::{CompareOptions, ComparedSignal};
 
-/// How long a backend may take to count.
+/// Query timeout.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Bytes that an answer may have.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Maximum response size.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Groups that are shown of one question.
-const SHOWN_MAX: usize = 50;
+/// Maximum number of groups to print per query.
+const GROUPS_MAX: usize = 50;
 
-/// Compares, and says what differs.
+/// Runs the comparison and prints the differences.
 pub fn compare(options: &CompareOptions) -> ExitCode {
-    match wait(ask(options)).and_then(|(text, is_same)| write_out(&text).map(|()| is_same)) {
+    match wait(run_queries(options)).and_then(|(text, is_same)| write_out(&text).map(|()| is_same))
+    {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(reason) => fail(reason),
     }
 }
 
-/// What is counted, and how that is asked for.
-struct Question {
+/// A backend query and the name of what it counts.
+struct CountQuery {
     what: &'static str,
     query: String,
 }
@@ -44,7 +46,7 @@ struct Question {
 /// A count for each group.
 type Counts = BTreeMap<String, f64>;
 
-/// One of the two that are compared.
+/// One side of the comparison.
 struct Side {
     name: String,
     client: HttpClient,
@@ -52,13 +54,13 @@ struct Side {
     headers: HeaderMap,
 }
 
-async fn ask(options: &CompareOptions) -> Result<(String, bool), String> {
+async fn run_queries(options: &CompareOptions) -> Result<(String, bool), String> {
     let is_one =
         options.other.is_none() && options.tenants.is_none() && options.other_selector.is_none();
     if is_one {
         return Err(
-            "there is one side only: name another URL, two tenants with --tenants=ONE,OTHER, or what the \
-             other one has written with --other-selector"
+            "nothing to compare with: give a second URL, two tenants with --tenants=ONE,OTHER, \
+             or a second selector with --other-selector"
                 .to_owned(),
         );
     }
@@ -70,20 +72,26 @@ async fn ask(options: &CompareOptions) -> Result<(String, bool), String> {
     let (mut text, mut is_same, mut found) = (String::new(), true, 0);
     let selector = options.selector.as_deref();
     let other_selector = options.other_selector.as_deref().or(selector);
-    let asked = questions(options, selector)
+    let asked = count_queries(options, selector)
         .into_iter()
-        .zip(questions(options, other_selector));
-    for (question, same) in asked {
+        .zip(count_queries(options, other_selector));
+    for (count_query, same) in asked {
         let [one, other] = &sides;
-        let paths = [question.query, same.query].map(|query| path(options, &query, until));
+        let paths = [count_query.query, same.query].map(|query| path(options, &query, until));
         let counts = (one.count(&paths[0]).await?, other.count(&paths[1]).await?);
         found += counts.0.len() + counts.1.len();
         let names = [&*one.name, &*other.name];
-        is_same &= describe(question.what, names, &counts, options.tolerance, &mut text);
+        is_same &= describe(
+            count_query.what,
+            names,
+            &counts,
+            options.tolerance,
+            &mut text,
+        );
     }
     if found == 0 {
         return Err(
-            "neither of them has anything in this time: look at --range and --selector".to_owned(),
+            "neither side has data in this time range; check --range and --selector".to_owned(),
         );
     }
     Ok((text, is_same))
@@ -99,7 +107,7 @@ fn sides(options: &CompareOptions) -> Result<[Side; 2], String> {
         if let Some(tenant) = tenant {
             let tenant = HeaderValue::from_str(tenant);
             let tenant =
-                tenant.map_err(|_| "a tenant has letters that no header may have".to_owned())?;
+                tenant.map_err(|_| "the tenant is not a valid HTTP header value".to_owned())?;
             headers.insert("x-scope-orgid", tenant);
         }
         Ok::<_, String>(Side {
@@ -125,43 +133,43 @@ fn sides(options: &CompareOptions) -> Result<[Side; 2], String> {
     ])
 }
 
-fn questions(options: &CompareOptions, selector: Option<&str>) -> Vec<Question> {
+fn count_queries(options: &CompareOptions, selector: Option<&str>) -> Vec<CountQuery> {
     let range = format!("{}s", options.range.as_secs().max(1));
     let selector = |usual: &str| selector.unwrap_or(usual).to_owned();
     let by = |usual: &str| options.by.clone().unwrap_or_else(|| usual.to_owned());
-    let question = |what, query| Question { what, query };
+    let count_query = |what, query| CountQuery { what, query };
     match options.signal {
-        Compared::Metrics => {
+        ComparedSignal::Metrics => {
             let (selector, by) = (selector("{__name__=~\".+\"}"), by("job"));
             let there = format!("count by (__name__, {by}) ({selector})");
-            // Functions over time lose the name, and fail where two series differ by that alone.
+            // Range functions drop the metric name, and fail if two series differ only by name.
             let named =
                 format!("label_replace({there}, \"metric\", \"$1\", \"__name__\", \"(.+)\")");
             let counted = format!("sum by (metric, {by}) (sum_over_time({named}[{range}:1m]))");
-            vec![question("series in each minute", counted)]
+            vec![count_query("series per minute", counted)]
         }
-        Compared::Logs => {
+        ComparedSignal::Logs => {
             let (selector, by) = (selector("{job=~\".+\"}"), by("job"));
             let count = |function: &str| format!("sum by ({by}) ({function}({selector}[{range}]))");
             vec![
-                question("lines", count("count_over_time")),
-                question("bytes", count("bytes_over_time")),
+                count_query("lines", count("count_over_time")),
+                count_query("bytes", count("bytes_over_time")),
             ]
         }
-        Compared::Traces => {
+        ComparedSignal::Traces => {
             let (selector, by) = (selector("{ }"), by("resource.service.name"));
             let spans = format!("{selector} | count_over_time() by ({by})");
-            vec![question("spans", spans)]
+            vec![count_query("spans", spans)]
         }
     }
 }
 
-/// Where a question is asked.
+/// Returns the request path and query string for a query.
 fn path(options: &CompareOptions, query: &str, until: Duration) -> String {
     let (path, name) = match options.signal {
-        Compared::Metrics => ("/api/v1/query", "query"),
-        Compared::Logs => ("/loki/api/v1/query", "query"),
-        Compared::Traces => ("/api/metrics/query", "q"),
+        ComparedSignal::Metrics => ("/api/v1/query", "query"),
+        ComparedSignal::Logs => ("/loki/api/v1/query", "query"),
+        ComparedSignal::Traces => ("/api/metrics/query", "q"),
     };
     let since = until.saturating_sub(options.range);
     let query = url::form_urlencoded::Serializer::new(String::new())
@@ -175,30 +183,30 @@ fn path(options: &CompareOptions, query: &str, until: Duration) -> String {
 
 impl Side {
     async fn count(&self, path: &str) -> Result<Counts, String> {
-        let failed = |why: &str| format!("cannot ask {}: {}", self.url, plain(why));
+        let failed = |why: &str| format!("query to {} failed: {}", self.url, plain(why));
         let url = format!("{}{path}", self.url.to_string().trim_end_matches('/'));
-        let url = url.parse().map_err(|_| failed("that is no URL"))?;
-        let answer = self
+        let url = url.parse().map_err(|_| failed("invalid URL"))?;
+        let response = self
             .client
-            .get_whole(&url, &self.headers, TIMEOUT, ANSWER_BYTES_MAX);
-        let answer = answer.await.map_err(|why| failed(&why))?;
-        if answer.status() != StatusCode::OK {
-            let words = String::from_utf8_lossy(answer.body());
+            .get_whole(&url, &self.headers, TIMEOUT, RESPONSE_BYTES_MAX);
+        let response = response.await.map_err(|why| failed(&why))?;
+        if response.status() != StatusCode::OK {
+            let words = String::from_utf8_lossy(response.body());
             return Err(failed(&format!(
-                "it answered {}: {}",
-                answer.status(),
+                "the backend responded {}: {}",
+                response.status(),
                 words.trim()
             )));
         }
-        let answer: Value = serde_json::from_slice(answer.body())
-            .map_err(|_| failed("its answer is no JSON: is it the URL of the backend?"))?;
-        counts(&answer).ok_or_else(|| failed("its answer has no counts"))
+        let response: Value = serde_json::from_slice(response.body())
+            .map_err(|_| failed("the response is not valid JSON; check the backend URL"))?;
+        counts(&response).ok_or_else(|| failed("the response contains no counts"))
     }
 }
 
-/// The counts in an answer of Prometheus, Loki or Tempo.
-fn counts(answer: &Value) -> Option<Counts> {
-    if let Some(result) = answer["data"]["result"].as_array() {
+/// Extracts the counts from a Prometheus, Loki or Tempo response.
+fn counts(response: &Value) -> Option<Counts> {
+    if let Some(result) = response["data"]["result"].as_array() {
         let counts = result.iter().map(|row| {
             let labels = row["metric"].as_object()?.iter();
             let labels = labels.map(|(name, value)| (&**name, value));
@@ -206,10 +214,10 @@ fn counts(answer: &Value) -> Option<Counts> {
         });
         return counts.collect();
     }
-    // Tempo leaves out what is empty.
-    let series = match answer.get("series") {
+    // Tempo omits empty fields.
+    let series = match response.get("series") {
         Some(series) => series.as_array()?,
-        None => return answer.get("metrics").map(|_| Counts::new()),
+        None => return response.get("metrics").map(|_| Counts::new()),
     };
     let counts = series.iter().map(|row| {
         let labels = row["labels"].as_array().into_iter().flatten();
@@ -222,7 +230,7 @@ fn counts(answer: &Value) -> Option<Counts> {
     counts.collect()
 }
 
-/// Labels as a selector has them.
+/// Formats labels as a selector.
 fn group<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
     let labels: BTreeMap<&str, &Value> = labels.collect();
     let labels: Vec<String> = labels
@@ -232,7 +240,7 @@ fn group<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
     format!("{{{}}}", labels.join(", "))
 }
 
-/// Writes in which groups two sides differ. Whether they do in none.
+/// Writes the groups in which the two sides differ. Returns `true` if there are none.
 fn describe(
     what: &str,
     names: [&str; 2],
@@ -249,11 +257,11 @@ fn describe(
         |(_, one, other): &(_, f64, f64)| (one - other).abs() * 100.0 > tolerance * one.max(*other);
     let mut different: Vec<(&String, f64, f64)> = rows.filter(differs).collect();
     different.sort_by(|(_, a, b), (_, c, d)| (c - d).abs().total_cmp(&(a - b).abs()));
-    // The sum of nothing is -0.
+    // An empty float sum is -0.
     let total = |counts: &Counts| counts.values().sum::<f64>() + 0.0;
     let _ = writeln!(
         text,
-        "{what}: {} and {} in all; {} of {} groups differ",
+        "{what}: {} and {} in total; {} of {} groups differ",
         total(one),
         total(other),
         different.len(),
@@ -262,12 +270,12 @@ fn describe(
     if !different.is_empty() {
         let _ = writeln!(text, "  {:>14} {:>14}", plain(names[0]), plain(names[1]));
     }
-    for (group, one, other) in different.iter().take(SHOWN_MAX) {
+    for (group, one, other) in different.iter().take(GROUPS_MAX) {
         let _ = writeln!(text, "  {one:>14} {other:>14}  {}", plain(group));
     }
     if let Some(more) = different
         .len()
-        .checked_sub(SHOWN_MAX)
+        .checked_sub(GROUPS_MAX)
         .filter(|more| *more > 0)
     {
         let _ = writeln!(text, "  and {more} more");
@@ -292,19 +300,19 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_named_and_a_little_is_tolerated() {
-        let answer = |rows: &[(&str, &str)]| {
+    fn reports_differences_above_tolerance() {
+        let response = |rows: &[(&str, &str)]| {
             let rows = rows
                 .iter()
                 .map(|(job, count)| json!({"metric": {"job": job}, "value": [1, count]}));
             counts(&json!({"data": {"result": rows.collect::<Vec<_>>()}})).unwrap()
         };
-        let one = answer(&[("a", "1000"), ("b", "50"), ("c\u{1b}", "7")]);
-        let other = answer(&[("a", "1009"), ("b", "60")]);
+        let one = response(&[("a", "1000"), ("b", "50"), ("c\u{1b}", "7")]);
+        let other = response(&[("a", "1009"), ("b", "60")]);
         let mut text = String::new();
         let counted = (one, other);
         assert!(!describe("lines", ["old", "new"], &counted, 1.0, &mut text));
-        let expected = "lines: 1057 and 1069 in all; 2 of 3 groups differ\n             old            new\n              \
+        let expected = "lines: 1057 and 1069 in total; 2 of 3 groups differ\n             old            new\n              \
                         50             60  {job=\"b\"}\n               7              0  {job=\"c\\u001b\"}\n";
         assert_eq!(text, expected);
         assert!(describe(
@@ -319,16 +327,16 @@ mod tests {
         text.clear();
         let nothing = (Counts::new(), counted.1);
         assert!(!describe("lines", ["old", "new"], &nothing, 1.0, &mut text));
-        assert!(text.starts_with("lines: 0 and 1069 in all"), "{text}");
+        assert!(text.starts_with("lines: 0 and 1069 in total"), "{text}");
     }
 
     #[test]
-    fn answers_of_tempo_are_read() {
-        let answer = json!({"series": [
+    fn parses_tempo_responses() {
+        let response = json!({"series": [
             {"labels": [{"key": "resource.service.name", "value": {"stringValue": "shop"}}], "value": 3.0},
             {"labels": []},
         ]});
-        let found = counts(&answer).unwrap();
+        let found = counts(&response).unwrap();
         let expected = [("{resource.service.name=\"shop\"}", 3.0), ("{}", 0.0)];
         assert_eq!(
             found,
@@ -341,16 +349,16 @@ mod tests {
     }
 
     #[test]
-    fn questions_are_what_backends_understand() {
+    fn builds_backend_queries() {
         let options = options(&[
             "metrics",
             "http://h/prometheus",
             "--tenants=a,b",
             "--by=job, app",
         ]);
-        let queries: Vec<String> = questions(&options, None)
+        let queries: Vec<String> = count_queries(&options, None)
             .into_iter()
-            .map(|question| question.query)
+            .map(|count_query| count_query.query)
             .collect();
         let expected = "sum by (metric, job, app) (sum_over_time(label_replace(\
                         count by (__name__, job, app) ({__name__=~\".+\"}), \
@@ -367,14 +375,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_label_can_tell_the_sides_apart() {
-        let answer = async |query: axum::extract::RawQuery| {
+    async fn sides_can_be_selected_by_label() {
+        let response = async |query: axum::extract::RawQuery| {
             let query = query.0.unwrap_or_default();
             let count = if query.contains("corten") { "4" } else { "5" };
             let row = json!({"metric": {"job": "a"}, "value": [1, count]});
             axum::Json(json!({"data": {"result": [row]}}))
         };
-        let router = axum::Router::new().route("/api/v1/query", axum::routing::get(answer));
+        let router = axum::Router::new().route("/api/v1/query", axum::routing::get(response));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move { axum::serve(listener, router).await });
@@ -383,10 +391,10 @@ mod tests {
             r#"--other-selector={via="corten"}"#,
         ];
         let mut arguments = vec!["metrics", &*url];
-        assert!(ask(&options(&arguments)).await.is_err());
+        assert!(run_queries(&options(&arguments)).await.is_err());
         arguments.extend(selectors);
-        let (text, is_same) = ask(&options(&arguments)).await.unwrap();
-        assert!(!is_same && text.contains("5 and 4 in all"), "{text}");
+        let (text, is_same) = run_queries(&options(&arguments)).await.unwrap();
+        assert!(!is_same && text.contains("5 and 4 in total"), "{text}");
         assert!(text.contains(r#"{via="corten"}"#), "{text}");
     }
 }

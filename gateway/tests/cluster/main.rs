@@ -1,4 +1,4 @@
-//! Nodes as processes on loopback that share out the targets of a scrape component.
+//! Tests clusters of Corten processes on loopback.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
@@ -9,13 +9,14 @@ mod logs;
 mod lookup;
 mod net;
 mod nodes;
+mod otlp;
+mod push;
+mod scraping;
 #[path = "../loki/stand_in.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod stand_in;
 #[path = "../loki/store.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store;
-mod stories;
-mod streams;
 mod targets;
 mod traces;

@@ -68,6 +68,8 @@ pub struct Line {
     pub end: Place,
     /// Whether it is the first line of its file.
     pub is_first: bool,
+    /// Whether a trailing carriage return was removed from `text`.
+    pub has_carriage_return: bool,
 }
 
 /// A problem to report to the operator.

@@ -1,20 +1,21 @@
-//! The stages that know a form of lines: `decolorize`, `split_json`.
+//! `stage.decolorize` and `stage.split_json`.
 
 use std::sync::LazyLock;
 
+use common::ArgumentError;
 use regex::Regex;
 use serde::de::IgnoredAny;
 
 use super::{
     line::Line,
-    stage::{Each, Pass, Stage},
+    stage::{LineStage, PipelinePass, Stage},
 };
 
-/// Takes colours and other signs for terminals out of lines.
+/// Strips ANSI color codes and other escape sequences from lines.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DecolorizeStage {}
 
-/// ANSI's escape sequences.
+/// Matches ANSI escape sequences.
 static COLOURS: LazyLock<Option<Regex>> = LazyLock::new(|| {
     Regex::new(
         "[\u{1b}\u{9b}][\\[\\]()#;?]*(?:(?:(?:[a-zA-Z0-9]*(?:;[a-zA-Z0-9]*)*)?\u{7})|\
@@ -23,7 +24,7 @@ static COLOURS: LazyLock<Option<Regex>> = LazyLock::new(|| {
     .ok()
 });
 
-impl Each for DecolorizeStage {
+impl LineStage for DecolorizeStage {
     fn apply(&self, line: &mut Line) -> bool {
         if let Some(colours) = &*COLOURS
             && line.entry.line.contains(['\u{1b}', '\u{9b}'])
@@ -34,17 +35,17 @@ impl Each for DecolorizeStage {
     }
 }
 
-/// Makes a line of each item of a list.
+/// Splits a JSON array into one entry per element.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SplitJsonStage {
-    /// The value with the list; the line if it is not set.
+    /// Name of the extracted value that contains the array. Defaults to the line.
     #[attr]
     source: Option<String>,
 }
 
 impl SplitJsonStage {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.source.as_deref() {
             Some("") => Err(("source", "must not be empty".to_owned())),
             _ => Ok(()),
@@ -52,7 +53,7 @@ impl SplitJsonStage {
     }
 }
 
-/// The items of a list of JSON, each as it is written.
+/// Returns the elements of a JSON array with their original formatting.
 fn items(text: &str) -> Option<Vec<String>> {
     let trim = |text| str::trim_start_matches(text, [' ', '\t', '\r', '\n']);
     let mut rest = trim(trim(text).strip_prefix('[')?);
@@ -74,7 +75,7 @@ fn items(text: &str) -> Option<Vec<String>> {
 }
 
 impl Stage for SplitJsonStage {
-    fn run(&self, lines: Vec<Line>, _: &mut Pass<'_>) -> Vec<Line> {
+    fn run(&self, lines: Vec<Line>, _: &mut PipelinePass<'_>) -> Vec<Line> {
         let mut out = Vec::with_capacity(lines.len());
         for line in lines {
             let items: Option<Vec<String>> = line

@@ -1,57 +1,59 @@
-//! A line on its way through the stages, with what was found out about it.
+//! A log entry in the pipeline, with its extracted values.
 
 use std::{borrow::Cow, rc::Rc, sync::Arc};
 
 use engine::batch::{Entry, Labels, Stream};
+use indexmap::IndexMap;
 
 use super::sets::LabelSets;
 
-/// A line under way.
+/// An entry being processed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line {
-    /// Lines with the same labels share them.
+    /// Shared between lines with the same labels.
     pub(super) labels: Arc<Labels>,
     sets: Rc<LabelSets>,
     pub(super) entry: Entry,
     pub(super) extracted: Extracted,
-    /// Which line it is, or began with.
+    /// Sequence number of the line, or of the first line if it was joined.
     pub(super) origin: usize,
-    /// Which lines are in it, if it was put together.
+    /// Sequence numbers of the lines that were joined into this one.
     joined: Vec<usize>,
 }
 
-/// What a line is beside its text. It can be kept for longer than a batch.
+/// Everything about a line except its text. It can outlive a batch.
 #[derive(Clone, Debug)]
-pub(super) struct Head {
+pub(super) struct LineHeader {
     labels: Arc<Labels>,
     timestamp_nanoseconds: i64,
     metadata: Vec<(String, String)>,
     extracted: Extracted,
 }
 
-/// A value that a stage has taken out of a line.
+/// A value that a stage extracted.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
-    /// JSON's null, which is no text.
+    /// JSON null, which has no string form.
     Null,
     Bool(bool),
-    /// A whole number with all of its digits.
+    /// An integer, kept without loss of precision.
     Integer(i128),
     Number(f64),
     Text(String),
 }
 
-/// Values by name.
+/// The extracted values of a line, by name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Extracted {
-    /// Those that all lines of a stream have; empty once the line has others in their place.
+    /// Values shared by all lines of a stream. Empty once the line has its own copy.
     shared: Arc<[(String, Value)]>,
-    own: Vec<(String, Value)>,
+    /// A map, because the author of a log line controls the number of keys.
+    own: IndexMap<String, Value>,
 }
 
 impl Line {
-    /// The lines of a stream as they come in: its labels are values from the beginning. The first of
-    /// them is number `origin` of the batch.
+    /// Converts a stream's entries to lines numbered from `origin`. The stream's labels are the
+    /// initial extracted values.
     pub(super) fn of<'s>(
         stream: &'s Stream,
         sets: &Rc<LabelSets>,
@@ -69,16 +71,16 @@ impl Line {
                 entry: entry.clone(),
                 extracted: Extracted {
                     shared: shared.clone(),
-                    own: Vec::new(),
+                    own: IndexMap::new(),
                 },
                 origin,
                 joined: Vec::new(),
             })
     }
 
-    /// What it is beside its text.
-    pub(super) fn head(&self) -> Head {
-        Head {
+    /// Copies everything except the text.
+    pub(super) fn head(&self) -> LineHeader {
+        LineHeader {
             labels: self.labels.clone(),
             timestamp_nanoseconds: self.entry.timestamp_nanoseconds,
             metadata: self.entry.metadata.clone(),
@@ -86,7 +88,7 @@ impl Line {
         }
     }
 
-    /// The lines that are in it.
+    /// Sequence numbers of the input lines that this line consists of.
     pub(super) fn origins(&self) -> &[usize] {
         match &self.joined[..] {
             [] => std::slice::from_ref(&self.origin),
@@ -94,14 +96,13 @@ impl Line {
         }
     }
 
-    /// Gives the line a label.
     pub(super) fn set_label(&mut self, name: &str, value: &str) {
         if self.labels.get(name) != Some(value) {
             self.labels = self.sets.change(&self.labels, name, Some(value));
         }
     }
 
-    /// Takes the labels away of which this is not true.
+    /// Removes the labels for which `keep` returns false.
     pub(super) fn retain_labels(&mut self, mut keep: impl FnMut(&str) -> bool) {
         let before = self.labels.clone();
         for (name, _) in before.iter().filter(|(name, _)| !keep(name)) {
@@ -109,8 +110,8 @@ impl Line {
         }
     }
 
-    /// The text that a stage is about: a value, or the line where no source is named. Nothing if there
-    /// is no such value, or it is no text.
+    /// Returns a stage's input: the extracted value `source`, or the line if there is no source.
+    /// Returns `None` if the value is missing or null.
     pub(super) fn text(&self, source: Option<&str>) -> Option<Cow<'_, str>> {
         match source {
             None => Some(Cow::Borrowed(&self.entry.line)),
@@ -118,7 +119,7 @@ impl Line {
         }
     }
 
-    /// Shows such a text to `read`, which may set values and labels meanwhile.
+    /// Passes a stage's input to `read`, which may set values and labels.
     pub(super) fn read(&mut self, source: Option<&str>, read: impl FnOnce(&mut Self, &str)) {
         let text = match source {
             None => std::mem::take(&mut self.entry.line),
@@ -134,8 +135,8 @@ impl Line {
     }
 }
 
-impl Head {
-    /// A line with this text, which is made of these lines.
+impl LineHeader {
+    /// Builds the line that results from joining the lines `joined`.
     pub(super) fn line(&self, text: String, joined: Vec<usize>, sets: &Rc<LabelSets>) -> Line {
         let entry = Entry {
             timestamp_nanoseconds: self.timestamp_nanoseconds,
@@ -154,7 +155,7 @@ impl Head {
 }
 
 impl Value {
-    /// As text; null has none.
+    /// Converts to a string. Null has no string form.
     pub(super) fn text(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Null => None,
@@ -168,15 +169,12 @@ impl Value {
 }
 
 impl Value {
-    /// As a number: a text may be one, or a duration, which counts in seconds.
+    /// Converts to a number. Strings are parsed as numbers, or as durations in seconds.
     pub(super) fn number(&self) -> Option<f64> {
         match self {
             Self::Null => None,
             Self::Bool(is_true) => Some(f64::from(u8::from(*is_true))),
-            #[expect(
-                clippy::cast_precision_loss,
-                reason = "a calculation is as exact as its numbers"
-            )]
+            #[expect(clippy::cast_precision_loss, reason = "metric values are floats")]
             Self::Integer(number) => Some(*number as f64),
             Self::Number(number) => Some(*number),
             Self::Text(text) => text.parse().ok().or_else(|| {
@@ -188,61 +186,59 @@ impl Value {
 }
 
 impl Extracted {
-    /// A value.
     pub(super) fn get(&self, name: &str) -> Option<&Value> {
-        self.iter()
-            .find(|(found, _)| *found == name)
+        let shared = self.shared.iter().find(|(found, _)| found == name);
+        shared
             .map(|(_, value)| value)
+            .or_else(|| self.own.get(name))
     }
 
-    /// A value as text.
+    /// Returns a value as a string.
     pub(super) fn text(&self, name: &str) -> Option<Cow<'_, str>> {
         self.get(name)?.text()
     }
 
-    /// Sets a value, in place of the one that may be there.
+    /// Sets a value, replacing any existing one.
     pub(super) fn set(&mut self, name: &str, value: Value) {
         match self.shared.iter().find(|(found, _)| found == name) {
             Some((_, present)) if *present == value => return,
-            Some(_) => self.part(),
+            Some(_) => self.unshare(),
             None => {}
         }
-        match self.own.iter_mut().find(|(found, _)| found == name) {
-            Some((_, present)) => *present = value,
-            None => self.own.push((name.to_owned(), value)),
-        }
+        self.own.insert(name.to_owned(), value);
     }
 
-    /// Sets a text.
     pub(super) fn set_text(&mut self, name: &str, text: impl Into<String>) {
         self.set(name, Value::Text(text.into()));
     }
 
-    /// Takes a value away.
     pub(super) fn remove(&mut self, name: &str) {
         if self.shared.iter().any(|(found, _)| found == name) {
-            self.part();
+            self.unshare();
         }
-        self.own.retain(|(found, _)| found != name);
+        self.own.shift_remove(name);
     }
 
-    /// Names and values.
+    /// Iterates in insertion order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Value)> {
-        let all = self.shared.iter().chain(&self.own);
+        let shared = self.shared.iter().map(|(name, value)| (name, value));
+        let all = shared.chain(&self.own);
         all.map(|(name, value)| (name.as_str(), value))
     }
 
-    /// Names and values, to be changed.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&str, &mut Value)> {
-        self.part();
+        self.unshare();
         self.own
             .iter_mut()
             .map(|(name, value)| (name.as_str(), value))
     }
 
-    /// Makes all values the line's own, which it may change.
-    fn part(&mut self) {
+    /// Copies the shared values so that they can be modified.
+    fn unshare(&mut self) {
         let shared = std::mem::take(&mut self.shared);
-        self.own.splice(..0, shared.iter().cloned());
+        if !shared.is_empty() {
+            let own = std::mem::take(&mut self.own);
+            self.own = shared.iter().cloned().chain(own).collect();
+        }
     }
 }

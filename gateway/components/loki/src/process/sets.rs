@@ -1,5 +1,5 @@
-//! The label sets of a batch: lines with the same labels share one, and so do those that are given the
-//! same label, or lose it. So a stage that changes labels costs a lookup for each line, and no copy.
+//! Interns the label sets of a batch and memoizes changes to them, so that changing a label costs
+//! one lookup per line instead of a copy.
 
 use std::{
     cell::RefCell,
@@ -11,48 +11,48 @@ use std::{
 use engine::batch::Labels;
 use hashbrown::HashTable;
 
-/// Each set of labels once: two lines have the same labels if they share them.
+/// Interned label sets. Equal sets share one allocation.
 #[derive(Debug, Default)]
-pub(super) struct LabelSets(RefCell<Known>);
+pub(super) struct LabelSets(RefCell<Interner>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Interner {
     sets: HashSet<Arc<Labels>>,
-    changes: HashTable<Change>,
+    changes: HashTable<LabelChange>,
     hasher: RandomState,
 }
 
-/// What became of a set.
+/// A memoized label change.
 #[derive(Debug)]
-struct Change {
+struct LabelChange {
     before: Arc<Labels>,
     name: String,
-    /// None if the label was taken away.
+    /// `None` if the label was removed.
     value: Option<String>,
     after: Arc<Labels>,
 }
 
 impl LabelSets {
-    /// The one set with these labels.
+    /// Interns a label set.
     pub(super) fn share(&self, labels: Labels) -> Arc<Labels> {
         self.0.borrow_mut().share(labels)
     }
 
-    /// The set that another becomes when a label gets a value, or is taken away.
+    /// Returns the set that results from setting or removing a label.
     pub(super) fn change(
         &self,
         before: &Arc<Labels>,
         name: &str,
         value: Option<&str>,
     ) -> Arc<Labels> {
-        let known = &mut *self.0.borrow_mut();
-        let hash = known.hasher.hash_one((Arc::as_ptr(before), name, value));
-        let is_it = |change: &Change| {
+        let interner = &mut *self.0.borrow_mut();
+        let hash = interner.hasher.hash_one((Arc::as_ptr(before), name, value));
+        let is_it = |change: &LabelChange| {
             Arc::ptr_eq(&change.before, before)
                 && change.name == name
                 && change.value.as_deref() == value
         };
-        if let Some(change) = known.changes.find(hash, is_it) {
+        if let Some(change) = interner.changes.find(hash, is_it) {
             return change.after.clone();
         }
         let mut labels = Labels::clone(before);
@@ -60,15 +60,15 @@ impl LabelSets {
             Some(value) => labels.set(name, value),
             None => labels.remove(name),
         }
-        let after = known.share(labels);
-        let change = Change {
+        let after = interner.share(labels);
+        let change = LabelChange {
             before: before.clone(),
             name: name.to_owned(),
             value: value.map(str::to_owned),
             after: after.clone(),
         };
-        let hasher = &known.hasher;
-        known.changes.insert_unique(hash, change, |change| {
+        let hasher = &interner.hasher;
+        interner.changes.insert_unique(hash, change, |change| {
             let before = Arc::as_ptr(&change.before);
             hasher.hash_one((before, change.name.as_str(), change.value.as_deref()))
         });
@@ -76,7 +76,7 @@ impl LabelSets {
     }
 }
 
-impl Known {
+impl Interner {
     fn share(&mut self, labels: Labels) -> Arc<Labels> {
         if let Some(present) = self.sets.get(&labels) {
             return present.clone();
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_the_same_is_shared_however_it_came_about() {
+    fn equal_label_sets_share_one_allocation() {
         let sets = LabelSets::default();
         let set = |pairs: &[(&str, &str)]| sets.share(pairs.iter().copied().collect());
         let begin = set(&[("app", "shop")]);

@@ -1,4 +1,4 @@
-//! Receives OTLP over gRPC and HTTP, and answers when the data is on disk.
+//! Receives OTLP over gRPC and HTTP, and responds once the data is on disk.
 //!
 //! ```alloy
 //! otelcol.receiver.otlp "default" {
@@ -45,7 +45,7 @@ use super::{
 pub use arguments::{Arguments, Clustering, Grpc, Http};
 pub use common::tenant::Tenant;
 
-/// The services of OTLP, each with its one method.
+/// The `Export` method of each OTLP service.
 const METHODS: [(&str, Signal); 3] = [
     (
         "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
@@ -61,11 +61,11 @@ const METHODS: [(&str, Signal); 3] = [
     ),
 ];
 
-/// Nothing can be referred to.
+/// The component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Up to two servers in front of one pipeline.
+/// The `otelcol.receiver.otlp` component: a gRPC server, an HTTP server, or both.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -78,7 +78,8 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let component = Self { arguments, ctx };
-        // Certificates, handlers and names are tried here, so that a bad one changes nothing.
+        // Check certificates, handlers and header names now, so that an invalid one fails the
+        // reload.
         component.grpc()?;
         component.http()?;
         Ok(component)
@@ -90,9 +91,9 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let listeners = self.ctx.services().listeners();
-        let door = self.sharing(&self.outputs()).map(Arc::new);
+        let sharing = self.sharing(&self.outputs()).map(Arc::new);
         let tier = self.ctx.services().tier();
-        let _open = door.map(|door| tier.open_door(self.ctx.id(), door));
+        let _open = sharing.map(|sharing| tier.open_door(self.ctx.id(), sharing));
         let grpc = open(listeners, self.grpc()?).await?;
         let http = open(listeners, self.http()?).await?;
         let serve_grpc = async {
@@ -112,7 +113,7 @@ impl graph::Component for Component {
     }
 }
 
-/// A server that is ready to listen.
+/// A configured server that is not listening yet.
 type Ready<S> = (Address, Server, S);
 
 async fn open<S>(
@@ -154,11 +155,11 @@ impl Component {
         let server = settings.server().map_err(wrong)?;
         let identification =
             self.identification(settings.auth.as_ref(), settings.include_metadata)?;
-        let door = HttpIngest::new(settings, self.admission(), identification).map_err(wrong)?;
+        let ingest = HttpIngest::new(settings, self.admission(), identification).map_err(wrong)?;
         Ok(Some((
             http.address()?,
             server,
-            HttpService::new(http, door),
+            HttpService::new(http, ingest),
         )))
     }
 

@@ -7,7 +7,7 @@
 //! lookback.
 
 use bytes::Bytes;
-use common::share::{Handoffs, parcel};
+use common::sharding::{Handoffs, parcel};
 use engine::{
     batch::{Codec, offload},
     cluster::PeerRequest,
@@ -70,7 +70,7 @@ pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
 mod tests {
     use std::sync::Arc;
 
-    use common::share::HandoffInbox;
+    use common::sharding::HandoffInbox;
     use engine::cluster::PeerHandler;
 
     use super::*;

@@ -1,4 +1,4 @@
-//! Sends requests as the arguments say: credentials, headers, redirects.
+//! An HTTP client that applies the configured credentials, headers and redirect policy.
 
 use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
 
@@ -13,10 +13,10 @@ use tokio::time::timeout;
 
 use super::{HttpClientArguments, authorization::Scheme, headers, settings};
 
-/// Redirects that are followed, as many as Prometheus follows.
+/// Maximum number of redirects. Matches Prometheus.
 const REDIRECTS_MAX: usize = 10;
 
-/// A client for what targets and sources of targets expose. Cheap to clone.
+/// An HTTP client for scraping, discovery and pushing. Cheap to clone.
 #[derive(Clone)]
 pub struct HttpClient {
     shared: Arc<Shared>,
@@ -29,17 +29,17 @@ struct Shared {
     follow_redirects: bool,
 }
 
-/// How a request is sent, beside what is the same for all.
+/// Per-request options.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
+struct RequestOptions<'a> {
     headers: &'a HeaderMap,
-    /// Headers that go to no other host.
+    /// Headers that are sent only to the original host and its subdomains.
     private: Option<&'a HeaderMap>,
-    /// Whether a redirect that takes the body away is an answer.
+    /// If true, a redirect that would drop the body is returned instead of followed.
     keeps_body: bool,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestOptions<'a> {
     fn with(headers: &'a HeaderMap) -> Self {
         Self {
             headers,
@@ -56,10 +56,10 @@ impl fmt::Debug for HttpClient {
 }
 
 impl HttpClient {
-    /// A client that has opened nothing yet.
+    /// Creates a client without connecting.
     ///
     /// # Errors
-    /// If a file that the arguments name cannot be read, or does not hold what it should.
+    /// Fails if a configured file is unreadable or invalid.
     pub fn new(arguments: &HttpClientArguments) -> Result<Self, String> {
         let settings = settings(
             arguments.proxy(),
@@ -78,32 +78,34 @@ impl HttpClient {
         })
     }
 
-    /// Looks whether there are credentials to ask with, for who wants to tell that from a server's silence.
+    /// Checks that credentials are available, so that callers can distinguish missing credentials
+    /// from an unreachable server.
     ///
     /// # Errors
-    /// What is missing, or cannot be sent.
+    /// Fails if the credentials are missing or invalid.
     #[boxed]
     pub async fn check_credentials(&self) -> Result<(), String> {
         self.shared.scheme.header().await.map(drop)
     }
 
-    /// Asks for `url` and gives back what answers, with its body still to come. The caller bounds the
-    /// time.
+    /// Sends a GET request and returns the response with a streaming body. The caller applies the
+    /// timeout.
     ///
     /// # Errors
-    /// If nothing answers, or there are no credentials to ask with.
+    /// Fails if the request fails or credentials are unavailable.
     #[boxed]
     pub async fn get(&self, url: &Uri, headers: &HeaderMap) -> Result<Response<Body>, String> {
-        let asked = Asked::with(headers);
-        self.ask(Method::GET, url, &asked, Bytes::new()).await
+        let options = RequestOptions::with(headers);
+        self.send_with_redirects(Method::GET, url, &options, Bytes::new())
+            .await
     }
 
-    /// Sends a request and gives back what answers, with its body still to come. Nothing that it holds
-    /// is lost on the way: a redirect counts only if the same request is to be sent elsewhere. The
-    /// headers in `private` go to no other host. The caller bounds the time.
+    /// Sends a request and returns the response with a streaming body. Only redirects that preserve
+    /// the method and body (307, 308) are followed. The `private` headers are sent only to the
+    /// original host and its subdomains. The caller applies the timeout.
     ///
     /// # Errors
-    /// As [`HttpClient::get`].
+    /// See [`HttpClient::get`].
     #[boxed]
     pub async fn send(
         &self,
@@ -111,18 +113,19 @@ impl HttpClient {
         private: &HeaderMap,
     ) -> Result<Response<Body>, String> {
         let (head, body) = request.into_parts();
-        let asked = Asked {
+        let options = RequestOptions {
             headers: &head.headers,
             private: Some(private),
             keeps_body: true,
         };
-        self.ask(head.method, &head.uri, &asked, body).await
+        self.send_with_redirects(head.method, &head.uri, &options, body)
+            .await
     }
 
-    /// The same, and reads the answer, all of it within `limit` and `bytes_max`.
+    /// Like [`HttpClient::send`], but reads the whole response within `limit` and `bytes_max`.
     ///
     /// # Errors
-    /// As [`HttpClient::get_whole`].
+    /// See [`HttpClient::get_whole`].
     #[boxed]
     pub async fn deliver(
         &self,
@@ -132,31 +135,35 @@ impl HttpClient {
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
         let url = request.uri().clone();
-        whole(self.send(request, private), &url, limit, bytes_max).await
+        read_whole(self.send(request, private), &url, limit, bytes_max).await
     }
 
-    async fn ask(
+    async fn send_with_redirects(
         &self,
         mut method: Method,
         url: &Uri,
-        asked: &Asked<'_>,
+        options: &RequestOptions<'_>,
         mut body: Bytes,
     ) -> Result<Response<Body>, String> {
         let mut url = url.clone();
         let first = url.clone();
-        // Whoever is redirected to is given nothing that was meant for another host, nor is who comes after.
+        // Once a redirect leaves the original host, no later hop receives credentials.
         let mut is_trusted = true;
         for _ in 0..=REDIRECTS_MAX {
-            is_trusted &= may_know(&first, &url);
-            let mut response = self.once((&method, &body), &url, asked, is_trusted).await?;
+            is_trusted &= may_receive_credentials(&first, &url);
+            let mut response = self
+                .send_once((&method, &body), &url, options, is_trusted)
+                .await?;
             if response.status() == StatusCode::UNAUTHORIZED
                 && is_trusted
                 && self.shared.scheme.refused()
             {
-                response = self.once((&method, &body), &url, asked, is_trusted).await?;
+                response = self
+                    .send_once((&method, &body), &url, options, is_trusted)
+                    .await?;
             }
             let is_same = matches!(response.status().as_u16(), 307 | 308);
-            let may_follow = self.shared.follow_redirects && (is_same || !asked.keeps_body);
+            let may_follow = self.shared.follow_redirects && (is_same || !options.keeps_body);
             match location(&url, &response) {
                 Some(next) if may_follow => {
                     url = next?;
@@ -170,27 +177,29 @@ impl HttpClient {
                 _ => return Ok(response),
             }
         }
-        Err(format!("{first} redirects more than {REDIRECTS_MAX} times"))
+        Err(format!(
+            "{first} redirected more than {REDIRECTS_MAX} times"
+        ))
     }
 
-    /// Sends a request to one place.
-    async fn once(
+    /// Sends one request without following redirects.
+    async fn send_once(
         &self,
         (method, body): (&Method, &Bytes),
         url: &Uri,
-        asked: &Asked<'_>,
+        options: &RequestOptions<'_>,
         is_trusted: bool,
     ) -> Result<Response<Body>, String> {
         let parts = (method.clone(), body.clone());
-        let request = self.request(parts, url, asked, is_trusted).await?;
+        let request = self.request(parts, url, options, is_trusted).await?;
         let response = self.shared.client.open(request).await;
         response.map_err(|error| error.to_string())
     }
 
-    /// Asks for `url` and reads the answer, all of it within `limit` and `bytes_max`.
+    /// Sends a GET request and reads the whole response within `limit` and `bytes_max`.
     ///
     /// # Errors
-    /// If nothing answers in time, or with too much.
+    /// Fails if the request fails or times out, or the response is too large.
     #[boxed]
     pub async fn get_whole(
         &self,
@@ -199,14 +208,14 @@ impl HttpClient {
         limit: Duration,
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
-        let asked = self.get(url, headers);
-        whole(asked, url, limit, bytes_max).await
+        let options = self.get(url, headers);
+        read_whole(options, url, limit, bytes_max).await
     }
 
-    /// Sends a body to `url` and reads the answer, all of it within `limit` and `bytes_max`.
+    /// Sends a POST request and reads the whole response within `limit` and `bytes_max`.
     ///
     /// # Errors
-    /// As [`HttpClient::get_whole`].
+    /// See [`HttpClient::get_whole`].
     #[boxed]
     pub async fn post_whole(
         &self,
@@ -216,15 +225,15 @@ impl HttpClient {
         limit: Duration,
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
-        let asked = Asked::with(headers);
-        let answer = self.ask(Method::POST, url, &asked, body);
-        whole(answer, url, limit, bytes_max).await
+        let options = RequestOptions::with(headers);
+        let answer = self.send_with_redirects(Method::POST, url, &options, body);
+        read_whole(answer, url, limit, bytes_max).await
     }
 
-    /// Sends a request of any method and reads the answer, all of it within `limit` and `bytes_max`.
+    /// Sends a request with any method and reads the whole response within `limit` and `bytes_max`.
     ///
     /// # Errors
-    /// As [`HttpClient::get_whole`].
+    /// See [`HttpClient::get_whole`].
     #[boxed]
     pub async fn send_whole(
         &self,
@@ -233,15 +242,15 @@ impl HttpClient {
         bytes_max: usize,
     ) -> Result<Response<Bytes>, String> {
         let (head, body) = request.into_parts();
-        let asked = Asked::with(&head.headers);
-        let answer = self.ask(head.method, &head.uri, &asked, body);
-        whole(answer, &head.uri, limit, bytes_max).await
+        let options = RequestOptions::with(&head.headers);
+        let answer = self.send_with_redirects(head.method, &head.uri, &options, body);
+        read_whole(answer, &head.uri, limit, bytes_max).await
     }
 
-    /// What a request that is sent now carries in its `Authorization` header.
+    /// Returns the current value of the `Authorization` header.
     ///
     /// # Errors
-    /// If there are no credentials at the moment.
+    /// Fails if credentials are unavailable.
     #[boxed]
     pub async fn authorization(&self) -> Result<Option<HeaderValue>, String> {
         self.shared.scheme.header().await
@@ -251,7 +260,7 @@ impl HttpClient {
         &self,
         (method, body): (Method, Bytes),
         url: &Uri,
-        asked: &Asked<'_>,
+        options: &RequestOptions<'_>,
         is_trusted: bool,
     ) -> Result<Request<Full<Bytes>>, String> {
         let mut request = Request::builder()
@@ -261,12 +270,12 @@ impl HttpClient {
             .map_err(|error| error.to_string())?;
         let all = request.headers_mut();
         all.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
-        all.extend(asked.headers.clone());
+        all.extend(options.headers.clone());
         if !is_trusted {
             all.remove(header::AUTHORIZATION);
         }
         if is_trusted {
-            all.extend(asked.private.cloned().unwrap_or_default());
+            all.extend(options.private.cloned().unwrap_or_default());
             for (name, value) in &self.shared.headers {
                 all.append(name.clone(), value.clone());
             }
@@ -278,24 +287,27 @@ impl HttpClient {
     }
 }
 
-/// An answer with its body, all of it within `limit` and `bytes_max`.
-async fn whole(
-    asked: impl Future<Output = Result<Response<Body>, String>>,
+/// Awaits a response and reads its body within `limit` and `bytes_max`.
+async fn read_whole(
+    options: impl Future<Output = Result<Response<Body>, String>>,
     url: &Uri,
     limit: Duration,
     bytes_max: usize,
 ) -> Result<Response<Bytes>, String> {
     let work = async {
-        let response = asked.await?;
+        let response = options.await?;
         let (head, mut body) = response.into_parts();
         let mut bytes = BytesMut::new();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| format!("the answer of {url} broke off: {error}"))?;
+            let frame =
+                frame.map_err(|error| format!("failed to read response from {url}: {error}"))?;
             let Ok(data) = frame.into_data() else {
                 continue;
             };
             if bytes.len() + data.len() > bytes_max {
-                return Err(format!("{url} answers with more than {bytes_max} bytes"));
+                return Err(format!(
+                    "response from {url} is larger than {bytes_max} bytes"
+                ));
             }
             bytes.extend_from_slice(&data);
         }
@@ -303,50 +315,50 @@ async fn whole(
     };
     match timeout(limit, work).await {
         Ok(result) => result,
-        Err(_) => Err(format!("{url} did not answer within {limit:?}")),
+        Err(_) => Err(format!("request to {url} timed out after {limit:?}")),
     }
 }
 
-/// Whether credentials for the first URL may go to the other: to the same host or one below it, at whatever
-/// port, as Go has it, but never in the open if they were not meant to.
-fn may_know(first: &Uri, other: &Uri) -> bool {
+/// Whether credentials for `first` may be sent to `other`. As in Go, the same host and its
+/// subdomains qualify on any port, but a downgrade from HTTPS to HTTP does not.
+fn may_receive_credentials(first: &Uri, other: &Uri) -> bool {
     let host = |uri: &Uri| uri.host().unwrap_or_default().to_ascii_lowercase();
     let is_safe = |uri: &Uri| uri.scheme() == Some(&uri::Scheme::HTTPS);
     let (parent, child) = (host(first), host(other));
     let is_below = child.strip_suffix(&parent).is_some_and(|rest| {
-        // An address has none below it.
+        // IP addresses have no subdomains.
         rest.is_empty() || (rest.ends_with('.') && parent.parse::<IpAddr>().is_err())
     });
     is_below && (is_safe(other) || !is_safe(first))
 }
 
-/// Where an answer redirects to.
+/// Returns the target of a redirect response.
 fn location(url: &Uri, response: &Response<Body>) -> Option<Result<Uri, String>> {
     let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
-    let place = response
+    let location_value = response
         .headers()
         .get(header::LOCATION)
         .filter(|_| is_redirect)?;
-    let place = place.to_str().unwrap_or_default();
-    Some(resolve(url, place).ok_or_else(|| format!("{url} redirects to what is no URL")))
+    let location_value = location_value.to_str().unwrap_or_default();
+    Some(resolve(url, location_value).ok_or_else(|| format!("{url} redirected to an invalid URL")))
 }
 
-/// The URL that `place` is, seen from `url`; none if that is not one of the web.
-pub fn resolve(url: &Uri, place: &str) -> Option<Uri> {
-    // What is behind # is the client's own business.
-    let place = place.split('#').next().unwrap_or_default();
+/// Resolves `place` relative to `url`. Returns `None` unless the result is an HTTP or HTTPS URL.
+pub fn resolve(url: &Uri, location_value: &str) -> Option<Uri> {
+    // Fragments are never sent to the server.
+    let location_value = location_value.split('#').next().unwrap_or_default();
     let scheme = url.scheme_str()?;
     let authority = url.authority()?;
-    let absolute = match place {
-        _ if place.contains("://") => place.to_owned(),
-        _ if place.starts_with("//") => format!("{scheme}:{place}"),
-        _ if place.starts_with('/') => format!("{scheme}://{authority}{place}"),
-        _ if place.starts_with('?') || place.is_empty() => {
-            format!("{scheme}://{authority}{}{place}", url.path())
+    let absolute = match location_value {
+        _ if location_value.contains("://") => location_value.to_owned(),
+        _ if location_value.starts_with("//") => format!("{scheme}:{location_value}"),
+        _ if location_value.starts_with('/') => format!("{scheme}://{authority}{location_value}"),
+        _ if location_value.starts_with('?') || location_value.is_empty() => {
+            format!("{scheme}://{authority}{}{location_value}", url.path())
         }
         _ => {
             let folder = url.path().rsplit_once('/').map_or("", |(folder, _)| folder);
-            format!("{scheme}://{authority}{folder}/{place}")
+            format!("{scheme}://{authority}{folder}/{location_value}")
         }
     };
     let next: Uri = absolute.parse().ok()?;
@@ -359,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirects_are_resolved_as_browsers_do() {
+    fn resolves_relative_redirects() {
         let url: Uri = "http://a:1/b/c?d".parse().unwrap();
         let table = [
             ("https://x/y", Some("https://x/y")),
@@ -370,14 +382,14 @@ mod tests {
             ("ftp://x/", None),
             ("http://", None),
         ];
-        for (place, expected) in table {
-            let found = resolve(&url, place).map(|uri| uri.to_string());
-            assert_eq!(found.as_deref(), expected, "{place}");
+        for (location_value, expected) in table {
+            let found = resolve(&url, location_value).map(|uri| uri.to_string());
+            assert_eq!(found.as_deref(), expected, "{location_value}");
         }
     }
 
     #[test]
-    fn credentials_stay_with_their_host_at_any_port() {
+    fn credentials_go_only_to_same_host_or_subdomain() {
         for (first, other, expected) in [
             ("https://a/x", "https://A:443/y", true),
             ("https://a/x", "https://a:8443/y", true),
@@ -389,7 +401,7 @@ mod tests {
             ("https://sub.a", "https://a", false),
             ("http://1.2.3.4", "http://9.1.2.3.4", false),
         ] {
-            let found = may_know(&first.parse().unwrap(), &other.parse().unwrap());
+            let found = may_receive_credentials(&first.parse().unwrap(), &other.parse().unwrap());
             assert_eq!(found, expected, "{first} {other}");
         }
     }

@@ -1,4 +1,4 @@
-//! A server for subscriptions that push.
+//! The HTTP server for push subscriptions.
 
 use std::{
     collections::BTreeMap,
@@ -23,16 +23,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Push,
-    entry::{Lines, or_default, snake_case},
+    entry::{EntryConverter, or_default, snake_case},
 };
 use crate::{LogsReceiver, fanout};
 
-/// Bytes of a request: a message has 10 MiB at most.
+/// Maximum request size. A message has at most 10 MiB.
 const BODY_BYTES_MAX: u64 = 32 << 20;
 
 struct Service {
     entrance: PushIngest,
-    lines: Mutex<Lines>,
+    lines: Mutex<EntryConverter>,
     entries: Counter,
     errors: Counter,
 }
@@ -52,7 +52,7 @@ struct Message {
     data: String,
     #[serde(default, rename = "messageId")]
     id: String,
-    /// The same, as older subscriptions send it alone.
+    /// Older subscriptions send only this spelling.
     #[serde(default, rename = "message_id")]
     old_id: String,
 }
@@ -71,16 +71,22 @@ pub(super) async fn run(
     let (keeps_time, is_whole) = (push.use_incoming_timestamp, push.use_full_line);
     let service = Service {
         entrance: PushIngest::new(ctx, Signal::Logs, &push.http, Some(&tenant), outputs)?,
-        lines: Mutex::new(Lines::new(ctx, &push.labels, rules, keeps_time, is_whole)),
+        lines: Mutex::new(EntryConverter::new(
+            ctx,
+            &push.labels,
+            rules,
+            keeps_time,
+            is_whole,
+        )),
         entries: counter(
             ctx,
             "loki_source_gcplog_push_entries",
-            "Messages that were taken",
+            "Messages received from Pub/Sub",
         ),
         errors: counter(
             ctx,
             "loki_source_gcplog_push_parsing_errors",
-            "Requests that have no log entry",
+            "Push requests without a valid log entry",
         ),
     };
     push.http.serve(ctx, service, stop).await
@@ -93,7 +99,7 @@ impl Receiver for Service {
             ("/gcp/api/v1/push", _) => return only_post(),
             _ => return plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
-        match self.take(head, body).await {
+        match self.ingest(head, body).await {
             Ok(()) => plain(StatusCode::NO_CONTENT, ""),
             Err(refusal) => refuse(&refusal),
         }
@@ -101,10 +107,10 @@ impl Receiver for Service {
 }
 
 impl Service {
-    async fn take(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
-        let tenant = self.entrance.tenant(&head.headers)?;
+    async fn ingest(&self, head: &Parts, body: Incoming) -> Result<(), Refusal> {
+        let tenant = self.entrance.tenant(&head.headers).await?;
         let refused = |refusal| self.entrance.refused(&tenant, refusal);
-        let read = self.entrance.read(body, BODY_BYTES_MAX).await;
+        let read = self.entrance.read(&tenant, body, BODY_BYTES_MAX).await;
         let (body, share) = read.map_err(refused)?;
         let malformed = |why: String| {
             self.errors.inc();
@@ -131,7 +137,7 @@ impl Service {
     }
 }
 
-/// A log entry, and what is known of its message.
+/// A log entry and the labels from its Pub/Sub message.
 type Read = (Vec<u8>, Vec<(String, String)>);
 
 impl Request {
@@ -153,7 +159,7 @@ impl Request {
             }
         }
         let data = STANDARD.decode(data);
-        let data = data.map_err(|_| "the data of the message is no base64".to_owned())?;
+        let data = data.map_err(|_| "message data is not valid base64".to_owned())?;
         let attributes = attributes.iter();
         let attributes = attributes.map(|(name, value)| {
             (
@@ -176,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_data_and_names() {
+    fn push_request_requires_data_id_and_subscription() {
         let read = |text: &str| {
             let request = serde_json::from_str::<Request>(text);
             request.map_err(|error| error.to_string())?.read()

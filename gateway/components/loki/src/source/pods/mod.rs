@@ -1,9 +1,9 @@
-//! Reads the logs of containers through the API server of a Kubernetes cluster.
+//! Tails container logs through the Kubernetes API server.
 
 mod container;
+mod idle_timeout;
 mod lines;
 mod log;
-mod silence;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -11,65 +11,64 @@ use std::{
     time::SystemTime,
 };
 
-use common::{clock, kubernetes::ServerArguments, scrape::status::moment, share::Clustering};
+use common::{clock, kubernetes::ServerArguments, scrape::status::moment, sharding::Clustering};
 use engine::{cluster::LoadMeter, discovery::Target, graph::ComponentContext};
 use kube::Client;
 use syntax::{Object, Value};
 use tokio::sync::Semaphore;
 
 use super::{
+    health::HealthErrors,
     outlet::Outlet,
     positions::Position,
     positions_file,
-    problems::Problems,
-    readers::{Kept, Readers, Source},
+    readers::{ReaderState, Readers, Source},
 };
 use crate::LogsReceiver;
 pub(super) use container::{Container, IDENTITY};
-use log::Log;
+use log::ContainerTailer;
 
-/// Logs that are being opened at once. When a thousand connections break at the same time, the API server is
-/// to be asked by and by.
+/// Maximum number of logs being opened concurrently. Protects the API server when many connections
+/// break at once.
 const OPENING_MAX: usize = 50;
 
-/// How logs are asked for, and where their lines go.
-pub(super) struct Way<'a> {
+/// The settings of a component's tailers.
+pub(super) struct TailerOptions<'a> {
     pub(super) server: &'a ServerArguments,
     pub(super) forward_to: &'a [LogsReceiver],
-    /// Whether a log that was not read before is read from its end on.
+    /// Whether to start at the end of logs that have no saved position.
     pub(super) from_end: bool,
     pub(super) clustering: Option<&'a Clustering>,
-    pub(super) problems: &'a Arc<Problems>,
+    pub(super) health: &'a Arc<HealthErrors>,
 }
 
-/// What the readers of all containers have in common.
-pub(super) struct Pods {
+/// State shared by all tailers.
+pub(super) struct PodLogSource {
     client: Client,
     outlet: Outlet,
     wal: wal::Log,
     from_end: bool,
-    /// Microseconds since 1970 at which Alloy read last, by container.
+    /// Positions imported from Alloy, as Unix microseconds by container.
     left: HashMap<String, String>,
     opening: Semaphore,
     statuses: Arc<Statuses>,
-    /// What is wrong, by namespace: thousands of containers may be in one that is forbidden.
-    problems: Arc<Problems>,
+    /// Current errors by namespace, because a forbidden namespace may have thousands of containers.
+    health: Arc<HealthErrors>,
 }
 
-/// How the logs are that are read here.
+/// The status of each log that this node reads.
 #[derive(Default)]
 struct Statuses(Mutex<BTreeMap<Container, Status>>);
 
-/// How a log is.
+/// The status of one log.
 #[derive(Clone, Debug, Default)]
 struct Status {
-    /// When its last line was written, or when what is wrong was seen.
+    /// The time of the last line or error.
     time: Option<SystemTime>,
     error: Option<String>,
 }
 
 impl Status {
-    /// Something is wrong.
     fn trouble(error: String) -> Self {
         Self {
             time: Some(SystemTime::now()),
@@ -78,45 +77,50 @@ impl Status {
     }
 }
 
-/// What instances of a component leave to the next.
+/// State that is kept across reloads.
 #[derive(Default)]
-pub(super) struct PodsKept {
+pub(super) struct TailerState {
     server: Mutex<Option<ServerArguments>>,
-    readers: Arc<Kept<Pods, 3>>,
+    readers: Arc<ReaderState<PodLogSource, 3>>,
     statuses: Arc<Statuses>,
 }
 
-impl PodsKept {
-    /// The readers of a component, which go on with the connections of those before if they are of the same
-    /// server.
+impl TailerState {
+    /// Creates the readers. They reuse existing connections if the API server is unchanged.
     ///
     /// # Errors
-    /// If the way to the API server, or a position, cannot be had.
+    /// Fails if the client cannot be created or the positions cannot be loaded.
     pub(super) async fn readers(
         &self,
         ctx: &ComponentContext,
-        way: Way<'_>,
-    ) -> Result<Readers<Pods, 3>, String> {
-        let server = Some(way.server.clone());
+        options: TailerOptions<'_>,
+    ) -> Result<Readers<PodLogSource, 3>, String> {
+        let server = Some(options.server.clone());
         let before = std::mem::replace(&mut *lock(&self.server), server.clone());
         if before != server {
-            self.readers.forget_rests();
+            self.readers.clear_reusable_state();
         }
-        let pods = Pods {
-            client: way.server.access()?.connect(Arc::new(())).await?,
-            outlet: Outlet::new(ctx, way.forward_to),
+        let pods = PodLogSource {
+            client: options.server.access()?.connect(Arc::new(())).await?,
+            outlet: Outlet::new(ctx, options.forward_to),
             wal: ctx.services().log().clone(),
-            from_end: way.from_end,
+            from_end: options.from_end,
             left: positions_file::cursors_of_alloy(ctx).await?,
             opening: Semaphore::new(OPENING_MAX),
             statuses: self.statuses.clone(),
-            problems: way.problems.clone(),
+            health: options.health.clone(),
         };
-        Readers::new(ctx, Arc::new(pods), self.readers.clone(), way.clustering).await
+        Readers::new(
+            ctx,
+            Arc::new(pods),
+            self.readers.clone(),
+            options.clustering,
+        )
+        .await
     }
 
-    /// A `target` block for each of these containers that is read here.
-    pub(super) fn show(&self, containers: &[Named]) -> Vec<(&'static str, Object)> {
+    /// Returns a `target` debug block for each container that this node reads.
+    pub(super) fn show(&self, containers: &[NamedContainer]) -> Vec<(&'static str, Object)> {
         let statuses = lock(&self.statuses.0);
         let shown = containers.iter().filter_map(|named| {
             let status = statuses.get(&named.container)?;
@@ -137,17 +141,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Labels as a value of the language.
+/// Converts labels to a configuration value.
 pub(super) fn object<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
     Value::object(labels.map(|(name, value)| (name.to_owned(), Value::from(value))))
 }
 
-impl Pods {
-    /// Where a log begins that was not read here before, in nanoseconds since 1970.
+impl PodLogSource {
+    /// Returns the Unix time in nanoseconds at which to start a log that has no saved position.
     fn start(&self, container: &Container) -> u64 {
         let left = self.left.get(&container.identity());
         match left.and_then(|left| left.parse::<u64>().ok()) {
-            // Lines have nanoseconds, which are not in it.
+            // Round up, because lines have nanosecond timestamps.
             Some(microseconds) => microseconds.saturating_add(1).saturating_mul(1000),
             None if self.from_end => clock::nanoseconds(),
             None => 0,
@@ -162,10 +166,10 @@ impl Pods {
         }
     }
 
-    /// The logs of a namespace may not be read.
+    /// Reports that access to a namespace's logs is forbidden.
     fn refused(&self, namespace: &str, why: &str) {
-        let why = format!("cannot read the logs of {namespace}: {why}");
-        if !self.problems.has(namespace) && self.problems.add(namespace, &why) {
+        let why = format!("failed to read logs in namespace {namespace}: {why}");
+        if !self.health.has(namespace) && self.health.add(namespace, &why) {
             tracing::warn!("{why}");
         }
     }
@@ -174,40 +178,43 @@ impl Pods {
         let mut statuses = lock(&self.statuses.0);
         let status = statuses.remove(container);
         let namespace = &container.namespace;
-        if self.problems.has(namespace) && statuses.keys().all(|it| it.namespace != *namespace) {
-            self.problems.remove(namespace);
+        if self.health.has(namespace) && statuses.keys().all(|it| it.namespace != *namespace) {
+            self.health.remove(namespace);
         }
         status.unwrap_or_default()
     }
 }
 
-impl Source<3> for Pods {
+impl Source<3> for PodLogSource {
     const NAMES: [&'static str; 3] = ["time", "lines", "instance"];
 
-    type Thing = Container;
-    type Reader = Log;
+    type Target = Container;
+    type Reader = ContainerTailer;
 
     fn reader(
         self: &Arc<Self>,
         container: &Container,
         position: Position<3>,
-        rest: Option<log::Rest>,
-        toll: LoadMeter,
-    ) -> Log {
-        Log::new(self.clone(), container.clone(), position, rest, toll)
+        rest: Option<log::ReusableState>,
+        load: LoadMeter,
+    ) -> ContainerTailer {
+        ContainerTailer::new(self.clone(), container.clone(), position, rest, load)
     }
 }
 
-/// A container to read, with the target that it is and a name that stays the same when labels change.
+/// A container to read, with its target and a name that is stable across label changes.
 #[derive(Clone, Debug)]
-pub(super) struct Named {
+pub(super) struct NamedContainer {
     pub(super) name: String,
     pub(super) container: Container,
     target: Target,
 }
 
-/// Gives containers their names. One that is there with several sets of labels is read for each.
-pub(super) fn named(containers: impl IntoIterator<Item = (Container, Target)>) -> Vec<Named> {
+/// Assigns names to containers. A container that appears with several label sets is read once per
+/// set.
+pub(super) fn named(
+    containers: impl IntoIterator<Item = (Container, Target)>,
+) -> Vec<NamedContainer> {
     let mut all: BTreeMap<String, BTreeMap<Container, Target>> = BTreeMap::new();
     for (container, target) in containers {
         let of_name = all.entry(container.identity()).or_default();
@@ -215,7 +222,7 @@ pub(super) fn named(containers: impl IntoIterator<Item = (Container, Target)>) -
     }
     let named = all.into_iter().flat_map(|(identity, containers)| {
         let containers = containers.into_iter().enumerate();
-        containers.map(move |(number, (container, target))| Named {
+        containers.map(move |(number, (container, target))| NamedContainer {
             name: format!("{identity}#{number}"),
             container,
             target,
@@ -224,11 +231,11 @@ pub(super) fn named(containers: impl IntoIterator<Item = (Container, Target)>) -
     named.collect()
 }
 
-/// What there is to read.
-pub(super) fn things(containers: &[Named]) -> Vec<(String, Container)> {
-    let things = containers.iter();
-    let things = things.map(|named| (named.name.clone(), named.container.clone()));
-    things.collect()
+/// Converts containers to the input of [`Readers::set`].
+pub(super) fn targets(containers: &[NamedContainer]) -> Vec<(String, Container)> {
+    let targets = containers.iter();
+    let targets = targets.map(|named| (named.name.clone(), named.container.clone()));
+    targets.collect()
 }
 
 #[cfg(test)]
@@ -236,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_is_read_once_for_each_set_of_labels() {
+    fn container_is_read_once_per_label_set() {
         let found = |sets: &[(&str, &str)]| {
             let containers = sets.iter().map(|label| {
                 let known = [
@@ -253,7 +260,7 @@ mod tests {
         };
         let ports = [("__address__", "h:1"), ("__address__", "h:2")];
         assert_eq!(found(&ports), ["shop/web-1:nginx:u#0"]);
-        // With another label it has the name that it had.
+        // The name does not depend on the labels.
         assert_eq!(found(&[("ready", "true")]), found(&ports));
         let two = found(&[("team", "b"), ("team", "a"), ("team", "b")]);
         assert_eq!(two, ["shop/web-1:nginx:u#0", "shop/web-1:nginx:u#1"]);

@@ -1,0 +1,83 @@
+//! The component shared by receivers that consist of one HTTP server. They only supply the request
+//! handler.
+
+use std::sync::Arc;
+
+use engine::{
+    graph::{self, ComponentContext},
+    net::Address,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    super::Output,
+    http::{HttpIngest, RouteHandler, service},
+    settings::HttpSettings,
+};
+
+/// The arguments of a receiver that consists of one HTTP server.
+pub(super) trait HttpReceiver:
+    syntax::Arguments + Clone + PartialEq + Send + Sync + 'static
+{
+    /// `host:port` to listen on.
+    fn endpoint(&self) -> &str;
+
+    /// The server settings.
+    fn settings(&self) -> &HttpSettings;
+
+    /// Where to send the data.
+    fn output(&self) -> Output;
+
+    /// Creates the request handler.
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler;
+}
+
+/// Validates the listen address.
+pub(super) fn check(arguments: &impl HttpReceiver) -> Result<(), (&'static str, String)> {
+    let address = Address::new("tcp", arguments.endpoint()).map(drop);
+    address.map_err(|error| ("endpoint", error))
+}
+
+/// The component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// Runs the HTTP server of a receiver.
+#[derive(Debug)]
+pub struct HttpComponent<A> {
+    arguments: A,
+    ctx: ComponentContext,
+}
+
+impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
+    type Arguments = A;
+    type Exports = Exports;
+
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
+        let component = Self { arguments, ctx };
+        // Check certificates and auth handlers now, so that an invalid one fails the reload.
+        component.arguments.settings().server()?;
+        ingest(&component.arguments, &component.ctx)?;
+        Ok(component)
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let listeners = self.ctx.services().listeners();
+        let arguments = &self.arguments;
+        let server = arguments.settings().server()?;
+        let ingest = ingest(arguments, &self.ctx)?;
+        let service = service(arguments.clone().handler(ingest));
+        let address = Address::new("tcp", arguments.endpoint())?;
+        let listener = listeners.open(&address).await?;
+        server.serve(listener, service, stop).await;
+        Ok(())
+    }
+}
+
+fn ingest(arguments: &impl HttpReceiver, ctx: &ComponentContext) -> Result<HttpIngest, String> {
+    HttpIngest::of(arguments.settings(), ctx, &arguments.output())
+}

@@ -1,0 +1,358 @@
+//! The client and server for peer requests: gRPC over mutual TLS, with certificate fingerprints
+//! distributed through the encrypted gossip.
+
+use std::{
+    collections::HashMap,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use http::{HeaderMap, Method, Response, StatusCode, Uri, uri::PathAndQuery};
+use protos::Signal;
+use ring::{Member, View};
+use tokio::{
+    sync::{oneshot, watch},
+    time::timeout,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    PeerRequest, Taken,
+    batcher::{Batchable, RequestBatcher},
+    handlers::PeerHandlers,
+    wire::{self, METHOD},
+};
+use crate::{
+    batch::{Codec, MemoryBudget, Refusal, Reservation},
+    net::{
+        Listener, Server,
+        body::Pace,
+        dial,
+        grpc::{self, Message, Reply},
+        grpc_client::{Call, Channel, Fault},
+        grpc_server::{self, CallBody},
+        peers::{self, Balancing, Pings},
+        pinned::{Fingerprint, Identity},
+        server::{Limits, Versions},
+        share::Share,
+    },
+};
+
+/// Maximum size of a call. It exceeds the request size limits of all receivers.
+const CALL_BYTES_MAX: u64 = 256 << 20;
+
+/// How long an owner may take to make a request durable. SDKs time out after ten seconds, and by
+/// then the data must be stored elsewhere.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// HTTP/2 keepalive, which detects an unreachable node much sooner than TCP would.
+const PINGS: Pings = Pings {
+    interval: Duration::from_secs(2),
+    timeout: Duration::from_secs(2),
+    while_idle: false,
+};
+
+/// HTTP/2 frame size. Most calls fit in one frame; peers are few, trusted and close.
+const FRAME_BYTES: u32 = 1 << 20;
+
+/// Bytes that may be buffered while waiting for the owner's flow control window.
+const SEND_BUFFER_BYTES: usize = 1 << 20;
+
+/// The reason a peer request failed.
+#[derive(Clone, Debug)]
+pub enum NotTaken {
+    /// The owner refused it.
+    Refused(Refusal),
+    /// The owner was unreachable, or the outcome is unknown.
+    Unreachable(String),
+}
+
+/// Sends requests to peers.
+#[derive(Debug)]
+pub(super) struct PeerClient {
+    identity: Arc<Identity>,
+    views: watch::Receiver<Arc<View>>,
+    connections: Mutex<HashMap<String, PeerConnection>>,
+}
+
+/// A connection to the address and certificate that a member has published.
+#[derive(Debug)]
+struct PeerConnection {
+    address: SocketAddr,
+    certificate: Fingerprint,
+    channel: Channel,
+    /// One queue per component and signal, so that a slow pipeline on the peer delays only its own
+    /// requests.
+    queues: HashMap<(String, Signal), Arc<PeerChannel>>,
+}
+
+/// The requests for one component on one member.
+#[derive(Debug)]
+struct PeerChannel {
+    channel: Channel,
+    batcher: Mutex<RequestBatcher<PendingRequest>>,
+}
+
+/// A queued request and the channel for its response.
+#[derive(Debug)]
+struct PendingRequest {
+    request: PeerRequest,
+    answer: oneshot::Sender<Result<Taken, NotTaken>>,
+}
+
+// === impl PeerClient ===
+
+impl PeerClient {
+    pub(super) fn new(identity: Arc<Identity>, views: watch::Receiver<Arc<View>>) -> Self {
+        Self {
+            identity,
+            views,
+            connections: Mutex::default(),
+        }
+    }
+
+    /// Sends a request to a member, and returns once it is durable there.
+    pub(super) async fn send(&self, member: &str, request: PeerRequest) -> Result<Taken, NotTaken> {
+        let queue = self
+            .queue(member, &request)
+            .map_err(NotTaken::Unreachable)?;
+        let answer = queue.send(request);
+        match timeout(REQUEST_TIMEOUT, answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => Err(NotTaken::Unreachable("the call was aborted".to_owned())),
+            Err(_) => {
+                let why = format!("member {member} did not respond within {REQUEST_TIMEOUT:?}");
+                Err(NotTaken::Unreachable(why))
+            }
+        }
+    }
+
+    fn queue(&self, name: &str, request: &PeerRequest) -> Result<Arc<PeerChannel>, String> {
+        let view = self.views.borrow().clone();
+        let member = view.member(name);
+        let (address, certificate) = member
+            .and_then(endpoint)
+            .ok_or_else(|| format!("member {name} has no known peer address"))?;
+        let mut connections = self
+            .connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let is_present = connections.get(name).is_some_and(|connection| {
+            (connection.address, connection.certificate) == (address, certificate)
+        });
+        if !is_present {
+            let connection = PeerConnection {
+                address,
+                certificate,
+                channel: self.dial(address, certificate)?,
+                queues: HashMap::new(),
+            };
+            connections.retain(|name, _| view.member(name).is_some());
+            connections.insert(name.to_owned(), connection);
+        }
+        let connection = connections
+            .get_mut(name)
+            .ok_or("the connection was removed")?;
+        let key = (request.component.clone(), request.signal);
+        let queue = connection.queues.entry(key).or_insert_with(|| {
+            Arc::new(PeerChannel {
+                channel: connection.channel.clone(),
+                batcher: Mutex::default(),
+            })
+        });
+        Ok(queue.clone())
+    }
+
+    fn dial(&self, address: SocketAddr, certificate: Fingerprint) -> Result<Channel, String> {
+        let tls = self
+            .identity
+            .client(Arc::new(move |shown| shown == certificate))?;
+        let destination: Uri = format!("https://{address}")
+            .parse()
+            .map_err(|error| format!("{address}: {error}"))?;
+        let settings = peers::Settings {
+            destination,
+            dial: dial::Settings {
+                tls: Some(Arc::new(tls)),
+                ..dial::Settings::default()
+            },
+            balancing: Balancing::PickFirst,
+            pings: Some(PINGS),
+            send_buffer_bytes: SEND_BUFFER_BYTES,
+        };
+        Ok(Channel::new(settings, None, false))
+    }
+}
+
+// === impl PeerChannel ===
+
+impl PeerChannel {
+    /// Sends a request now, or with the next batch. The receiver yields its individual result.
+    fn send(self: Arc<Self>, request: PeerRequest) -> oneshot::Receiver<Result<Taken, NotTaken>> {
+        let (answer, answered) = oneshot::channel();
+        let batch = self.batcher(|batcher| batcher.add(PendingRequest { request, answer }));
+        if let Some(batch) = batch {
+            // In a separate task, because the batch holds other callers' requests and this caller
+            // may be cancelled.
+            tokio::spawn(async move { self.send_batches(batch).await });
+        }
+        answered
+    }
+
+    /// Sends batches until the queue is empty.
+    async fn send_batches(&self, batch: Vec<PendingRequest>) {
+        let mut next = Some(batch);
+        while let Some(batch) = next {
+            let (requests, responses): (Vec<_>, Vec<_>) = batch
+                .into_iter()
+                .map(|waiting| (waiting.request, waiting.answer))
+                .unzip();
+            let results = self.call(requests).await;
+            for (answer, result) in responses.into_iter().zip(results) {
+                // A caller that stopped waiting has rerouted its data.
+                let _ = answer.send(result);
+            }
+            next = self.batcher(RequestBatcher::next);
+        }
+    }
+
+    /// Makes one call and returns the result of each request.
+    async fn call(&self, requests: Vec<PeerRequest>) -> Vec<Result<Taken, NotTaken>> {
+        let count = requests.len();
+        let call = Call {
+            path: PathAndQuery::from_static(METHOD),
+            codec: Codec::Identity,
+            message: wire::encode(requests),
+            headers: HeaderMap::new(),
+            timeout: REQUEST_TIMEOUT,
+        };
+        let not_taken = match self.channel.unary(call).await {
+            Ok(answer) => match wire::decode_responses(answer, count) {
+                Some(results) => {
+                    let results = results.into_iter();
+                    return results
+                        .map(|result| result.map_err(NotTaken::Refused))
+                        .collect();
+                }
+                None => NotTaken::Unreachable("failed to decode the peer's response".to_owned()),
+            },
+            Err(Fault::NoAnswer(why)) => NotTaken::Unreachable(why.0),
+            Err(Fault::Status(status)) => NotTaken::Refused(wire::refusal_of(&status)),
+        };
+        vec![Err(not_taken); count]
+    }
+
+    fn batcher<T>(&self, action: impl FnOnce(&mut RequestBatcher<PendingRequest>) -> T) -> T {
+        action(&mut self.batcher.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Batchable for PendingRequest {
+    fn bytes(&self) -> usize {
+        self.request.body.len()
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.answer.is_closed()
+    }
+}
+
+/// A member's peer address and certificate fingerprint.
+fn endpoint(member: &Member) -> Option<(SocketAddr, Fingerprint)> {
+    Some((member.peer?, Fingerprint(member.certificate?)))
+}
+
+/// Serves peer requests until `stop` is cancelled.
+pub(super) async fn serve(
+    listener: Listener,
+    identity: &Identity,
+    views: watch::Receiver<Arc<View>>,
+    service: PeerServer,
+    stop: CancellationToken,
+) -> Result<(), String> {
+    let tls = identity.server(Arc::new(move |shown| {
+        let view = views.borrow();
+        view.members()
+            .any(|member| member.certificate == Some(shown.0))
+    }))?;
+    let server = Server {
+        limits: Limits {
+            age: None,
+            frame_size: FRAME_BYTES,
+            ..Limits::default()
+        },
+        versions: Versions::Http2,
+        tls: Some(tls).into(),
+    };
+    server.serve_grpc(listener, service, stop).await;
+    Ok(())
+}
+
+/// Receives requests from peers.
+#[derive(Debug)]
+pub(super) struct PeerServer {
+    pub(super) handlers: PeerHandlers,
+    pub(super) memory: MemoryBudget,
+}
+
+// === impl PeerServer ===
+
+impl grpc_server::Service for PeerServer {
+    async fn answer(&self, call: &mut grpc_server::Call) -> Response<Reply> {
+        if call.head.method != Method::POST || call.head.uri.path() != METHOD {
+            let mut response = Response::new(Reply::default());
+            *response.status_mut() = StatusCode::NOT_FOUND;
+            return response;
+        }
+        match self.take(call.body()).await {
+            Ok(results) => grpc::succeed(grpc::frame(&Message {
+                compressed: false,
+                bytes: wire::encode_responses(results),
+            })),
+            Err(refusal) => grpc::refuse(grpc::status(&refusal)),
+        }
+    }
+}
+
+impl PeerServer {
+    /// Handles the requests of a batch concurrently and independently.
+    async fn take(
+        &self,
+        body: Pace<&mut CallBody>,
+    ) -> Result<Vec<Result<Taken, Refusal>>, Refusal> {
+        let (bytes, reservation) = self.read(body).await?;
+        let requests = wire::decode(bytes)?.into_iter();
+        let tasks = requests.map(|request| {
+            let reservation = reservation.clone();
+            async move {
+                let request = request?;
+                let handler = self.handlers.find(&request.component)?;
+                handler.take(request, reservation).await
+            }
+        });
+        Ok(join_all(tasks).await)
+    }
+
+    /// Reads a message within the process's memory budget.
+    async fn read(
+        &self,
+        mut body: Pace<&mut CallBody>,
+    ) -> Result<(Bytes, Option<Arc<Reservation>>), Refusal> {
+        let mut share = Share::new(self.memory.clone());
+        let message = {
+            let mut admit = |bytes| share.take(bytes);
+            grpc::read(&mut body, CALL_BYTES_MAX, &mut admit).await
+        };
+        let message = message.map_err(|error| match error {
+            grpc::Error::Body(error) => share.unread(error),
+            grpc::Error::Missing | grpc::Error::Malformed(_) => {
+                Refusal::unavailable("peer", error.to_string())
+            }
+        })?;
+        let bytes = message.bytes.len() as u64;
+        Ok((message.bytes, share.settle(bytes)))
+    }
+}

@@ -1,0 +1,268 @@
+//! Breaks a batch down by service, metric, label and tenant.
+
+use std::collections::HashMap;
+
+use protos::{Attribute, LogRecord, Metric, Span, resources};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Sum;
+use crate::batch::{Batch, Payload, SERVICE_NAME, Signal};
+
+/// The resource attribute that identifies the service.
+const SERVICE_ATTRIBUTE: &str = "service.name";
+
+/// The data model of a payload, which determines the component that can filter it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Form {
+    /// OTLP.
+    Otlp,
+    /// Prometheus series.
+    Prometheus,
+    /// Loki streams.
+    Loki,
+    /// Pyroscope profiles.
+    Pyroscope,
+}
+
+/// The dimension by which usage is grouped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Kind {
+    /// The service, identified by the label or attribute with this name.
+    Service(&'static str),
+    /// The metric name.
+    Metric,
+    /// A label, or an attribute of an individual item.
+    Label,
+    /// A resource attribute.
+    Resource,
+    /// The tenant.
+    Tenant,
+}
+
+/// Identifies one usage group.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Key {
+    /// The signal.
+    pub signal: Signal,
+    /// The data model.
+    pub form: Form,
+    /// The dimension.
+    pub kind: Kind,
+    /// The name of the service, metric, label or tenant.
+    pub name: Box<str>,
+}
+
+/// The totals of one batch.
+struct BatchTotals {
+    signal: Signal,
+    form: Form,
+    sums: HashMap<Key, Sum>,
+}
+
+/// Returns a batch's totals per group.
+pub(super) fn measure(batch: &Batch) -> HashMap<Key, Sum> {
+    let form = match &batch.payload {
+        Payload::Otlp(_) => Form::Otlp,
+        Payload::Prometheus(_) => Form::Prometheus,
+        Payload::Loki(_) => Form::Loki,
+        Payload::Pyroscope(_) => Form::Pyroscope,
+    };
+    let mut measure = BatchTotals {
+        signal: batch.signal(),
+        form,
+        sums: HashMap::new(),
+    };
+    match &batch.payload {
+        Payload::Otlp(otlp) => {
+            // The payload was validated on ingestion.
+            if let Ok(body) = otlp.bytes() {
+                measure.otlp(&body);
+            }
+        }
+        Payload::Prometheus(series) => {
+            for series in protos::prometheus::series(series.body()) {
+                let labels = series.labels();
+                let (items, bytes) = (series.items(), series.bytes().len() as u64);
+                measure.add(
+                    Kind::Metric,
+                    labels.get(protos::prometheus::NAME),
+                    items,
+                    bytes,
+                );
+                measure.add(Kind::Service("job"), labels.get("job"), items, bytes);
+                measure.labels(labels.iter(), items);
+            }
+        }
+        Payload::Loki(loki) => {
+            for stream in loki.streams() {
+                let size = stream.entries.iter().map(|entry| {
+                    let metadata = entry.metadata.iter();
+                    let metadata = metadata.map(|(name, value)| name.len() + value.len());
+                    entry.line.len() + metadata.sum::<usize>()
+                });
+                let (items, bytes) = (stream.entries.len() as u64, size.sum::<usize>() as u64);
+                let labels = &stream.labels;
+                let (label, service) = labels.service().unwrap_or((SERVICE_NAME, ""));
+                measure.add(Kind::Service(label), service, items, bytes);
+                measure.labels(labels.iter(), items);
+            }
+        }
+        Payload::Pyroscope(profiles) => {
+            for profile in profiles.profiles() {
+                let service = profile.labels.get("service_name").unwrap_or_default();
+                let bytes = profile.content.bytes().len() as u64;
+                measure.add(Kind::Service("service_name"), service, 1, bytes);
+            }
+        }
+    }
+    measure.tenant(batch.context.tenant.as_str());
+    measure.sums
+}
+
+impl BatchTotals {
+    fn sum(&mut self, kind: Kind, name: &str) -> &mut Sum {
+        let key = Key {
+            signal: self.signal,
+            form: self.form,
+            kind,
+            name: name.into(),
+        };
+        self.sums.entry(key).or_default()
+    }
+
+    fn add(&mut self, kind: Kind, name: &str, items: u64, bytes: u64) {
+        self.sum(kind, name).add(&Sum::new(items, bytes), 1.0);
+    }
+
+    /// Counts the size and distinct values of labels.
+    fn labels<'l>(&mut self, labels: impl Iterator<Item = (&'l str, &'l str)>, items: u64) {
+        for (name, value) in labels {
+            self.label(Kind::Label, name, value, items);
+        }
+    }
+
+    fn label(&mut self, kind: Kind, name: &str, value: &str, items: u64) {
+        let mut sum = Sum::new(items, (name.len() + value.len()) as u64);
+        sum.values.insert(xxh3_64(value.as_bytes()));
+        self.sum(kind, name).add(&sum, 1.0);
+    }
+
+    /// Counts the size and distinct values of OTLP attributes.
+    fn attributes<'a>(
+        &mut self,
+        kind: Kind,
+        attributes: impl Iterator<Item = Attribute<'a>>,
+        items: u64,
+    ) {
+        for attribute in attributes {
+            self.label(kind, attribute.key, &attribute.value.to_text(), items);
+        }
+    }
+
+    fn otlp(&mut self, body: &[u8]) {
+        for resource in resources(body) {
+            let service = resource.attribute(SERVICE_ATTRIBUTE);
+            let service = service.map(|value| value.to_text()).unwrap_or_default();
+            let mut items = 0;
+            for entry in resource.scopes().flat_map(|scope| scope.entries()) {
+                items += match self.signal {
+                    Signal::Metrics => {
+                        let metric = Metric::new(entry);
+                        let points = metric.count_points();
+                        self.add(Kind::Metric, metric.name(), points, entry.len() as u64);
+                        for point in metric.points() {
+                            self.attributes(Kind::Label, point.attributes(), 1);
+                        }
+                        points
+                    }
+                    Signal::Logs => {
+                        self.attributes(Kind::Label, LogRecord::new(entry).attributes(), 1);
+                        1
+                    }
+                    _ => {
+                        self.attributes(Kind::Label, Span::new(entry).attributes(), 1);
+                        1
+                    }
+                };
+            }
+            self.attributes(Kind::Resource, resource.attributes(), items);
+            let bytes = resource.bytes().len() as u64;
+            self.add(Kind::Service(SERVICE_ATTRIBUTE), &service, items, bytes);
+        }
+    }
+
+    /// Records the tenant's total, which is the sum over all services.
+    fn tenant(&mut self, name: &str) {
+        let mut whole = Sum::default();
+        for (key, sum) in &self.sums {
+            if matches!(key.kind, Kind::Service(_)) {
+                whole.add(sum, 1.0);
+            }
+        }
+        *self.sum(Kind::Tenant, name) = whole;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::batch::{Context, Entry, Labels, Loki, Otlp, Stream};
+
+    /// Returns a lookup for a group's items, bytes and distinct values in a payload.
+    fn sums(payload: Payload) -> impl Fn(Kind, &str) -> (f64, f64, usize) {
+        let sums = measure(&Batch {
+            context: Context::default(),
+            payload,
+        });
+        move |kind, name| {
+            let mut sums = sums.iter();
+            let found = sums.find(|(key, _)| key.kind == kind && &*key.name == name);
+            let sum = found.unwrap().1;
+            (sum.items, sum.bytes, sum.values.len())
+        }
+    }
+
+    #[test]
+    fn otlp_attributes_count_as_labels() {
+        let attribute =
+            |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
+        let span = |route: &str| json!({ "name": "a", "attributes": [attribute("route", route)] });
+        let request = json!({ "resourceSpans": [{
+            "resource": { "attributes": [attribute("service.name", "shop"), attribute("pod", "a")] },
+            "scopeSpans": [{ "spans": [span("/a"), span("/b"), span("/b")] }],
+        }] });
+        let (text, signal) = (request.to_string(), protos::Signal::Traces);
+        let budget = protos::Budget::for_bodies(text.len() as u64);
+        let body = protos::json::to_protobuf(signal, text.as_bytes(), &budget).unwrap();
+        let sum = sums(Payload::Otlp(Otlp::plain(signal, 3, body.into())));
+        assert_eq!(sum(Kind::Label, "route"), (3.0, 21.0, 2));
+        assert_eq!(sum(Kind::Resource, "pod"), (3.0, 4.0, 1));
+        assert_eq!(sum(Kind::Service(SERVICE_ATTRIBUTE), "shop").0, 3.0);
+    }
+
+    #[test]
+    fn log_lines_are_grouped_by_service_and_label() {
+        let stream = |labels: &[(&str, &str)], lines: &[&str]| Stream {
+            labels: Labels::from_iter(labels.iter().copied()),
+            entries: lines
+                .iter()
+                .map(|line| Entry {
+                    line: (*line).to_owned(),
+                    ..Entry::default()
+                })
+                .collect(),
+        };
+        let loki = Loki::new(vec![
+            stream(&[("app", "shop"), ("pod", "a")], &["12345", "1"]),
+            stream(&[("app", "shop"), ("pod", "b")], &["123"]),
+            stream(&[("pod", "c")], &["1"]),
+        ]);
+        let sum = sums(Payload::Loki(loki));
+        assert_eq!(sum(Kind::Service("app"), "shop"), (3.0, 9.0, 0));
+        assert_eq!(sum(Kind::Service("service_name"), ""), (1.0, 1.0, 0));
+        assert_eq!(sum(Kind::Label, "pod"), (4.0, 12.0, 3));
+        assert_eq!(sum(Kind::Tenant, ""), (4.0, 10.0, 0));
+    }
+}

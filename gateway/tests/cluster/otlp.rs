@@ -1,0 +1,150 @@
+//! OTLP data is routed to its owners, and nothing is lost when a node is killed.
+
+use std::sync::Arc;
+
+use loadtest::{
+    Check, Oracle, Signal,
+    backend::{Backend, Options},
+    client::{Protocol, Target},
+    generate::{Generator, Profile},
+    load::{Gauge, Load},
+    ports,
+};
+use tokio::{sync::watch, task::JoinSet};
+
+use crate::nodes::{Cluster, Node, until, until_active};
+
+const CONFIGURATION: &str = r#"
+otelcol.receiver.otlp "in" {
+	grpc {
+		endpoint = sys.env("GRPC")
+	}
+
+	clustering {
+		enabled = true
+	}
+
+	output {
+		logs    = [otelcol.exporter.otlphttp.out.input]
+		metrics = [otelcol.exporter.otlphttp.out.input]
+		traces  = [otelcol.exporter.otlphttp.out.input]
+	}
+}
+
+otelcol.exporter.otlphttp "out" {
+	client {
+		endpoint = "http://" + sys.env("BACKEND")
+
+		tls {
+			insecure = true
+		}
+	}
+
+	retry_on_failure {
+		initial_interval = "100ms"
+		max_interval     = "1s"
+	}
+}
+"#;
+
+const NODES: usize = 3;
+
+/// Waits until each of these clients has had ten more requests of 50 items acknowledged.
+async fn after_progress(gauges: &[Arc<Gauge>]) {
+    for gauge in gauges {
+        let goal = gauge.sent().acked + 500;
+        until("a client makes progress", async || {
+            gauge.sent().acked >= goal
+        })
+        .await;
+    }
+}
+
+async fn forwarded(nodes: &[Node]) -> Vec<f64> {
+    let mut forwarded = Vec::new();
+    for node in nodes {
+        forwarded.push(node.metric("corten_cluster_forwarded_items_total").await);
+    }
+    forwarded
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn otlp_is_routed_to_owners_and_survives_a_kill() {
+    let free = ports::free(NODES + 1).unwrap();
+    let (backend, grpc) = free.split_first().unwrap();
+    let oracle = Oracle::new(7, &["http"]);
+    let _backend = Backend::start(Options {
+        protocol: Protocol::Http,
+        address: *backend,
+        check: Check::Verify,
+        destination: oracle.destination("http"),
+    })
+    .await
+    .unwrap();
+    let cluster = Cluster::new(NODES, CONFIGURATION);
+    let environment = |index: usize| {
+        [("GRPC", grpc[index]), ("BACKEND", *backend)]
+            .map(|(name, address)| (name.to_owned(), address.to_string().into()))
+    };
+    let launch = |index| {
+        let name = format!("node-{index}");
+        cluster.launch_with(index, &name, &[], environment(index).into())
+    };
+    let mut nodes: Vec<Node> = (0..NODES).map(launch).collect();
+    for node in &mut nodes {
+        node.ready().await;
+    }
+    until_active(&nodes).await;
+
+    let (stop, stopped) = watch::channel(false);
+    let mut loads = JoinSet::new();
+    let mut gauges = Vec::new();
+    for (index, signal) in (0..NODES).flat_map(|index| Signal::ALL.map(|signal| (index, signal))) {
+        let profile = Profile {
+            seed: index as u64,
+            ..Profile::new(signal, 50)
+        };
+        let generator = Arc::new(Generator::new(profile));
+        let load = Load {
+            pace: Some(500.0),
+            in_flight: 2,
+            ..Load::new(Target::new(Protocol::Grpc, grpc[index].to_string()))
+        };
+        let (oracle, gauge, stopped) =
+            (oracle.clone(), Arc::new(Gauge::default()), stopped.clone());
+        gauges.push(gauge.clone());
+        loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stopped).await });
+    }
+    after_progress(&gauges).await;
+    let before = forwarded(&nodes).await;
+    assert!(before.iter().all(|items| *items > 0.0), "{before:?}");
+
+    // A node is killed under load, and after a restart delivers what it had acknowledged to its
+    // peers.
+    nodes[1].process.kill().await.unwrap();
+    after_progress(&gauges[..Signal::ALL.len()]).await;
+    nodes[1].process.restart().unwrap();
+    nodes[1].ready().await;
+    after_progress(&gauges).await;
+
+    stop.send_replace(true);
+    while let Some(load) = loads.join_next().await {
+        load.unwrap().unwrap();
+    }
+    for gauge in &gauges {
+        assert_eq!(gauge.refusal(), None);
+    }
+    until("everything has arrived", async || {
+        oracle.outstanding("http") == 0
+    })
+    .await;
+    let verdict = oracle.verdicts().pop().unwrap();
+    let tally = verdict.total();
+    assert!(tally.acked > 0);
+    assert_eq!(
+        (tally.missing, tally.corrupted, tally.invented),
+        (0, 0, 0),
+        "{tally:?}"
+    );
+    assert_eq!(verdict.undecodable, 0);
+}
