@@ -90,5 +90,5 @@ async fn invalid_exposition_text_is_rejected() {
     assert!(error.contains("Prometheus's text format"), "{error}");
     let both = "prometheus.relabel \"x\" {\n forward_to = []\n cache_ttl = \"5m\"\n }";
     let error = Graph::refuse(both).await;
-    assert!(error.contains("exclude each other"), "{error}");
+    assert!(error.contains("mutually exclusive"), "{error}");
 }

@@ -313,7 +313,7 @@ mod tests {
         let label = ("cluster".to_owned(), "a".to_owned());
         assert_eq!(arguments.labels(), [label]);
         for (bad, part) in [
-            ("", "names no broker"),
+            ("", "at least one broker"),
             ("kafka_uris = [\"a\"]", "host:port"),
             ("kafka_uris = [\"a:1\", \"b:1\"]", "instance"),
             (&format!("{one}\nuse_sasl = true"), "sasl_password"),

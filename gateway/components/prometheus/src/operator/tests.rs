@@ -651,7 +651,7 @@ fn invalid_endpoint_rejects_whole_monitor() {
     for (endpoint, words) in [
         (
             json!({ "interval": "often" }),
-            "interval: \"often\" is no duration",
+            "interval: \"often\" is not a valid duration",
         ),
         (
             json!({ "interval": "5s", "scrapeTimeout": "6s" }),

@@ -315,7 +315,7 @@ fn exceeded_limit_fails_the_scrape() {
     assert!(with(|limits| limits.samples = 1, "a 1\nb 1\n").contains("sample_limit = 1"));
     assert!(with(|limits| limits.labels = 3, "a{b=\"c\"} 1\n").contains("label_limit is 3"));
     assert!(with(|_| {}, "{\"a.b\"} 1\n").contains("metric_name_validation_scheme"));
-    assert!(with(|_| {}, "a{b=\"1\",b=\"2\"} 1\n").contains("there twice"));
+    assert!(with(|_| {}, "a{b=\"1\",b=\"2\"} 1\n").contains("duplicate label"));
 }
 
 #[test]
