@@ -1,4 +1,4 @@
-//! What an agent of Consul tells of its cluster, as `consul_exporter` shows it.
+//! Collects cluster metrics from a Consul agent, named as in `consul_exporter`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,41 +15,41 @@ use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use crate::{
+    log_once::LogOnce,
     page::{Labels, Page},
-    said::Said,
-    web::{Failure, PATH, Web},
+    web::{HttpTransport, PATH, RequestError},
 };
 
-/// Questions about services that are under way at most, where nobody says otherwise: a cluster can have thousands.
-const QUESTIONS: usize = 50;
+/// Default limit on concurrent service requests. A cluster can have thousands of services.
+const DEFAULT_CONCURRENCY: usize = 50;
 
-/// What is asked for.
+/// Options of the Consul collector.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Whether any server may answer, also one that lags.
+    /// Whether any server may respond, even one that lags.
     pub allow_stale: bool,
-    /// Whether the leader has to make sure that it still is one.
+    /// Whether the leader must confirm its leadership.
     pub require_consistent: bool,
-    /// Where the keys begin whose values are shown; empty for none.
+    /// Prefix of the keys to expose. Empty means none.
     pub key_prefix: String,
-    /// Which of these keys.
+    /// Selects keys under the prefix.
     pub key_filter: Regex,
-    /// Whether each service is asked for its instances, which takes a question each.
+    /// Whether to fetch the instances of each service, with one request each.
     pub health_summary: bool,
-    /// Questions about services that are under way at most; 0 for a default.
+    /// Maximum number of concurrent service requests. 0 selects the default.
     pub concurrent_requests: usize,
-    /// How long the questions about services may take together.
+    /// Timeout for all service requests together.
     pub limit: Duration,
 }
 
-/// An agent.
+/// The Consul collector.
 #[derive(Debug)]
 pub struct Consul {
-    web: Web,
-    /// Where it is, for the log.
+    web: HttpTransport,
+    /// The agent's address, for logging.
     place: String,
     options: Options,
-    said: Said,
+    said: LogOnce,
 }
 
 #[derive(Deserialize)]
@@ -109,19 +109,19 @@ struct Key {
     value: Option<String>,
 }
 
-/// Go's `null` for an empty list.
+/// Go encodes an empty list or map as `null`.
 fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// Series that are there already. Consul can have a service twice, as `web` and as `Web`, and gives the instances of
-/// both for either.
+/// Deduplicates series. Consul can list both `web` and `HttpTransport`, and returns the instances of both for
+/// either.
 #[derive(Default)]
-struct Once(BTreeSet<Vec<String>>);
+struct UniqueSeries(BTreeSet<Vec<String>>);
 
-impl Once {
+impl UniqueSeries {
     fn gauge(&mut self, page: &mut Page, name: &str, help: &str, labels: Labels, value: f64) {
         let series = labels.iter().map(|(_, value)| (*value).to_owned());
         if self
@@ -134,24 +134,24 @@ impl Once {
 }
 
 impl Consul {
-    /// One that has asked nothing yet.
-    pub fn new(web: Web, place: String, options: Options) -> Self {
+    /// Creates the collector.
+    pub fn new(web: HttpTransport, place: String, options: Options) -> Self {
         Self {
             web,
             place,
             options,
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
-    /// Asks for all parts at once, and shows those that are answered.
+    /// Sends all requests concurrently, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let (peers, leader, nodes, members, wan, services, checks, keys) = tokio::join!(
-            self.ask::<Vec<String>>("/v1/status/peers"),
-            self.ask::<String>("/v1/status/leader"),
+            self.fetch::<Vec<String>>("/v1/status/peers"),
+            self.fetch::<String>("/v1/status/leader"),
             self.query::<Vec<serde::de::IgnoredAny>>("/v1/catalog/nodes"),
-            self.ask::<Vec<Member>>("/v1/agent/members"),
-            self.ask::<Vec<Member>>("/v1/agent/members?wan=1"),
+            self.fetch::<Vec<Member>>("/v1/agent/members"),
+            self.fetch::<Vec<Member>>("/v1/agent/members?wan=1"),
             self.services(),
             self.query::<Vec<Check>>("/v1/health/state/any"),
             self.keys(),
@@ -166,23 +166,23 @@ impl Consul {
             && keys.is_some();
 
         let page = &mut Page::new(exposition);
-        let help = "Whether all questions were answered.";
+        let help = "Whether all requests to Consul succeeded.";
         page.gauge("consul_up", help, &[], f64::from(u8::from(is_whole)));
         if let Some(peers) = peers {
-            let help = "Servers in the cluster.";
+            let help = "Number of servers in the Raft cluster.";
             page.gauge("consul_raft_peers", help, &[], count(peers.len()));
         }
         if let Some(leader) = leader {
-            let help = "Whether the servers have a leader, as far as this agent knows.";
+            let help = "Whether this agent knows a Raft leader.";
             let has_one = f64::from(u8::from(!leader.is_empty()));
             page.gauge("consul_raft_leader", help, &[], has_one);
         }
         if let Some(nodes) = nodes {
-            let help = "Nodes in the cluster.";
+            let help = "Number of nodes in the cluster.";
             page.gauge("consul_serf_lan_members", help, &[], count(nodes.len()));
         }
-        let mut once = Once::default();
-        let help = "How a member is: 1 alive, 2 leaving, 3 left, 4 failed.";
+        let mut once = UniqueSeries::default();
+        let help = "Member status: 1 alive, 2 leaving, 3 left, 4 failed.";
         for member in members.into_iter().flatten() {
             let (name, labels) = ("consul_serf_lan_member_status", [("member", &*member.name)]);
             once.gauge(page, name, help, &labels, member.status);
@@ -200,24 +200,31 @@ impl Consul {
             check.write(&mut once, page);
         }
         for (key, value) in keys.into_iter().flatten() {
-            let help = "Values of keys, those that are numbers.";
+            let help = "Numeric value of a key in the KV store.";
             page.gauge("consul_catalog_kv", help, &[("key", &key)], value);
         }
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
-        self.account(path, self.web.json(path).await)
+    /// Go encodes an empty list or map as `null`, such as the WAN members of a client agent.
+    async fn decode<T: DeserializeOwned + Default>(&self, path: &str) -> Result<T, RequestError> {
+        let response = self.web.json::<Option<T>>(path).await?;
+        Ok(response.unwrap_or_default())
     }
 
-    /// The same for what servers answer, and not the agent itself.
-    async fn query<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
-        self.ask(&self.with_consistency(path)).await
+    /// Requests `path` and logs a failure.
+    async fn fetch<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
+        self.log_failure(path, self.decode(path).await)
+    }
+
+    /// Like [`Self::fetch`], for endpoints that support consistency modes.
+    async fn query<T: DeserializeOwned + Default>(&self, path: &str) -> Option<T> {
+        self.fetch(&self.with_consistency(path)).await
     }
 
     fn with_consistency(&self, path: &str) -> String {
         let mut path = path.to_owned();
         for (wanted, word) in [
-            // Consul refuses a question that has both.
+            // Consul rejects a request with both modes.
             (
                 self.options.allow_stale && !self.options.require_consistent,
                 "stale",
@@ -232,8 +239,8 @@ impl Consul {
         path
     }
 
-    /// Says why a question has no answer.
-    fn account<T>(&self, path: &str, answer: Result<T, Failure>) -> Option<T> {
+    /// Logs a failed request once.
+    fn log_failure<T>(&self, path: &str, answer: Result<T, RequestError>) -> Option<T> {
         let part = format!("Consul at {} ({path})", self.place);
         self.said.failed(&part, answer.as_ref().err());
         answer.ok()
@@ -248,14 +255,14 @@ impl Consul {
             are_all: true,
         };
         if self.options.health_summary {
-            // Shared, so that one reason is said once and not for each service.
+            // Keep only the first error, to log once instead of for each service.
             let why = Mutex::new(None);
             let asked = names.into_keys().map(|name| {
                 let why = &why;
                 async move {
                     let path = format!("/v1/health/service/{}", utf8_percent_encode(&name, PATH));
                     let path = self.with_consistency(&path);
-                    let answer = self.web.json::<Vec<Instance>>(&path).await;
+                    let answer = self.decode::<Vec<Instance>>(&path).await;
                     if let (Err(failure), Ok(mut why)) = (&answer, why.lock()) {
                         why.get_or_insert_with(|| failure.to_string());
                     }
@@ -263,7 +270,7 @@ impl Consul {
                 }
             });
             let at_once = match self.options.concurrent_requests {
-                0 => QUESTIONS,
+                0 => DEFAULT_CONCURRENCY,
                 limit => limit,
             };
             let asked: Vec<_> = asked.collect();
@@ -277,16 +284,16 @@ impl Consul {
             let is_late = timeout(self.options.limit, all).await.is_err();
             services.are_all &= !is_late;
             drop(answers);
-            let late = || format!("not all were answered within {:?}", self.options.limit);
+            let late = || format!("not all requests finished within {:?}", self.options.limit);
             let why = why.into_inner().unwrap_or_default();
             let why = why.or_else(|| is_late.then(late));
-            let part = format!("services of Consul at {}", self.place);
+            let part = format!("Consul services at {}", self.place);
             self.said.failed(&part, why.as_ref());
         }
         Some(services)
     }
 
-    /// The keys with their numbers; none if nobody answers.
+    /// Fetches the keys with numeric values. Returns `None` if the request fails.
     async fn keys(&self) -> Option<Vec<(String, f64)>> {
         let prefix = &self.options.key_prefix;
         if prefix.is_empty() {
@@ -294,12 +301,12 @@ impl Consul {
         }
         let prefix = utf8_percent_encode(prefix.trim_start_matches('/'), PATH);
         let path = self.with_consistency(&format!("/v1/kv/{prefix}?recurse"));
-        let answer = match self.web.json::<Vec<Key>>(&path).await {
-            // There are no such keys.
-            Err(Failure::Unanswered(why)) if why.ends_with("404 Not Found") => Ok(Vec::new()),
+        let answer = match self.decode::<Vec<Key>>(&path).await {
+            // No key has this prefix.
+            Err(RequestError::Failed(why)) if why.ends_with("404 Not Found") => Ok(Vec::new()),
             answer => answer,
         };
-        let keys = self.account(&path, answer)?.into_iter();
+        let keys = self.log_failure(&path, answer)?.into_iter();
         let keys = keys.filter(|found| self.options.key_filter.is_match(&found.key));
         let keys = keys.filter_map(|found| {
             let value = STANDARD.decode(found.value?).ok()?;
@@ -309,17 +316,17 @@ impl Consul {
     }
 }
 
-/// What is known of services.
+/// The services in the catalog.
 struct Services {
     count: usize,
     instances: Vec<Instance>,
-    /// Whether all were asked for and answered.
+    /// Whether all requests succeeded.
     are_all: bool,
 }
 
 impl Services {
-    fn write(&self, once: &mut Once, page: &mut Page) {
-        let help = "Services in the cluster.";
+    fn write(&self, once: &mut UniqueSeries, page: &mut Page) {
+        let help = "Number of services in the catalog.";
         page.gauge("consul_catalog_services", help, &[], count(self.count));
         for instance in &self.instances {
             let (service, node) = (&instance.service, &*instance.node.node);
@@ -338,7 +345,7 @@ impl Services {
                 once.gauge(
                     page,
                     "consul_service_tag",
-                    "Tags of services.",
+                    "Tag of a service instance.",
                     &labels,
                     1.0,
                 );
@@ -348,7 +355,7 @@ impl Services {
 }
 
 impl Check {
-    fn write(&self, once: &mut Once, page: &mut Page) {
+    fn write(&self, once: &mut UniqueSeries, page: &mut Page) {
         let place = [("check", &*self.id), ("node", &self.node)];
         let service = [
             ("service_id", &*self.service_id),
@@ -360,12 +367,12 @@ impl Check {
             let (name, help, more) = match is_of_node {
                 true => (
                     "consul_health_node_status",
-                    "How a node's check is.",
+                    "Whether a node's health check has the given status.",
                     &[][..],
                 ),
                 false => (
                     "consul_health_service_status",
-                    "How a service's check is.",
+                    "Whether a service's health check has the given status.",
                     &service[..],
                 ),
             };
@@ -386,7 +393,7 @@ impl Check {
                 ("check_name", &self.name),
                 ("node", &self.node),
             ];
-            let help = "What the checks of services are called.";
+            let help = "Name and ID of a service's health check.";
             once.gauge(page, "consul_service_checks", help, &labels, 1.0);
         }
     }
@@ -428,7 +435,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cluster_is_shown_as_consul_exporter_shows_it() {
+    async fn metrics_match_consul_exporter() {
         let text = shown(&[
             ("/v1/status/peers", 200, r#"["10.0.0.1:8300"]"#),
             ("/v1/status/leader", 200, r#""10.0.0.1:8300""#),
@@ -477,7 +484,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_answered_is_missing_by_itself() {
+    async fn failed_request_omits_only_its_metrics() {
         let text = shown(&[
             ("/v1/status/leader", 200, r#""""#),
             ("/v1/catalog/services?stale", 200, r#"{"web": []}"#),
@@ -487,5 +494,22 @@ mod tests {
             assert!(text.contains(&format!("\nconsul_{line}\n")), "{text}");
         }
         assert!(!text.contains("consul_raft_peers"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn null_is_an_empty_list() {
+        let text = shown(&[
+            ("/v1/status/peers", 200, "null"),
+            ("/v1/status/leader", 200, r#""10.0.0.1:8300""#),
+            ("/v1/catalog/nodes?stale", 200, "null"),
+            ("/v1/agent/members", 200, MEMBERS),
+            ("/v1/agent/members?wan=1", 200, "null"),
+            ("/v1/catalog/services?stale", 200, r#"{"web": null}"#),
+            ("/v1/health/service/web?stale", 200, "null"),
+            ("/v1/health/state/any?stale", 200, "null"),
+            ("/v1/kv/limits?recurse&stale", 200, "null"),
+        ])
+        .await;
+        assert!(text.contains("\nconsul_up 1\n"), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! One question to a gRPC server, over a connection that is there.
+//! Makes a single unary gRPC call over an established connection.
 
 use http::uri::PathAndQuery;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -10,27 +10,27 @@ use tokio::{
 use tonic::{Request, Status, client::Grpc};
 use tonic_prost::ProstCodec;
 
-/// Bytes that an answer may have: what an engine tells of a thousand containers is far less.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Maximum response size. Far more than a container runtime returns for a thousand containers.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// Asks, and gives the answer. `origin` is a URL without a path.
-pub(crate) async fn ask<Question, Answer>(
+/// Sends the request and returns the response. `origin` is a URL without a path.
+pub(crate) async fn call_unary<Req, Res>(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     origin: &str,
     method: &'static str,
-    question: Request<Question>,
-) -> Result<Answer, Status>
+    request: Request<Req>,
+) -> Result<Res, Status>
 where
-    Question: Message + 'static,
-    Answer: Message + Default + 'static,
+    Req: Message + 'static,
+    Res: Message + Default + 'static,
 {
     let unavailable = |error: String| Status::unavailable(error);
-    let speaking =
+    let handshake =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-    let (sender, connection) = speaking
+    let (sender, connection) = handshake
         .await
-        .map_err(|error| unavailable(format!("it does not speak HTTP/2: {error}")))?;
-    // Ends with this.
+        .map_err(|error| unavailable(format!("HTTP/2 handshake failed: {error}")))?;
+    // Dropping the set aborts the connection task.
     let mut driver = JoinSet::new();
     driver.spawn(async { drop(connection.await) });
     let service = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
@@ -38,14 +38,14 @@ where
         async move { sender.send_request(request).await }
     });
     let uri = origin.parse();
-    let uri = uri.map_err(|_| unavailable(format!("{origin:?} is no URL")))?;
-    let mut client = Grpc::with_origin(service, uri).max_decoding_message_size(ANSWER_BYTES_MAX);
+    let uri = uri.map_err(|_| unavailable(format!("invalid URL {origin:?}")))?;
+    let mut client = Grpc::with_origin(service, uri).max_decoding_message_size(MAX_RESPONSE_BYTES);
     client
         .ready()
         .await
         .map_err(|error| unavailable(error.to_string()))?;
-    let codec = ProstCodec::<Question, Answer>::default();
+    let codec = ProstCodec::<Req, Res>::default();
     let path = PathAndQuery::from_static(method);
-    let answer = client.unary(question, path, codec).await?;
+    let answer = client.unary(request, path, codec).await?;
     Ok(answer.into_inner())
 }

@@ -1,5 +1,5 @@
-//! The programs and libraries that processes run: how to unwind their frames, and the names of their
-//! functions. What several processes use is there once.
+//! Caches the unwind tables and function names of executables and shared libraries. A binary used
+//! by several processes is loaded once.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -19,47 +19,48 @@ use crate::{
     unwind::Unwinder,
 };
 
-/// What the code is called that the kernel gives to processes.
+/// The name of the vDSO mapping.
 const VDSO: &str = "[vdso]";
 
-/// Bytes of what tells how to unwind, of all binaries together: some megabytes for a usual machine. Frames of
-/// what finds no room are found by frame pointers.
+/// Memory budget for the unwind tables of all binaries. A typical host needs a few megabytes.
+/// Binaries beyond the budget are unwound by frame pointers.
 const UNWINDING_BYTES_MAX: u64 = 64 << 20;
 
-/// Functions of one binary whose names are remembered; then it begins anew.
+/// Maximum number of cached function names per binary. The cache is cleared when it is exceeded.
 const FUNCTIONS_MAX: usize = 16 << 10;
 
-/// Binaries that are open at once, from when an address is seen until it has a name.
+/// Maximum number of binaries held open between sampling an address and symbolizing it.
 const OPEN_MAX: usize = 256;
 
-/// A program or library.
+/// An executable or shared library.
 #[derive(Debug)]
 pub struct Binary {
-    /// Its path, as a process has it.
+    /// The path as the process sees it.
     pub path: Arc<str>,
-    /// What tells this build from all others, if it says so.
+    /// The GNU build ID, or empty if there is none.
     pub build_id: Arc<str>,
-    /// Where its code is in memory, as it says itself.
+    /// The virtual address at which its code starts.
     pub start: u64,
-    /// Where its code ends in memory.
+    /// The virtual address at which its code ends.
     pub end: u64,
-    /// Where its code is in the file.
+    /// The file offset of its code.
     pub offset: u64,
 }
 
-/// What is known of a binary.
-struct Known {
+/// The cached data of one binary.
+struct CachedBinary {
     about: Arc<Binary>,
     segments: Vec<Segment>,
     unwinder: Option<Unwinder>,
     unwinding_bytes: u64,
-    /// Functions by where they begin, with their end and their name, if they have one.
+    /// The end address and optional name of each function, by start address.
     functions: BTreeMap<u64, (u64, Option<Arc<str>>)>,
-    /// The file, as long as there are addresses without a name, and a process that has it.
+    /// The open file and a process that maps it, held while addresses await symbolization.
     open: Option<(Elf, u32)>,
 }
 
-/// What tells files apart: their build, or who has none, its place and its last change.
+/// Identifies a binary by build ID, falling back to inode and modification time, and then to its
+/// path.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Key {
     Build(Arc<str>, u64),
@@ -67,19 +68,19 @@ enum Key {
     Path(Arc<str>),
 }
 
-/// All binaries.
+/// The cache of all binaries.
 #[derive(Default)]
 pub(crate) struct Binaries {
     numbers: HashMap<Key, u32>,
-    known: HashMap<u32, Known>,
+    known: HashMap<u32, CachedBinary>,
     next: u32,
     unwinding_bytes: u64,
     open: usize,
 }
 
 impl Binaries {
-    /// Looks at where a piece of code comes from.
-    pub(crate) fn learn(&mut self, pid: u32, mapping: &Mapping) -> Code {
+    /// Identifies the binary behind a mapping, loading it if necessary.
+    pub(crate) fn identify(&mut self, pid: u32, mapping: &Mapping) -> Code {
         let path: Arc<str> = match &mapping.code {
             Code::File(path) => path.clone(),
             Code::Vdso => VDSO.into(),
@@ -87,11 +88,11 @@ impl Binaries {
         };
         let Ok(source) = open(pid, mapping, &path) else {
             let key = Key::Path(path.clone());
-            return Code::Binary(self.number(key, |_| Known::unreadable(path)));
+            return Code::Binary(self.number(key, |_| CachedBinary::unreadable(path)));
         };
         let about = source.metadata();
         let Some(elf) = Elf::open(source) else {
-            // What is in a file and is no binary was made by the process.
+            // A file-backed mapping that is not ELF holds JIT-compiled code.
             return Code::Generated;
         };
         let build_id: Arc<str> = elf.build_id().unwrap_or_default().into();
@@ -104,12 +105,12 @@ impl Binaries {
             Ok(about) => Key::Build(build_id.clone(), about.len()),
             Err(_) => Key::Path(path.clone()),
         };
-        let number = self.number(key, |room| Known::read(path, build_id, &elf, room));
+        let number = self.number(key, |room| CachedBinary::read(path, build_id, &elf, room));
         self.keep_open(number, elf, pid);
         Code::Binary(number)
     }
 
-    fn number(&mut self, key: Key, make: impl FnOnce(u64) -> Known) -> u32 {
+    fn number(&mut self, key: Key, make: impl FnOnce(u64) -> CachedBinary) -> u32 {
         if let Some(number) = self.numbers.get(&key) {
             return *number;
         }
@@ -132,12 +133,12 @@ impl Binaries {
         }
     }
 
-    /// What knows how to unwind the frames of a binary.
+    /// Returns the unwinder of a binary.
     pub(crate) fn unwinder(&self, number: u32) -> Option<&Unwinder> {
         self.known.get(&number)?.unwinder.as_ref()
     }
 
-    /// Where a place in a file is in memory, as the binary has it.
+    /// Converts a file offset to the binary's virtual address.
     pub(crate) fn address(&self, number: u32, offset: u64) -> u64 {
         let segments = self.known.get(&number).map(|known| &known.segments[..]);
         let segment = segments
@@ -150,8 +151,15 @@ impl Binaries {
         }
     }
 
-    /// Keeps the file at hand of which this address will want a name: the process may end before.
-    pub(crate) fn want(&mut self, number: u32, address: u64, pid: u32, mapping: &Mapping) {
+    /// Holds the file open for symbolizing `address` later, because the process may exit before
+    /// then.
+    pub(crate) fn pin_for_symbolization(
+        &mut self,
+        number: u32,
+        address: u64,
+        pid: u32,
+        mapping: &Mapping,
+    ) {
         let Some(known) = self.known.get(&number) else {
             return;
         };
@@ -165,13 +173,13 @@ impl Binaries {
         }
     }
 
-    /// Finds the names of the functions at these addresses, each with its binary, and closes all files.
+    /// Symbolizes these `(binary, address)` pairs and closes all files.
     pub(crate) fn name(&mut self, mut addresses: Vec<(u32, u64)>) {
         addresses.sort_unstable();
         addresses.dedup();
         for wanted in addresses.chunk_by(|one, next| one.0 == next.0) {
             if let Some(known) = self.known.get_mut(&wanted[0].0) {
-                known.learn_names(wanted.iter().map(|(_, address)| *address));
+                known.symbolize(wanted.iter().map(|(_, address)| *address));
             }
         }
         for known in self.known.values_mut() {
@@ -180,14 +188,14 @@ impl Binaries {
         self.open = 0;
     }
 
-    /// The binary, and the name of the function at this address of it.
+    /// Returns the binary and the name of the function at `address`.
     pub(crate) fn get(&self, number: u32, address: u64) -> Option<(Arc<Binary>, Option<Arc<str>>)> {
         let known = self.known.get(&number)?;
         let name = known.function(address).cloned().flatten();
         Some((known.about.clone(), name))
     }
 
-    /// Forgets all but these.
+    /// Evicts all binaries that are not in `used`.
     pub(crate) fn retain(&mut self, used: &HashSet<u32>) {
         self.numbers.retain(|_, number| used.contains(number));
         self.known.retain(|number, _| used.contains(number));
@@ -196,7 +204,7 @@ impl Binaries {
     }
 }
 
-impl Known {
+impl CachedBinary {
     fn unreadable(path: Arc<str>) -> Self {
         let about = Binary {
             path,
@@ -235,13 +243,13 @@ impl Known {
         }
     }
 
-    /// What is known of an address: the name of the function, or that it has none.
+    /// Looks up `address` in the cache. `Some(None)` means that it is known to have no name.
     fn function(&self, address: u64) -> Option<&Option<Arc<str>>> {
         let (_, (end, name)) = self.functions.range(..=address).next_back()?;
         (address < *end).then_some(name)
     }
 
-    fn learn_names(&mut self, addresses: impl Iterator<Item = u64>) {
+    fn symbolize(&mut self, addresses: impl Iterator<Item = u64>) {
         if self.functions.len() > FUNCTIONS_MAX {
             self.functions.clear();
         }
@@ -262,7 +270,7 @@ impl Known {
         }
     }
 
-    /// Those of which nothing is known.
+    /// Returns the addresses that are not cached yet.
     fn without_name(&self, addresses: impl IntoIterator<Item = u64>) -> Vec<u64> {
         let addresses = addresses.into_iter();
         addresses
@@ -278,22 +286,22 @@ impl Known {
     }
 }
 
-/// Opens what a piece of code comes from.
+/// Opens the file behind a mapping.
 fn open(pid: u32, mapping: &Mapping, path: &str) -> io::Result<Source> {
     if path != VDSO {
         let file = process::open_code(pid, mapping, path)?;
         return Ok(Source::new(file, 0));
     }
-    // The kernel gives the same to all processes.
+    // The vDSO is the same in every process, so read our own.
     let own = process::mappings(std::process::id());
     let vdso = own.iter().find(|mapping| mapping.code == Code::Vdso);
     let vdso = vdso.ok_or(io::ErrorKind::NotFound)?;
     Ok(Source::new(File::open("/proc/self/mem")?, vdso.start))
 }
 
-/// What tells how to unwind a binary's frames, and how many bytes it has, if it fits.
+/// Loads a binary's unwind tables and returns their size, unless that exceeds `room`.
 fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
-    // Go keeps frame pointers everywhere; what it says about frames is about those of C.
+    // Go code always has frame pointers, and its `.eh_frame` covers only C code.
     if go::table(elf).is_some() {
         return None;
     }
@@ -320,7 +328,8 @@ fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
         got_svma: elf.section(b".got").map(range),
         ..ExplicitModuleSectionInfo::default()
     };
-    // Addresses are given as the binary has them, so that what is remembered serves all its processes.
+    // Use the binary's own virtual addresses, so that cached rules apply to every process that maps
+    // it.
     let mut unwinder = Unwinder::new();
     unwinder.add_module(Module::new(
         String::new(),
@@ -331,17 +340,21 @@ fn unwinder(elf: &Elf, room: u64) -> Option<(Unwinder, u64)> {
     Some((unwinder, bytes))
 }
 
-/// The file with the names that were taken out of a binary, where debuggers look for it.
+/// Finds the separate debug file of a stripped binary in the standard locations.
 fn debug_file(elf: &Elf, about: &Binary, pid: u32) -> Option<Elf> {
-    const FOLDER: &str = "/usr/lib/debug";
+    const DEBUG_DIRECTORY: &str = "/usr/lib/debug";
     let by_id = about.build_id.split_at_checked(2);
-    let by_id = by_id.map(|(first, rest)| format!("{FOLDER}/.build-id/{first}/{rest}.debug"));
+    let by_id =
+        by_id.map(|(first, rest)| format!("{DEBUG_DIRECTORY}/.build-id/{first}/{rest}.debug"));
     let by_name = elf.debug_link().map(|name| {
-        let folder = about.path.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let directory = about
+            .path
+            .rsplit_once('/')
+            .map_or("", |(directory, _)| directory);
         [
-            format!("{folder}/{name}"),
-            format!("{folder}/.debug/{name}"),
-            format!("{FOLDER}{folder}/{name}"),
+            format!("{directory}/{name}"),
+            format!("{directory}/.debug/{name}"),
+            format!("{DEBUG_DIRECTORY}{directory}/{name}"),
         ]
     });
     let places = by_id.into_iter().chain(by_name.into_iter().flatten());

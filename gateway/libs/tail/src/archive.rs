@@ -1,4 +1,4 @@
-//! The text of a file, which may be packed.
+//! Reads the contents of a plain or compressed file.
 
 use std::{
     io::{self, ErrorKind, Read},
@@ -10,7 +10,7 @@ use flate2::read::{MultiGzDecoder, ZlibDecoder};
 
 use crate::{Disk, place};
 
-/// How archives are packed.
+/// A compression format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// RFC 1952.
@@ -21,13 +21,13 @@ pub enum Format {
     Bzip2,
     /// RFC 8878.
     Zstandard,
-    /// In a way that is known by its mark alone.
+    /// A format that is recognized but not supported.
     Other,
 }
 
-/// What archives begin with that cannot be unpacked: xz, LZ4, zip, compress, 7-Zip, lzip, lzop, LZMA, RAR, and a packed
-/// tar.
-const OTHER_MARKS: [&[u8]; 10] = [
+/// Magic bytes of unsupported formats: xz, LZ4, zip, compress, 7-Zip, lzip, lzop, LZMA, RAR and
+/// gzipped tar.
+const UNSUPPORTED_MAGIC: [&[u8]; 10] = [
     b"\xfd7zX",
     b"\x04\x22\x4d\x18",
     b"PK\x03\x04",
@@ -40,11 +40,11 @@ const OTHER_MARKS: [&[u8]; 10] = [
     b"\x1f\x8b",
 ];
 
-/// Bytes that are unpacked at once where they are passed by.
+/// Chunk size for skipping decompressed data.
 const SKIP_BYTES: usize = 64 << 10;
 
 impl Format {
-    /// What files with such a name are packed as.
+    /// Returns the format that a file extension indicates.
     pub(crate) fn of_extension(extension: &str) -> Option<Self> {
         match extension {
             "gz" => Some(Self::Gzip),
@@ -58,14 +58,15 @@ impl Format {
         }
     }
 
-    /// Whether a file with these first bytes may be packed so. It needs some that are not there yet if it is empty.
+    /// Whether `head` is consistent with this format's magic bytes. A file that is still too short
+    /// to tell matches.
     pub(crate) fn may_begin(self, head: &[u8]) -> bool {
         let marks: &[&[u8]] = match self {
             Self::Gzip => &[b"\x1f\x8b"],
             Self::Zlib => &[b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda"],
             Self::Bzip2 => &[b"BZh"],
             Self::Zstandard => &[b"\x28\xb5\x2f\xfd"],
-            Self::Other => &OTHER_MARKS,
+            Self::Other => &UNSUPPORTED_MAGIC,
         };
         marks
             .iter()
@@ -73,34 +74,34 @@ impl Format {
     }
 }
 
-/// The text of an open file.
-pub(crate) struct Text<D: Disk> {
+/// The contents of an open file, decompressed if necessary.
+pub(crate) struct Contents<D: Disk> {
     disk: Arc<D>,
     file: Arc<D::File>,
-    packed: Option<Packed>,
+    decompressor: Option<Decompressor>,
 }
 
-/// An archive, which can only be unpacked from its beginning on.
-struct Packed {
+/// The state of a decompressor, which can only read forward from the start.
+struct Decompressor {
     format: Format,
     reader: Option<Box<dyn Read + Send>>,
-    /// Bytes that the reader has given.
+    /// Number of decompressed bytes read so far.
     offset: u64,
-    /// Whether the archive has an end, and it was reached.
+    /// Whether the end of the compressed stream was reached.
     is_whole: bool,
 }
 
-/// What tells whether a text is another one up to some place.
-pub(crate) struct Around {
+/// The bytes that identify a file's contents up to a position.
+pub(crate) struct Fingerprint {
     pub(crate) head: Vec<u8>,
     pub(crate) tail: Vec<u8>,
     /// [`crate::Place::line`].
     pub(crate) line: u64,
 }
 
-impl<D: Disk> Text<D> {
+impl<D: Disk> Contents<D> {
     pub(crate) fn new(disk: Arc<D>, file: D::File, format: Option<Format>) -> Self {
-        let packed = format.map(|format| Packed {
+        let decompressor = format.map(|format| Decompressor {
             format,
             reader: None,
             offset: 0,
@@ -109,7 +110,7 @@ impl<D: Disk> Text<D> {
         Self {
             disk,
             file: Arc::new(file),
-            packed,
+            decompressor,
         }
     }
 
@@ -117,30 +118,34 @@ impl<D: Disk> Text<D> {
         &self.file
     }
 
-    pub(crate) fn is_packed(&self) -> bool {
-        self.packed.is_some()
+    pub(crate) fn is_compressed(&self) -> bool {
+        self.decompressor.is_some()
     }
 
-    /// Whether no more can come: it is an archive of which all was read.
+    /// Whether the file is compressed and was read completely, so that no more data can follow.
     pub(crate) fn is_whole(&self) -> bool {
-        self.packed.as_ref().is_some_and(|packed| packed.is_whole)
+        self.decompressor
+            .as_ref()
+            .is_some_and(|decompressor| decompressor.is_whole)
     }
 
-    /// Whether the next bytes come from where an archive is being unpacked, and not from the disk.
-    pub(crate) fn is_under_way(&self, offset: u64) -> bool {
-        let packed = self.packed.as_ref();
-        packed.is_some_and(|packed| packed.reader.is_some() && packed.offset == offset)
+    /// Whether a read at `offset` continues the current decompression stream.
+    pub(crate) fn is_streaming_at(&self, offset: u64) -> bool {
+        let decompressor = self.decompressor.as_ref();
+        decompressor.is_some_and(|decompressor| {
+            decompressor.reader.is_some() && decompressor.offset == offset
+        })
     }
 
-    /// Bytes at an offset, as many as there are up to a number. An archive that has no end yet has
-    /// those that can be unpacked.
+    /// Reads up to `most` bytes at `offset`. An incomplete compressed file yields what can be
+    /// decompressed so far.
     ///
     /// # Errors
-    /// If they cannot be read or unpacked.
+    /// If reading or decompressing fails.
     pub(crate) fn read(&mut self, offset: u64, most: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; most];
-        let count = match &mut self.packed {
-            Some(packed) => packed.read(&self.disk, &self.file, offset, &mut bytes)?,
+        let count = match &mut self.decompressor {
+            Some(decompressor) => decompressor.read(&self.disk, &self.file, offset, &mut bytes)?,
             None => fill(&mut bytes, |at, into| {
                 self.disk.read(&self.file, offset + at as u64, into)
             })?,
@@ -149,18 +154,18 @@ impl<D: Disk> Text<D> {
         Ok(bytes)
     }
 
-    /// Where the next bytes are behind an offset that are not in a hole.
+    /// Returns the first offset at or after `offset` that is not in a hole.
     pub(crate) fn next_data(&self, offset: u64) -> u64 {
         self.disk.next_data(&self.file, offset)
     }
 
-    /// What a place in it is known by; nothing if it is not that long.
+    /// Reads the bytes that identify the position `offset`, or `None` if the file is shorter.
     ///
     /// # Errors
-    /// If it cannot be read or unpacked.
-    pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<Around>> {
+    /// If reading or decompressing fails.
+    pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<Fingerprint>> {
         let (head, tail) = place::lengths(offset);
-        let around = Around {
+        let around = Fingerprint {
             head: self.read(0, head)?,
             tail: self.read(offset - tail as u64, tail)?,
             line: 0,
@@ -169,15 +174,15 @@ impl<D: Disk> Text<D> {
         Ok(is_there.then_some(around))
     }
 
-    /// Lets go of what unpacking takes.
+    /// Releases the decompressor.
     pub(crate) fn rest(&mut self) {
-        if let Some(packed) = &mut self.packed {
-            packed.reader = None;
+        if let Some(decompressor) = &mut self.decompressor {
+            decompressor.reader = None;
         }
     }
 }
 
-impl Packed {
+impl Decompressor {
     fn read<D: Disk>(
         &mut self,
         disk: &Arc<D>,
@@ -199,7 +204,7 @@ impl Packed {
                 Format::Bzip2 => Box::new(MultiBzDecoder::new(file)),
                 Format::Zstandard => Box::new(zstd::Decoder::new(file)?),
                 Format::Other => {
-                    let why = "it is packed in a way that is not known here";
+                    let why = "unsupported compression format";
                     return Err(io::Error::new(ErrorKind::Unsupported, why));
                 }
             });
@@ -207,14 +212,14 @@ impl Packed {
         let mut passed_by = [0; SKIP_BYTES];
         while self.offset < offset {
             let left = usize::try_from(offset - self.offset).unwrap_or(SKIP_BYTES);
-            if self.unpack(&mut passed_by[..left.min(SKIP_BYTES)])? == 0 {
+            if self.decompress(&mut passed_by[..left.min(SKIP_BYTES)])? == 0 {
                 return Ok(0);
             }
         }
-        fill(into, |_, into| self.unpack(into))
+        fill(into, |_, into| self.decompress(into))
     }
 
-    fn unpack(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn decompress(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(reader) = &mut self.reader else {
             return Ok(0);
         };
@@ -227,7 +232,7 @@ impl Packed {
                 self.offset += count as u64;
                 Ok(count)
             }
-            // It is still being written: what is there was unpacked.
+            // The file is still being written, and everything present was decompressed.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                 self.reader = None;
                 Ok(0)
@@ -240,7 +245,7 @@ impl Packed {
     }
 }
 
-/// Reads until there is nothing more. An error counts only where nothing was read before it.
+/// Fills `into` until the end of the data. An error is returned only if nothing was read.
 fn fill(
     into: &mut [u8],
     mut read: impl FnMut(usize, &mut [u8]) -> io::Result<usize>,
@@ -258,7 +263,7 @@ fn fill(
     Ok(count)
 }
 
-/// The bytes of a file one after the other.
+/// A sequential reader over a file.
 struct Stream<D: Disk> {
     disk: Arc<D>,
     file: Arc<D::File>,

@@ -1,4 +1,4 @@
-//! Lists of targets that resources name, looked at again and again.
+//! Runs the service discovery configurations of `ScrapeConfig` resources.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,41 +11,41 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Where targets are listed.
+/// A service discovery configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum List {
-    /// At a web server.
+    /// `httpSDConfigs`.
     Http(http::Arguments),
-    /// In files.
+    /// `fileSDConfigs`.
     Files(file::Arguments),
-    /// In a cluster, which may be another one.
+    /// `kubernetesSDConfigs`, possibly for another cluster.
     Cluster(kubernetes::Arguments),
-    /// In a Consul.
+    /// `consulSDConfigs`.
     Consul(consul::Arguments),
-    /// In DNS.
+    /// `dnsSDConfigs`.
     Names(dns::Arguments),
-    /// Among the machines of EC2.
+    /// `ec2SDConfigs`.
     Ec2(ec2::Arguments),
-    /// Among those of Lightsail.
+    /// `lightSailSDConfigs`.
     Lightsail(lightsail::Arguments),
 }
 
-/// The lists that somebody wants.
+/// The running discovery tasks.
 pub(super) struct Lists {
     board: Arc<WatchStatus>,
-    followed: Vec<Followed>,
+    followed: Vec<RunningDiscovery>,
 }
 
-struct Followed {
+struct RunningDiscovery {
     list: List,
-    last: Arc<Mutex<Last>>,
-    /// Ends with it.
+    last: Arc<Mutex<DiscoveryResult>>,
+    /// Aborted on drop.
     _task: JoinSet<()>,
 }
 
-/// What a list said last. The last good targets stay while nothing is heard.
+/// The latest discovery result. The last good targets are kept while refreshes fail.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Last {
+pub(super) struct DiscoveryResult {
     pub(super) targets: Option<Vec<Target>>,
     pub(super) problem: Option<String>,
 }
@@ -56,21 +56,21 @@ impl Lists {
         Self { board, followed }
     }
 
-    /// Follows these lists from now on.
+    /// Starts and stops discovery tasks to match `wanted`.
     pub(super) fn want(&mut self, wanted: &[&List]) {
         self.followed
             .retain(|followed| wanted.contains(&&followed.list));
         for list in wanted {
             if self.find(list).is_none() {
-                let last: Arc<Mutex<Last>> = Arc::default();
+                let last: Arc<Mutex<DiscoveryResult>> = Arc::default();
                 let mut task = JoinSet::new();
                 let list = (*list).clone();
-                let said = Said {
+                let said = DiscoverySink {
                     last: last.clone(),
                     board: self.board.clone(),
                 };
                 task.spawn(follow(list.clone(), said));
-                self.followed.push(Followed {
+                self.followed.push(RunningDiscovery {
                     list,
                     last,
                     _task: task,
@@ -79,7 +79,7 @@ impl Lists {
         }
     }
 
-    /// Whether each has said something.
+    /// Whether every task has returned targets or an error.
     pub(super) fn is_settled(&self) -> bool {
         self.followed.iter().all(|followed| {
             let last = followed.last();
@@ -87,42 +87,44 @@ impl Lists {
         })
     }
 
-    /// What a list said last.
-    pub(super) fn last(&self, list: &List) -> Last {
-        self.find(list).map(Followed::last).unwrap_or_default()
+    /// The latest result for `list`.
+    pub(super) fn last(&self, list: &List) -> DiscoveryResult {
+        self.find(list)
+            .map(RunningDiscovery::last)
+            .unwrap_or_default()
     }
 
-    fn find(&self, list: &List) -> Option<&Followed> {
+    fn find(&self, list: &List) -> Option<&RunningDiscovery> {
         let mut followed = self.followed.iter();
         followed.find(|followed| followed.list == *list)
     }
 }
 
-impl Followed {
-    fn last(&self) -> Last {
+impl RunningDiscovery {
+    fn last(&self) -> DiscoveryResult {
         let last = self.last.lock();
         last.unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// Notes what a list says.
-struct Said {
-    last: Arc<Mutex<Last>>,
+/// Stores discovery results and signals changes.
+struct DiscoverySink {
+    last: Arc<Mutex<DiscoveryResult>>,
     board: Arc<WatchStatus>,
 }
 
-impl Said {
+impl DiscoverySink {
     fn set(&self, targets: Option<Vec<Target>>, problem: Option<String>) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let targets = targets.or_else(|| last.targets.clone());
         if last.targets != targets || last.problem != problem {
-            *last = Last { targets, problem };
+            *last = DiscoveryResult { targets, problem };
             self.board.notice();
         }
     }
 }
 
-impl Taker for Said {
+impl Taker for DiscoverySink {
     fn take(&self, mut targets: Vec<Target>, problem: Option<String>) {
         targets.sort();
         self.set(Some(targets), problem);
@@ -133,7 +135,7 @@ impl Taker for Said {
     }
 }
 
-async fn follow(list: List, said: Said) {
+async fn follow(list: List, said: DiscoverySink) {
     let ended = match list {
         List::Http(arguments) => ask::<http::Http>(arguments, &said).await,
         List::Consul(arguments) => ask::<consul::Consul>(arguments, &said).await,
@@ -165,8 +167,9 @@ async fn follow(list: List, said: Said) {
     said.failed(ended);
 }
 
-/// Asks somebody again and again. Why that is not possible.
-async fn ask<S: TargetSource>(arguments: S::Arguments, said: &Said) -> String {
+/// Polls a discovery source indefinitely. Returns only if the source cannot be created, with the
+/// reason.
+async fn ask<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> String {
     let source = match S::new(arguments) {
         Ok(source) => source,
         Err(why) => return why,

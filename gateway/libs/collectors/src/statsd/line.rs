@@ -1,13 +1,13 @@
-//! One line: `name:value|type|@rate|#tags`, and the ways in which people have put tags into it.
+//! Parses StatsD lines (`name:value|type|@rate|#tags`) and their tag extensions.
 
 use std::collections::BTreeMap;
 
 use super::counts::Counts;
 
-/// Events that one sample may stand for: one in a million is sampled at least.
+/// Maximum number of events per sample, which corresponds to a sample rate of one in a million.
 const TIMES_MAX: f64 = 1e6;
 
-/// Which tags are read.
+/// The enabled tag formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tags {
     /// `name:1|c|#tag:value,other:value`.
@@ -20,29 +20,29 @@ pub struct Tags {
     pub signalfx: bool,
 }
 
-/// What an event does to its metric.
+/// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Kind {
     Counter,
     Gauge,
-    /// A gauge that changes by the value.
+    /// A relative gauge update.
     Change,
-    /// Something that is measured each time it happens.
+    /// A timer, histogram or distribution observation.
     Observer,
 }
 
-/// A sample.
+/// A parsed sample.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Event {
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) value: f64,
-    /// How often it happened.
+    /// The number of occurrences, derived from the sample rate.
     pub(super) times: u64,
     pub(super) labels: BTreeMap<String, String>,
 }
 
-/// Reads a line. What is wrong with it is counted.
+/// Parses a line, counting errors in `counts`.
 pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
     if line.is_empty() {
         return Vec::new();
@@ -52,26 +52,26 @@ pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
         .and_then(|line| line.split_once(':'))
         .filter(|(name, _)| !name.is_empty())
     else {
-        counts.wrong("malformed_line");
+        counts.invalid("malformed_line");
         return Vec::new();
     };
     let mut labels = BTreeMap::new();
     let name = tags.of_name(name, &mut labels, counts);
     let has_own_tags = rest.contains("|#");
     if has_own_tags && !labels.is_empty() {
-        counts.wrong("mixed_tagging_styles");
+        counts.invalid("mixed_tagging_styles");
         return Vec::new();
     }
     let Some((values, suffix)) = rest.split_once('|') else {
-        counts.wrong("not_enough_parts_after_colon");
+        counts.invalid("not_enough_parts_after_colon");
         return Vec::new();
     };
     let kind = suffix.split('|').next().unwrap_or_default();
-    // DogStatsD's clients put several values into one line: `name:1:2:3|ms`. Others repeat all but the name:
-    // `name:1|c:2|c`.
+    // DogStatsD clients pack several values into one line (`name:1:2:3|ms`). Others repeat
+    // everything but the name (`name:1|c:2|c`).
     let samples: Vec<(&str, &str)> = if values.contains(':') {
         if !matches!(kind, "ms" | "h" | "d") {
-            counts.wrong("invalid_extended_aggregate_type");
+            counts.invalid("invalid_extended_aggregate_type");
             return Vec::new();
         }
         values.split(':').map(|value| (value, suffix)).collect()
@@ -88,7 +88,7 @@ pub(super) fn read(line: &[u8], tags: Tags, counts: &mut Counts) -> Vec<Event> {
         counts.samples += 1.0;
         match tags.sample(&name, value, suffix, &mut labels, counts) {
             Ok(event) => events.extend(event),
-            Err(reason) => counts.wrong(reason),
+            Err(reason) => counts.invalid(reason),
         }
     }
     events
@@ -117,7 +117,7 @@ impl Tags {
                     Ok(rate) if rate > 0.0 && rate.is_finite() => rate,
                     Ok(0.0) => 1.0,
                     _ => {
-                        counts.wrong("invalid_sample_factor");
+                        counts.invalid("invalid_sample_factor");
                         1.0
                     }
                 };
@@ -134,7 +134,7 @@ impl Tags {
                     add(list, ':', labels, counts);
                 }
             } else {
-                counts.wrong("invalid_sample_factor");
+                counts.invalid("invalid_sample_factor");
             }
         }
         if !labels.is_empty() {
@@ -144,12 +144,12 @@ impl Tags {
             "c" => (Kind::Counter, value),
             "g" if is_change => (Kind::Change, value),
             "g" => (Kind::Gauge, value),
-            // Prometheus has seconds.
+            // Convert to seconds, the Prometheus base unit.
             "ms" => (Kind::Observer, value / 1e3),
             "h" | "d" => (Kind::Observer, value),
             _ => return Err("illegal_event"),
         };
-        // A sum would never be a number again.
+        // A NaN or infinity would corrupt the sum permanently.
         if kind != Kind::Gauge && !value.is_finite() {
             return Err("malformed_value");
         }
@@ -162,7 +162,7 @@ impl Tags {
         }))
     }
 
-    /// The name without the tags in it.
+    /// Moves the tags embedded in `name` to `labels` and returns the remaining name.
     fn of_name(
         self,
         name: &str,
@@ -206,38 +206,40 @@ fn add<'a>(
 ) {
     let mut tags = tags.peekable();
     while let Some(tag) = tags.next() {
-        // A comma may stand behind the last one.
+        // A trailing comma is allowed.
         if tag.is_empty() && tags.peek().is_none() {
             return;
         }
         match tag.split_once(separator) {
-            // Names that begin so are Prometheus's own.
+            // The `__` prefix is reserved by Prometheus.
             Some((name, value))
-                if !name.is_empty() && !value.is_empty() && !legal(name).starts_with("__") =>
+                if !name.is_empty()
+                    && !value.is_empty()
+                    && !sanitize_name(name).starts_with("__") =>
             {
-                labels.insert(legal(name), value.to_owned());
+                labels.insert(sanitize_name(name), value.to_owned());
             }
             _ => counts.tag_errors += 1.0,
         }
     }
 }
 
-/// A name with underscores for what cannot be in it; several dashes become one.
-pub(super) fn legal(name: &str) -> String {
-    let mut legal = String::with_capacity(name.len() + 1);
+/// Replaces invalid characters with underscores, collapsing consecutive dashes.
+pub(super) fn sanitize_name(name: &str) -> String {
+    let mut sanitize_name = String::with_capacity(name.len() + 1);
     if name.starts_with(|first: char| first.is_ascii_digit()) {
-        legal.push('_');
+        sanitize_name.push('_');
     }
     let mut last = ' ';
     for letter in name.chars() {
         if letter.is_ascii_alphanumeric() || letter == '_' {
-            legal.push(letter);
+            sanitize_name.push(letter);
         } else if letter != '-' || last != '-' {
-            legal.push('_');
+            sanitize_name.push('_');
         }
         last = letter;
     }
-    legal
+    sanitize_name
 }
 
 #[cfg(test)]
@@ -251,8 +253,8 @@ mod tests {
         signalfx: true,
     };
 
-    /// Events as `name{labels} kind value` and, if there are several, `* times`.
-    fn shown(line: &str, tags: Tags) -> (Vec<String>, Counts) {
+    /// Formats events as `name{labels} kind value`, followed by `* times` if repeated.
+    fn render(line: &str, tags: Tags) -> (Vec<String>, Counts) {
         let mut counts = Counts::default();
         let events = read(line.as_bytes(), tags, &mut counts)
             .into_iter()
@@ -274,9 +276,9 @@ mod tests {
         (events.collect(), counts)
     }
 
-    /// What statsd_exporter 0.28 makes of these lines.
+    /// The expected values come from `statsd_exporter` 0.28.
     #[test]
-    fn lines_are_read_as_the_original_reads_them() {
+    fn parses_lines_like_statsd_exporter() {
         for (line, events) in [
             ("a.b:2|c", vec!["a.b{} Counter 2"]),
             ("a:2|c|@0.2", vec!["a{} Counter 10"]),
@@ -298,7 +300,7 @@ mod tests {
             ("a[x=y].b:1|c", vec!["a.b{x=y} Counter 1"]),
             ("a[x=y,z]:1|c", vec!["a{x=y} Counter 1"]),
         ] {
-            assert_eq!(shown(line, ALL).0, events, "{line}");
+            assert_eq!(render(line, ALL).0, events, "{line}");
         }
         let none = Tags {
             dogstatsd: false,
@@ -306,11 +308,11 @@ mod tests {
             librato: false,
             signalfx: false,
         };
-        assert_eq!(shown("a,x=y:1|c|#x:y", none).0, ["a,x=y{} Counter 1"]);
+        assert_eq!(render("a,x=y:1|c|#x:y", none).0, ["a,x=y{} Counter 1"]);
     }
 
     #[test]
-    fn what_is_wrong_is_counted() {
+    fn counts_invalid_samples() {
         for (line, reason) in [
             ("a", "malformed_line"),
             (":1|c", "malformed_line"),
@@ -324,23 +326,23 @@ mod tests {
             ("a:1|s", "illegal_event"),
             ("a:1|c|@x", "invalid_sample_factor"),
         ] {
-            let (_, counts) = shown(line, ALL);
-            assert_eq!(counts.wrong.get(reason), Some(&1.0), "{line}: {counts:?}");
+            let (_, counts) = render(line, ALL);
+            assert_eq!(counts.invalid.get(reason), Some(&1.0), "{line}: {counts:?}");
         }
         for (line, errors) in [("a[x:1|c", 1.0), ("a]x[:1|c", 1.0), ("a:1|c|#x,:y,z:", 3.0)] {
-            assert_eq!(shown(line, ALL).1.tag_errors, errors, "{line}");
+            assert_eq!(render(line, ALL).1.tag_errors, errors, "{line}");
         }
     }
 
     #[test]
-    fn names_become_legal() {
+    fn sanitizes_names() {
         for (name, expected) in [
             ("a.b-c", "a_b_c"),
             ("a--b", "a_b"),
             ("1.é", "_1__"),
             ("a_b", "a_b"),
         ] {
-            assert_eq!(legal(name), expected);
+            assert_eq!(sanitize_name(name), expected);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! How the server would go about the statements that have run. None of them is run for it.
+//! Collects explain plans of recent statements, without executing them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,21 +17,21 @@ use super::{
 };
 use crate::{
     mysql::Connection,
-    sql::{Fault, Lease},
+    sql::{Lease, QueryError},
 };
 
-/// Looks at digests, and asks for plans of their samples.
+/// The `explain_plans` collector, which explains the sample text of each digest.
 pub(super) struct Digests<'o> {
     options: &'o Plans,
     server: &'o Server,
     excluded: &'o str,
     version: &'o str,
-    /// When the last one that was found had run, as the server writes times.
+    /// The latest `last_seen` found so far, in the server's format.
     last_seen: Option<String>,
-    /// Statements whose turn comes, and how many of them at once.
+    /// Statements waiting to be explained, and how many to take per run.
     waiting: Vec<Statement>,
     batch: usize,
-    /// Those of which there is never going to be a plan.
+    /// Statements that can never be explained.
     refused: BTreeSet<String>,
     told: Throttle,
 }
@@ -68,7 +68,7 @@ impl<'o> Digests<'o> {
         }
     }
 
-    /// Finds out which statements have run since the last time.
+    /// Queues the statements that have run since the last query.
     async fn find(&mut self) -> Result<(), String> {
         let since = match &self.last_seen {
             Some(time) => text(time),
@@ -84,7 +84,7 @@ impl<'o> Digests<'o> {
                 AND schema_name NOT IN {}",
             self.excluded
         );
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         for row in &rows.rows {
             let mut fields = Fields::of(row);
             let [schema, digest, text] = std::array::from_fn(|_| fields.text());
@@ -119,9 +119,9 @@ impl<'o> Digests<'o> {
         }
         match explain(lease, statement).await {
             Ok(plan) => Ok(step(&plan["query_block"]).map(Ok)),
-            Err(Fault::Refused(why)) => {
-                tracing::debug!("no plan of statement {}: {why}", statement.digest);
-                // What is not for us now is not for us later.
+            Err(QueryError::Rejected(why)) => {
+                tracing::debug!("failed to explain statement {}: {why}", statement.digest);
+                // A permission error is permanent.
                 if why.contains("denied") {
                     self.refused.insert(statement.key());
                 }
@@ -139,12 +139,12 @@ impl Collector for Digests<'_> {
         self.options.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let lease = self.server.lease().await?;
         let has_samples = !is_mariadb(lease.connection()) && lease.connection().version[0] >= 8;
         drop(lease);
         if !has_samples {
-            // It keeps digests alone, of which no plan can be asked for.
+            // This server keeps only digests, which cannot be explained.
             return Ok(());
         }
         if self.waiting.is_empty() {
@@ -164,27 +164,30 @@ impl Collector for Digests<'_> {
                 lines.push(about.line(&outcome));
                 self.told.told(statement.key());
             }
-            teller.tell_full(&mut lines).await;
+            teller.send_if_full(&mut lines).await;
         }
-        teller.tell(lines).await;
+        teller.send_lines(lines).await;
         Ok(())
     }
 }
 
-async fn explain(lease: &mut Lease<'_, Connection>, statement: &Statement) -> Result<Value, Fault> {
+async fn explain(
+    lease: &mut Lease<'_, Connection>,
+    statement: &Statement,
+) -> Result<Value, QueryError> {
     lease
-        .ask(&format!("USE {}", name(&statement.schema)))
+        .run_query(&format!("USE {}", name(&statement.schema)))
         .await?;
-    // Since 8.3 there are two forms; older servers have the first, and no such setting.
+    // MySQL 8.3 added a second format. Older servers use the first and lack the setting.
     if lease.connection().version >= [8, 3, 0] {
         lease
-            .ask("SET SESSION explain_json_format_version = 1")
+            .run_query("SET SESSION explain_json_format_version = 1")
             .await?;
     }
     let rows = lease
-        .ask(&format!("EXPLAIN FORMAT=JSON {}", statement.text))
+        .run_query(&format!("EXPLAIN FORMAT=JSON {}", statement.text))
         .await?;
     let plan = rows.rows.iter().flatten().flatten().next();
     serde_json::from_str(plan.map_or("", String::as_str))
-        .map_err(|error| Fault::Refused(format!("the plan cannot be read: {error}")))
+        .map_err(|error| QueryError::Rejected(format!("invalid plan: {error}")))
 }

@@ -1,5 +1,4 @@
-//! What was seen of the machine's processes: their stacks, how often each, and what has to be known to name
-//! them.
+//! Counts stacks per process and keeps the state needed to symbolize them.
 
 use std::{
     cell::Cell,
@@ -10,38 +9,38 @@ use std::{
 use crate::{
     Frame, Origin, Profile, Stack, Taken,
     binaries::Binaries,
-    generated,
     kernel::Kernel,
+    perf_map,
     process::{self, Code, Mapping},
     record::{Record, Sample},
     unwind::{self, Unwinding},
 };
 
-/// Different stacks that are kept until they are taken: those of half a minute on a large machine.
+/// Maximum number of distinct stacks between collections, enough for 30 seconds on a large host.
 const STACKS_MAX: usize = 64 << 10;
 
-/// So often from one take to the next a process's code is looked for again, when an address is in none that is
-/// known: it loads libraries as it runs, but who has no proper stack has such addresses all the time.
-const LOOKS_MAX: u32 = 3;
+/// How often per interval a process's mappings are reread for an unknown address. Processes load
+/// libraries at run time, but broken stacks yield unknown addresses constantly.
+const RESCANS_MAX: u32 = 3;
 
-/// So many takes without a sample, and a process is forgotten.
+/// A process is forgotten after this many intervals without a sample.
 const IDLE_MAX: u32 = 20;
 
-/// The number of processes that we cannot see, since we have a list of processes of our own.
+/// The PID reported for processes outside our PID namespace.
 const OUTSIDE: u32 = 0;
 
-/// What was seen.
-pub(crate) struct Tally {
+/// The aggregated samples.
+pub(crate) struct Aggregator {
     with_threads: bool,
     processes: HashMap<u32, Process>,
     binaries: Binaries,
     kernel: Kernel,
     unwinding: Unwinding,
-    places: Places,
-    /// Processes that have ended, of which another CPU may have samples yet.
+    places: Locations,
+    /// Exited processes, for which another CPU's buffer may still hold samples.
     exited: Vec<u32>,
-    /// Stacks of processes that have ended.
-    ended: Vec<Counted>,
+    /// The stacks of exited processes.
+    ended: Vec<ProcessStacks>,
     stacks: usize,
     lost: u64,
     outside: u64,
@@ -49,9 +48,9 @@ pub(crate) struct Tally {
 
 struct Process {
     container: Option<Arc<str>>,
-    /// Where it has code; none before somebody wants to know.
+    /// The executable mappings, read on first use.
     mappings: Option<Vec<Mapping>>,
-    looks: u32,
+    rescans_left: u32,
     threads: HashMap<u32, Option<Arc<str>>>,
     stacks: Stacks,
     idle: u32,
@@ -59,29 +58,29 @@ struct Process {
 
 type Stacks = HashMap<(Arc<[u32]>, Option<Arc<str>>), u64>;
 
-struct Counted {
+struct ProcessStacks {
     pid: u32,
     container: Option<Arc<str>>,
     stacks: Stacks,
 }
 
-/// Places by number: each is in many stacks.
+/// Interned code locations, each of which occurs in many stacks.
 #[derive(Default)]
-struct Places {
-    numbers: HashMap<Place, u32>,
-    list: Vec<Place>,
+struct Locations {
+    numbers: HashMap<Location, u32>,
+    list: Vec<Location>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Place {
+enum Location {
     Kernel(u64),
     Binary(u32, u64),
-    /// In code that this process made.
+    /// JIT-compiled code of this process.
     Generated(u32, u64),
     Unknown,
 }
 
-impl Tally {
+impl Aggregator {
     pub(crate) fn new(with_threads: bool) -> Self {
         Self {
             with_threads,
@@ -89,7 +88,7 @@ impl Tally {
             binaries: Binaries::default(),
             kernel: Kernel::default(),
             unwinding: Unwinding::new(),
-            places: Places::default(),
+            places: Locations::default(),
             exited: Vec::new(),
             ended: Vec::new(),
             stacks: 0,
@@ -98,7 +97,7 @@ impl Tally {
         }
     }
 
-    /// Takes note of what happened on a CPU.
+    /// Processes one record.
     pub(crate) fn add(
         &mut self,
         record: Record<'_>,
@@ -117,7 +116,7 @@ impl Tally {
         }
     }
 
-    /// All CPUs were read: nothing more comes of processes that have ended.
+    /// Finalizes exited processes. Call after reading every CPU's buffer.
     pub(crate) fn settle(&mut self) {
         for pid in std::mem::take(&mut self.exited) {
             self.end(pid);
@@ -128,7 +127,7 @@ impl Tally {
         if let Some(process) = self.processes.remove(&pid)
             && !process.stacks.is_empty()
         {
-            self.ended.push(Counted {
+            self.ended.push(ProcessStacks {
                 pid,
                 container: process.container,
                 stacks: process.stacks,
@@ -140,7 +139,7 @@ impl Tally {
         let pid = sample.pid;
         match pid {
             OUTSIDE => return self.outside += 1,
-            // It is about to end, and is nobody's any more.
+            // The task is exiting and no longer has a PID.
             u32::MAX => return self.lost += 1,
             _ => {}
         }
@@ -168,16 +167,19 @@ impl Tally {
         }
     }
 
-    /// The places of a stack, the innermost first.
+    /// Returns the location indexes of a stack, innermost first.
     fn frames(&mut self, sample: &Sample<'_>) -> Arc<[u32]> {
         let in_process = self.addresses(sample);
-        let kernel = sample.kernel.iter().map(|address| Place::Kernel(*address));
+        let kernel = sample
+            .kernel
+            .iter()
+            .map(|address| Location::Kernel(*address));
         let mut frames: Vec<u32> = kernel.map(|place| self.places.number(place)).collect();
         for (depth, address) in in_process.into_iter().enumerate() {
-            // A return address is behind the call, which may be the last of its function.
+            // A return address points past the call, which may be its function's last instruction.
             let address = address - u64::from(depth > 0);
             let place = self.place(sample.pid, address);
-            if place == Place::Unknown && depth > 0 {
+            if place == Location::Unknown && depth > 0 {
                 break;
             }
             frames.push(self.places.number(place));
@@ -185,7 +187,7 @@ impl Tally {
         frames.into()
     }
 
-    /// The addresses of a process's frames. What is not known of its code yet is looked at on the way.
+    /// Unwinds the user stack, loading mappings and binaries as needed.
     fn addresses(&mut self, sample: &Sample<'_>) -> Vec<u64> {
         loop {
             let unknown = Cell::new(None);
@@ -213,24 +215,24 @@ impl Tally {
             let addresses = self.unwinding.addresses(sample, code);
             let is_new = unknown
                 .get()
-                .is_some_and(|address| self.look(sample.pid, address));
+                .is_some_and(|address| self.load_mapping(sample.pid, address));
             if !is_new {
                 return addresses;
             }
         }
     }
 
-    /// Looks at what code is at an address; whether anything is known now that was not.
-    fn look(&mut self, pid: u32, address: u64) -> bool {
+    /// Loads the mapping and binary at `address`. Returns whether anything new was learned.
+    fn load_mapping(&mut self, pid: u32, address: u64) -> bool {
         let Some(process) = self.processes.get_mut(&pid) else {
             return false;
         };
         let known = process.mappings.get_or_insert_default();
         if find(known, address).is_none() {
-            if process.looks == 0 {
+            if process.rescans_left == 0 {
                 return false;
             }
-            process.looks -= 1;
+            process.rescans_left -= 1;
             let mut found = process::mappings(pid);
             for mapping in &mut found {
                 let before = find(known, mapping.start);
@@ -243,44 +245,45 @@ impl Tally {
         let at = known.partition_point(|mapping| mapping.end <= address);
         match known.get_mut(at).filter(|mapping| mapping.start <= address) {
             Some(mapping) => {
-                mapping.code = self.binaries.learn(pid, mapping);
+                mapping.code = self.binaries.identify(pid, mapping);
                 true
             }
             None => false,
         }
     }
 
-    fn place(&mut self, pid: u32, address: u64) -> Place {
+    fn place(&mut self, pid: u32, address: u64) -> Location {
         let process = self.processes.get(&pid);
         let mappings = process.and_then(|process| process.mappings.as_deref());
         let Some(mapping) = find(mappings.unwrap_or_default(), address) else {
-            return Place::Unknown;
+            return Location::Unknown;
         };
         match mapping.code {
             Code::Binary(number) => {
                 let offset = address - mapping.start + mapping.offset;
                 let inside = self.binaries.address(number, offset);
-                self.binaries.want(number, inside, pid, mapping);
-                Place::Binary(number, inside)
+                self.binaries
+                    .pin_for_symbolization(number, inside, pid, mapping);
+                Location::Binary(number, inside)
             }
-            Code::Generated => Place::Generated(pid, address),
-            // Only frame pointers led there, so it was not looked at.
-            Code::File(_) | Code::Vdso => match self.look(pid, address) {
+            Code::Generated => Location::Generated(pid, address),
+            // Reached only through frame pointers, so it has not been loaded yet.
+            Code::File(_) | Code::Vdso => match self.load_mapping(pid, address) {
                 true => self.place(pid, address),
-                false => Place::Unknown,
+                false => Location::Unknown,
             },
         }
     }
 
-    /// Gives names to what was seen since the last time, and begins anew.
+    /// Symbolizes and returns the stacks sampled since the last call.
     pub(crate) fn take(&mut self) -> Taken {
         let frames = self.name();
-        let mut profiles: Vec<Profile> = self.ended.drain(..).map(Counted::take).collect();
+        let mut profiles: Vec<Profile> = self.ended.drain(..).map(ProcessStacks::take).collect();
         self.processes.retain(|pid, process| {
-            process.looks = LOOKS_MAX;
+            process.rescans_left = RESCANS_MAX;
             process.idle += 1;
             if !process.stacks.is_empty() {
-                let counted = Counted {
+                let counted = ProcessStacks {
                     pid: *pid,
                     container: process.container.clone(),
                     stacks: std::mem::take(&mut process.stacks),
@@ -308,17 +311,19 @@ impl Tally {
         }
     }
 
-    /// All places with their names.
+    /// Symbolizes all locations.
     fn name(&mut self) -> Vec<Frame> {
         let places = std::mem::take(&mut self.places).list;
         let (mut in_binaries, mut generated) = (Vec::new(), HashMap::<u32, Vec<u64>>::new());
         let mut is_kernel = false;
         for place in &places {
             match *place {
-                Place::Kernel(_) => is_kernel = true,
-                Place::Binary(number, address) => in_binaries.push((number, address)),
-                Place::Generated(pid, address) => generated.entry(pid).or_default().push(address),
-                Place::Unknown => {}
+                Location::Kernel(_) => is_kernel = true,
+                Location::Binary(number, address) => in_binaries.push((number, address)),
+                Location::Generated(pid, address) => {
+                    generated.entry(pid).or_default().push(address)
+                }
+                Location::Unknown => {}
             }
         }
         if is_kernel {
@@ -329,16 +334,16 @@ impl Tally {
             .into_iter()
             .map(|(pid, mut addresses)| {
                 addresses.sort_unstable();
-                (pid, generated::find(pid, &addresses))
+                (pid, perf_map::find(pid, &addresses))
             })
             .collect();
-        let frame = |place: Place| match place {
-            Place::Kernel(address) => Frame {
+        let frame = |place: Location| match place {
+            Location::Kernel(address) => Frame {
                 address,
                 function: self.kernel.name(address),
                 origin: Origin::Kernel,
             },
-            Place::Binary(number, address) => {
+            Location::Binary(number, address) => {
                 let (binary, function) = self.binaries.get(number, address).unzip();
                 Frame {
                     address,
@@ -346,12 +351,12 @@ impl Tally {
                     origin: binary.map_or(Origin::Unknown, Origin::Binary),
                 }
             }
-            Place::Generated(pid, address) => Frame {
+            Location::Generated(pid, address) => Frame {
                 address,
                 function: generated[&pid].get(&address).cloned(),
                 origin: Origin::Unknown,
             },
-            Place::Unknown => Frame {
+            Location::Unknown => Frame {
                 address: 0,
                 function: None,
                 origin: Origin::Unknown,
@@ -366,7 +371,7 @@ impl Process {
         Self {
             container: process::container(pid),
             mappings: None,
-            looks: LOOKS_MAX,
+            rescans_left: RESCANS_MAX,
             threads: HashMap::new(),
             stacks: Stacks::new(),
             idle: 0,
@@ -381,14 +386,14 @@ impl Process {
 }
 
 impl Mapping {
-    /// Whether it is the same piece of the same file.
+    /// Whether both map the same range of the same file.
     fn is_same(&self, other: &Self) -> bool {
         let place = |mapping: &Self| (mapping.start, mapping.end, mapping.offset);
         place(self) == place(other) && other.code != Code::Generated
     }
 }
 
-impl Counted {
+impl ProcessStacks {
     fn take(self) -> Profile {
         let stacks = self.stacks.into_iter();
         let stacks = stacks.map(|((frames, thread), samples)| Stack {
@@ -404,8 +409,8 @@ impl Counted {
     }
 }
 
-impl Places {
-    fn number(&mut self, place: Place) -> u32 {
+impl Locations {
+    fn number(&mut self, place: Location) -> u32 {
         *self.numbers.entry(place).or_insert_with(|| {
             self.list.push(place);
             self.list.len() as u32 - 1
@@ -413,7 +418,7 @@ impl Places {
     }
 }
 
-/// The piece of code that an address is in.
+/// Returns the mapping that contains `address`.
 fn find(mappings: &[Mapping], address: u64) -> Option<&Mapping> {
     let at = mappings.partition_point(|mapping| mapping.end <= address);
     mappings.get(at).filter(|mapping| mapping.start <= address)
