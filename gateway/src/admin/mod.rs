@@ -16,6 +16,7 @@ mod pages;
 mod pause;
 mod peer_queries;
 mod profiles;
+mod queue_operations;
 mod status;
 mod support;
 mod trial;
@@ -125,6 +126,8 @@ fn corten_api() -> Router<Arc<App>> {
             get(dead_letters::list).delete(dead_letters::remove),
         )
         .route("/api/v0/dead-letters/replay", post(dead_letters::replay))
+        .route("/api/v0/queues", get(queue_operations::list))
+        .route("/api/v0/queues/{operation}", post(queue_operations::change))
         .route("/api/v0/queues/pause", post(pause::pause))
         .route("/api/v0/queues/resume", post(pause::resume))
 }

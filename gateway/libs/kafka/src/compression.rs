@@ -1,4 +1,4 @@
-//! How batches of records are compressed.
+//! Compression of record batches.
 
 use std::io::{self, Read, Write};
 
@@ -6,35 +6,35 @@ use bytes::Bytes;
 use flate2::{read::MultiGzDecoder, write::GzEncoder};
 use kafka_protocol::records::Compression;
 
-/// Bytes that a batch may have without compression: brokers take a megabyte with it, unless they were told otherwise.
+/// Maximum decompressed size of a batch. By default, brokers accept 1 MB compressed.
 const BATCH_BYTES_MAX: u64 = 256 << 20;
 
-/// What the blocks of snappy begin with that Java writes: a name, and twice the number 1.
+/// The header of Java's Snappy block format: the magic string and two version numbers.
 const BLOCKS: &[u8] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 
-/// How much of them is the name.
+/// The magic string of that header.
 const BLOCKS_NAME: &[u8] = BLOCKS.split_at(8).0;
 
-/// A way to compress, and how hard.
+/// A codec and its compression level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Method {
-    /// Which one.
+    /// The codec.
     pub codec: Codec,
-    /// On its own scale; nothing for its usual one.
+    /// The codec-specific level, or `None` for its default.
     pub level: Option<i32>,
 }
 
-/// A way to compress.
+/// A compression codec.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// gzip.
     Gzip,
-    /// Snappy, in blocks.
+    /// Snappy, in Java's block format.
     Snappy,
-    /// LZ4, in frames.
+    /// LZ4, in the frame format.
     Lz4,
     /// Zstandard.
     Zstd,
@@ -80,17 +80,17 @@ impl Method {
     }
 }
 
-/// What a batch has without compression.
+/// Decompresses a batch.
 ///
 /// # Errors
-/// If it cannot be read, or is too large.
-pub(crate) fn decompress(packed: &Bytes, codec: Compression) -> io::Result<Bytes> {
+/// If the data is corrupt or too large.
+pub(crate) fn decompress(compressed: &Bytes, codec: Compression) -> io::Result<Bytes> {
     let plain = match codec {
-        Compression::None => return Ok(packed.clone()),
-        Compression::Gzip => read(MultiGzDecoder::new(&packed[..]))?,
-        Compression::Snappy => unsnap(packed)?,
-        Compression::Lz4 => read(lz4_flex::frame::FrameDecoder::new(&packed[..]))?,
-        Compression::Zstd => read(zstd::Decoder::new(&packed[..])?)?,
+        Compression::None => return Ok(compressed.clone()),
+        Compression::Gzip => read(MultiGzDecoder::new(&compressed[..]))?,
+        Compression::Snappy => decompress_snappy(compressed)?,
+        Compression::Lz4 => read(lz4_flex::frame::FrameDecoder::new(&compressed[..]))?,
+        Compression::Zstd => read(zstd::Decoder::new(&compressed[..])?)?,
     };
     Ok(plain.into())
 }
@@ -104,13 +104,13 @@ fn read(from: impl Read) -> io::Result<Vec<u8>> {
 
 fn check(length: usize) -> io::Result<()> {
     match length as u64 > BATCH_BYTES_MAX {
-        true => Err(io::Error::other("a batch is too large")),
+        true => Err(io::Error::other("the decompressed batch is too large")),
         false => Ok(()),
     }
 }
 
-/// Reads snappy with blocks, as Java writes it, and without, as others do.
-fn unsnap(packed: &[u8]) -> io::Result<Vec<u8>> {
+/// Decompresses Snappy in Java's block format, or in the raw format that other clients write.
+fn decompress_snappy(compressed: &[u8]) -> io::Result<Vec<u8>> {
     let mut decoder = snap::raw::Decoder::new();
     let mut plain = Vec::new();
     let mut add = |block: &[u8]| {
@@ -118,15 +118,15 @@ fn unsnap(packed: &[u8]) -> io::Result<Vec<u8>> {
         plain.extend(decoder.decompress_vec(block)?);
         io::Result::Ok(())
     };
-    if !packed.starts_with(BLOCKS_NAME) {
-        add(packed)?;
+    if !compressed.starts_with(BLOCKS_NAME) {
+        add(compressed)?;
         return Ok(plain);
     }
-    let mut rest = packed.get(BLOCKS.len()..).unwrap_or_default();
+    let mut rest = compressed.get(BLOCKS.len()..).unwrap_or_default();
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let length = u32::from_be_bytes(*length) as usize;
         let block = after.get(..length);
-        add(block.ok_or_else(|| io::Error::other("a block is cut off"))?)?;
+        add(block.ok_or_else(|| io::Error::other("truncated Snappy block"))?)?;
         rest = &after[length..];
     }
     Ok(plain)
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_compressed_is_read_again() {
+    fn round_trips_all_codecs() {
         let plain = b"a line, and a line, and a line".repeat(1000);
         for codec in [
             Codec::None,
@@ -146,9 +146,9 @@ mod tests {
             Codec::Lz4,
             Codec::Zstd,
         ] {
-            let packed = Method { codec, level: None }.compress(&plain).unwrap();
-            assert!(codec == Codec::None || packed.len() < plain.len() / 10);
-            let again = decompress(&packed.into(), codec.number()).unwrap();
+            let compressed = Method { codec, level: None }.compress(&plain).unwrap();
+            assert!(codec == Codec::None || compressed.len() < plain.len() / 10);
+            let again = decompress(&compressed.into(), codec.number()).unwrap();
             assert!(again[..] == plain[..], "{codec:?}");
         }
         let bare = snap::raw::Encoder::new().compress_vec(&plain).unwrap();
@@ -157,10 +157,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_or_too_large_is_refused() {
+    fn rejects_truncated_and_oversized_input() {
         let cut = [BLOCKS, &[0, 0, 1, 0, 1, 2]].concat();
         assert!(decompress(&cut.into(), Compression::Snappy).is_err());
-        // A block that says that it has four gigabytes.
+        // A block that claims to hold four gigabytes.
         let large = vec![0xff, 0xff, 0xff, 0xff, 0x0f, 0];
         assert!(decompress(&large.into(), Compression::Snappy).is_err());
     }

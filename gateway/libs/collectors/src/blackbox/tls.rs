@@ -1,7 +1,7 @@
-//! TLS with a server that is probed: whom to trust, and what its certificates say.
+//! TLS for probes: verifies the server and records its certificates.
 //!
-//! A certificate that is refused is shown all the same, unlike in the original: an alert on one that is about
-//! to expire must not end when it has expired.
+//! Unlike in blackbox_exporter, a rejected certificate is still reported, so that an expiry alert
+//! keeps firing after the certificate has expired.
 
 use std::{
     fmt::Debug,
@@ -36,18 +36,19 @@ use super::{
     report::{Report, Step},
     settings::secret,
 };
+use crate::x509;
 
-/// The authorities that the system trusts, read once, as the original does.
-static OF_SYSTEM: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
+/// The system's CAs, loaded once as in blackbox_exporter.
+static SYSTEM_ROOTS: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
     Arc::new(Authorities::of(
         rustls_native_certs::load_native_certs().certs,
     ))
 });
 
-/// The oldest version that is spoken.
+/// The oldest supported TLS version.
 const OLDEST: &str = "TLS12";
 
-/// How a server with TLS is asked.
+/// The `tls_config` section of a module.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TlsSettings {
@@ -65,8 +66,7 @@ pub(super) struct TlsSettings {
 }
 
 impl TlsSettings {
-    /// # Errors
-    /// What contradicts itself.
+    /// Rejects conflicting settings.
     pub(super) fn check(&self) -> Result<(), String> {
         let pairs = [
             ("ca", !self.ca.is_empty(), !self.ca_file.is_empty()),
@@ -82,8 +82,8 @@ impl TlsSettings {
         }
         let has = |index: usize| pairs[index].1 || pairs[index].2;
         match (has(1), has(2)) {
-            (true, false) => return Err("a client's certificate needs key or key_file".to_owned()),
-            (false, true) => return Err("a client's key needs cert or cert_file".to_owned()),
+            (true, false) => return Err("a client certificate needs key or key_file".to_owned()),
+            (false, true) => return Err("a client key needs cert or cert_file".to_owned()),
             _ => {}
         }
         for version in [&self.min_version, &self.max_version] {
@@ -106,22 +106,26 @@ impl TlsSettings {
 
     fn authorities(&self) -> Result<Arc<Authorities>, String> {
         if self.ca.is_empty() && self.ca_file.is_empty() {
-            return Ok(OF_SYSTEM.clone());
+            return Ok(SYSTEM_ROOTS.clone());
         }
         let found = Authorities::of(certificates(&self.ca, &self.ca_file)?);
         match found.store.is_empty() {
-            true => Err("ca_file holds no certificate of an authority".to_owned()),
+            true => Err("ca_file contains no valid CA certificate".to_owned()),
             false => Ok(Arc::new(found)),
         }
     }
 
-    fn config(&self, watcher: Arc<Watcher>, protocols: &[&str]) -> Result<ClientConfig, String> {
+    fn config(
+        &self,
+        watcher: Arc<RecordingVerifier>,
+        protocols: &[&str],
+    ) -> Result<ClientConfig, String> {
         let builder = ClientConfig::builder_with_provider(watcher.provider.clone());
         let versions = self.versions();
         if versions.is_empty() {
             let newest = &self.max_version;
             return Err(format!(
-                "{newest} is not spoken: {OLDEST} is the oldest version that is"
+                "{newest} is not supported: the oldest supported version is {OLDEST}"
             ));
         }
         let builder = builder.with_protocol_versions(&versions);
@@ -135,19 +139,21 @@ impl TlsSettings {
             let chain = certificates(&self.cert, &self.cert_file)?;
             let key = read(self.key.expose(), &self.key_file)?;
             let key = PrivateKeyDer::from_pem_slice(&key)
-                .map_err(|error| format!("cannot read the client's key: {error}"))?;
-            let config = builder.with_client_auth_cert(chain, key);
-            config.map_err(|error| format!("cannot use the client's certificate: {error}"))?
+                .map_err(|error| format!("invalid client key: {error}"))?;
+            let identity = x509::client_identity(chain, key, &PROVIDER)
+                .map_err(|error| format!("invalid client certificate or key: {error}"))?;
+            builder.with_client_cert_resolver(identity)
         };
         config.alpn_protocols = protocols.iter().map(|name| (*name).into()).collect();
         Ok(config)
     }
 }
 
-/// Encrypts a connection to the server of that name, and reports on its certificates.
+/// Performs the TLS handshake with `host`. If it fails, the server's certificates are still
+/// reported.
 ///
 /// # Errors
-/// If the server is not trusted, or does not speak TLS.
+/// Fails if the handshake or the verification fails.
 pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     settings: &TlsSettings,
@@ -161,8 +167,8 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     };
     let name = name.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("{name:?} is not a name that a certificate can carry"))?;
-    let watcher = Arc::new(Watcher {
+        .map_err(|_| format!("invalid TLS server name {name:?}"))?;
+    let watcher = Arc::new(RecordingVerifier {
         provider: PROVIDER.clone(),
         authorities: settings.authorities()?,
         trusts_all: settings.insecure_skip_verify,
@@ -188,7 +194,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
             Ok((stream, handshake))
         }
         Err(error) => {
-            handshake.report_refused(report);
+            handshake.report_rejected(report);
             Err(format!("TLS handshake: {error}"))
         }
     }
@@ -197,18 +203,18 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
-/// What a handshake has brought.
+/// The result of a TLS handshake.
 #[derive(Debug)]
 pub(super) struct Handshake {
-    shown: Shown,
+    shown: PeerCertificates,
     version: Option<ProtocolVersion>,
     pub(super) is_http2: bool,
 }
 
 impl Handshake {
-    /// Everything that the original shows.
+    /// Reports all TLS metrics.
     pub(super) fn report(&self, report: &mut Report) {
-        self.report_refused(report);
+        self.report_rejected(report);
         let version = match self.version {
             Some(ProtocolVersion::TLSv1_2) => "TLS 1.2",
             Some(ProtocolVersion::TLSv1_3) => "TLS 1.3",
@@ -218,13 +224,13 @@ impl Handshake {
         certificate::report_last_expiry(report, &self.shown.chains);
     }
 
-    /// What is known of certificates, whether they are trusted or not.
-    fn report_refused(&self, report: &mut Report) {
-        certificate::report_shown(report, &self.shown.certificates);
+    /// Reports the metrics that do not depend on successful verification.
+    fn report_rejected(&self, report: &mut Report) {
+        certificate::report_certificates(report, &self.shown.certificates);
     }
 }
 
-/// Authorities, each with the time at which it expires.
+/// Trusted CAs. The full certificates are kept for their expiry times.
 #[derive(Debug)]
 struct Authorities {
     store: Arc<RootCertStore>,
@@ -232,7 +238,7 @@ struct Authorities {
 }
 
 impl Authorities {
-    /// What cannot be read is left out: systems carry odd certificates.
+    /// Skips certificates that cannot be parsed, which system stores often contain.
     fn of(found: Vec<CertificateDer<'static>>) -> Self {
         let mut store = RootCertStore::empty();
         let added = |certificate: &CertificateDer<'static>| store.add(certificate.clone()).is_ok();
@@ -244,25 +250,25 @@ impl Authorities {
     }
 }
 
-/// What a server has shown.
+/// The certificates that a server presented.
 #[derive(Debug, Default)]
-struct Shown {
-    /// The server's own first.
+struct PeerCertificates {
+    /// Leaf first.
     certificates: Vec<CertificateDer<'static>>,
-    /// When the first certificate expires, for each way to an authority.
+    /// The earliest expiry in each verified chain.
     chains: Vec<i64>,
 }
 
-/// Checks certificates, and remembers them.
+/// Verifies certificates and records them.
 #[derive(Debug)]
-struct Watcher {
+struct RecordingVerifier {
     provider: Arc<CryptoProvider>,
     authorities: Arc<Authorities>,
     trusts_all: bool,
-    shown: Mutex<Shown>,
+    shown: Mutex<PeerCertificates>,
 }
 
-impl Watcher {
+impl RecordingVerifier {
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -270,7 +276,8 @@ impl Watcher {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<Vec<i64>, Error> {
-        // A server's own certificate can be the one that is trusted, as `openssl req -x509` makes it.
+        // The server certificate itself can be trusted, as with a self-signed one from
+        // `openssl req -x509`.
         if self.authorities.certificates.contains(certificate) {
             let named = verify_server_name(&ParsedCertificate::try_from(certificate)?, name);
             allow_short_wildcard(named, certificate, name)?;
@@ -283,22 +290,37 @@ impl Watcher {
                 _ => Ok(vec![until]),
             };
         }
+        if x509::is_rejected_by_webpki(certificate) {
+            let roots = &self.authorities.certificates;
+            let root = x509::verify_issued_by_root(certificate, roots, &self.provider, now)?;
+            let named = verify_server_name(&ParsedCertificate::try_from(certificate)?, name);
+            allow_short_wildcard(named, certificate, name)?;
+            let validities = [
+                certificate::validity(certificate),
+                certificate::validity(root),
+            ];
+            let expiry = validities
+                .into_iter()
+                .flatten()
+                .map(|(_, until)| until)
+                .min();
+            return Ok(expiry.into_iter().collect());
+        }
         let verifier = WebPkiServerVerifier::builder_with_provider(
             self.authorities.store.clone(),
             self.provider.clone(),
         );
         let verifier = verifier.build().map_err(|_| {
-            let why = "nobody is trusted: install the system's ca-certificates, or set ca_file";
+            let why = "no trusted CAs: install the ca-certificates package, or set ca_file";
             Error::General(why.to_owned())
         })?;
         let checked = verifier.verify_server_cert(certificate, others, name, &[], now);
-        // Who signed it is checked before the name.
+        // The chain is verified before the name, so a name error implies a valid chain.
         allow_short_wildcard(checked.map(drop), certificate, name)?;
         Ok(self.chains(certificate, others, now))
     }
 
-    /// When each chain from the certificate to an authority expires. Where a server's authority was signed by
-    /// another one as well, there are several.
+    /// Returns the expiry of each chain to a trusted CA. Cross-signed CAs give several chains.
     fn chains(
         &self,
         certificate: &CertificateDer<'_>,
@@ -313,7 +335,7 @@ impl Watcher {
         };
         let found = Mutex::new(Vec::new());
         let roots = &self.authorities.store.roots;
-        // A chain that is refused makes it look for the next one.
+        // Rejecting each chain makes webpki continue with the next one.
         let take = |path: &webpki::VerifiedPath<'_>| {
             let root = roots.iter().position(|root| root == path.anchor());
             let root = root.map(|index| &self.authorities.certificates[index]);
@@ -339,7 +361,7 @@ impl Watcher {
     }
 }
 
-/// Go's clients know names such as `*.lan`, which rustls does not.
+/// Accepts single-label wildcards such as `*.lan`, which Go allows and rustls does not.
 fn allow_short_wildcard(
     checked: Result<(), Error>,
     certificate: &CertificateDer<'_>,
@@ -356,7 +378,7 @@ fn allow_short_wildcard(
     }
 }
 
-impl ServerCertVerifier for Watcher {
+impl ServerCertVerifier for RecordingVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -371,7 +393,7 @@ impl ServerCertVerifier for Watcher {
         };
         let all = std::iter::once(certificate).chain(others);
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
-        *shown = Shown {
+        *shown = PeerCertificates {
             certificates: all.map(|found| found.clone().into_owned()).collect(),
             chains: checked.as_ref().cloned().unwrap_or_default(),
         };
@@ -384,7 +406,7 @@ impl ServerCertVerifier for Watcher {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // Old certificates cannot be read by what checks signatures.
+        // webpki cannot parse X.509 version 1 certificates.
         if self.trusts_all {
             return Ok(HandshakeSignatureValid::assertion());
         }
@@ -412,7 +434,7 @@ impl ServerCertVerifier for Watcher {
     }
 }
 
-/// The bytes of a text, or of the file where there is none.
+/// Returns `text`, or the contents of `file` if it is empty.
 fn read(text: &str, file: &str) -> Result<Vec<u8>, String> {
     match text {
         "" => fs::read(file).map_err(|error| format!("cannot read {file}: {error}")),
@@ -423,10 +445,14 @@ fn read(text: &str, file: &str) -> Result<Vec<u8>, String> {
 fn certificates(text: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let pem = read(text, file)?;
     let found: Result<Vec<_>, PemError> = CertificateDer::pem_slice_iter(&pem).collect();
-    let from = if text.is_empty() { file } else { "the text" };
+    let from = if text.is_empty() {
+        file
+    } else {
+        "the inline value"
+    };
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(format!("{from} holds no certificate in PEM form")),
+        Ok(_) => Err(format!("{from} contains no PEM certificate")),
         Err(error) => Err(format!("cannot read the certificates in {from}: {error}")),
     }
 }

@@ -1,32 +1,32 @@
-//! What each server is asked.
+//! Selects the queries to run on each server.
 
 use super::{
     Postgres,
     collectors::{self, STATEMENT_TEXTS},
-    queries::OwnQuery,
+    queries::CustomQuery,
     settings,
     tables::SERVER,
 };
-use crate::sql::{Ask, Query, Table, Version, quoted};
+use crate::sql::{PlannedQuery, Query, Table, Version, quoted};
 
-/// What an answer is about.
+/// The purpose of a query.
 #[derive(Debug)]
 pub(super) enum Part {
-    /// Something that every data source shows.
+    /// Metrics that are collected from every data source.
     Server(&'static Table),
     Settings,
     Collector(&'static Table),
-    /// The names of the other databases.
+    /// Lists the other databases.
     Databases,
-    Own(OwnQuery),
+    Own(CustomQuery),
 }
 
-fn ask(part: Part, name: &str, sql: String) -> Ask<Part> {
+fn planned_query(part: Part, name: &str, sql: String) -> PlannedQuery<Part> {
     let query = Query {
         sql,
         ..Query::default()
     };
-    Ask {
+    PlannedQuery {
         part,
         name: name.to_owned(),
         query,
@@ -34,10 +34,15 @@ fn ask(part: Part, name: &str, sql: String) -> Ask<Part> {
 }
 
 impl Postgres {
-    /// What the server at that place of the list is asked.
-    pub(super) fn plan(&self, at: usize, version: Version, queries: &[OwnQuery]) -> Vec<Ask<Part>> {
-        let mut asks = Vec::new();
-        // Sources can be databases of one server, which says the same in each.
+    /// Returns the queries for the data source at index `at`.
+    pub(super) fn plan(
+        &self,
+        at: usize,
+        version: Version,
+        queries: &[CustomQuery],
+    ) -> Vec<PlannedQuery<Part>> {
+        let mut planned_queries = Vec::new();
+        // Several data sources can share a server, whose metrics are collected once.
         let name = self.servers[at].source.server();
         let is_new = !self.servers[..at]
             .iter()
@@ -47,11 +52,15 @@ impl Postgres {
             for table in SERVER {
                 let name = table.prefixes[0].trim_end_matches('_');
                 if !is_replaced(name) {
-                    asks.push(ask(Part::Server(table), name, table.query(version, &[])));
+                    planned_queries.push(planned_query(
+                        Part::Server(table),
+                        name,
+                        table.query(version, &[]),
+                    ));
                 }
             }
             if self.options.settings {
-                asks.push(ask(
+                planned_queries.push(planned_query(
                     Part::Settings,
                     "pg_settings",
                     settings::QUERY.to_owned(),
@@ -70,20 +79,29 @@ impl Postgres {
             for table in collectors::tables().filter(|table| is_chosen(table.collector)) {
                 if table.is_in(version) {
                     let sql = table.query(version, &values);
-                    asks.push(ask(Part::Collector(table), table.collector, sql));
+                    planned_queries.push(planned_query(
+                        Part::Collector(table),
+                        table.collector,
+                        sql,
+                    ));
                 }
             }
         }
         if self.options.discovery {
             let others = "SELECT datname FROM pg_database
                 WHERE datallowconn AND NOT datistemplate AND datname <> current_database()";
-            asks.push(ask(Part::Databases, "pg_database", others.to_owned()));
+            planned_queries.push(planned_query(
+                Part::Databases,
+                "pg_database",
+                others.to_owned(),
+            ));
         }
-        asks.extend(own(queries, version));
-        asks
+        planned_queries.extend(own(queries, version));
+        planned_queries
     }
 
-    /// What stands in the tables' queries for names in braces. A value can have names that come after it.
+    /// Values for the `{placeholders}` in table queries. A value can use placeholders that come
+    /// later in the list.
     fn values(&self, version: Version) -> [(&'static str, String); 7] {
         let statements = &self.options.statements;
         let list = |names: &[String]| {
@@ -93,7 +111,7 @@ impl Postgres {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
-        // The tenth that takes the least time is left out.
+        // Skip the cheapest 10% of statements.
         let mut shown = "s.{time} > (SELECT percentile_cont(0.1) WITHIN GROUP (ORDER BY {time})
             FROM pg_stat_statements(false))"
             .to_owned();
@@ -119,10 +137,13 @@ impl Postgres {
     }
 }
 
-/// The users' own queries for this version.
-pub(super) fn own(queries: &[OwnQuery], version: Version) -> impl Iterator<Item = Ask<Part>> {
+/// Returns the custom queries that apply to this version.
+pub(super) fn own(
+    queries: &[CustomQuery],
+    version: Version,
+) -> impl Iterator<Item = PlannedQuery<Part>> {
     let queries = queries.iter().filter(move |query| query.is_for(version));
-    queries.map(|query| Ask {
+    queries.map(|query| PlannedQuery {
         part: Part::Own(query.clone()),
         name: query.name.clone(),
         query: Query {

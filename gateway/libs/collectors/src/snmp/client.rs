@@ -1,4 +1,4 @@
-//! Asks a device, and counts what is sent for it.
+//! An SNMP client that counts the packets it sends.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -22,25 +22,26 @@ use super::{
     config::Requests,
 };
 
-/// The port of agents.
+/// The default SNMP agent port.
 const PORT: u16 = 161;
 
-/// Objects of one walk: far above any table, and a device that makes up new ones for ever ends there.
+/// Maximum number of objects per walk. Far above any real table; it stops a device that returns new
+/// OIDs forever.
 const OBJECTS_MAX: usize = 1_000_000;
 
-/// How long names may take to become addresses, and connections to open: less than a scrape.
+/// Timeout for DNS resolution and connecting. Shorter than the default scrape timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where a device is.
+/// The transport and address of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct DeviceAddress {
     is_tcp: bool,
     host: String,
     port: u16,
 }
 
-impl Place {
-    /// Reads `host`, `host:port`, `[::1]:port`, and the same behind `udp://` or `tcp://`.
+impl DeviceAddress {
+    /// Parses `host`, `host:port` or `[::1]:port`, optionally prefixed with `udp://` or `tcp://`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (transport, place) = text.split_once("://").unwrap_or(("udp", text));
         let is_tcp = match transport {
@@ -48,20 +49,21 @@ impl Place {
             "tcp" | "tcp4" | "tcp6" => true,
             other => {
                 return Err(format!(
-                    "{other}:// is no way to a device: use udp:// or tcp://"
+                    "unsupported transport {other}://: use udp:// or tcp://"
                 ));
             }
         };
         let (host, port) = match place.rsplit_once(':') {
             Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-                let wrong = |_| format!("the port of {place:?} must be a number up to 65535");
-                (host, port.parse().map_err(wrong)?)
+                let invalid =
+                    |_| format!("invalid port in {place:?}: expected a number up to 65535");
+                (host, port.parse().map_err(invalid)?)
             }
             _ => (place, PORT),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         match host.is_empty() {
-            true => Err(format!("{text:?} names no host")),
+            true => Err(format!("missing host in {text:?}")),
             false => Ok(Self {
                 is_tcp,
                 host: host.to_owned(),
@@ -73,7 +75,7 @@ impl Place {
     async fn connect(&self, takes_any_source: bool) -> Result<BuiltinTransport, String> {
         let addresses = tokio::net::lookup_host((&*self.host, self.port)).await;
         let mut addresses = addresses.map_err(|error| error.to_string())?;
-        let address = addresses.next().ok_or("it has no address")?;
+        let address = addresses.next().ok_or("host name resolves to no address")?;
         let transport = match self.is_tcp {
             true => TcpTransport::connect(address).await.map(Into::into),
             false => {
@@ -90,36 +92,36 @@ impl Place {
     }
 }
 
-/// How many messages were sent.
+/// Packet counters for one scrape.
 #[derive(Debug, Default)]
-pub(super) struct Sent {
+pub(super) struct PacketCounts {
     pub(super) all: AtomicU64,
-    /// Those that were sent again.
+    /// Retransmissions.
     pub(super) again: AtomicU64,
     pub(super) answers: AtomicU64,
     is_late: AtomicBool,
 }
 
-/// A way to a device.
+/// A connection to a device.
 pub(super) struct Device {
-    client: Client<Counted>,
+    client: Client<CountingTransport>,
     version: Version,
-    pub(super) sent: Arc<Sent>,
+    pub(super) sent: Arc<PacketCounts>,
 }
 
 impl Device {
     pub(super) async fn connect(
-        place: &Place,
+        place: &DeviceAddress,
         auth: &Auth,
         context: Option<&str>,
         requests: &Requests,
         engines: Arc<EngineCache>,
     ) -> Result<Self, String> {
         let transport = timeout(CONNECT_TIMEOUT, place.connect(requests.takes_any_source)).await;
-        let transport = transport.unwrap_or_else(|_| Err("it takes too long".to_owned()));
-        let cannot = |why: String| format!("{} cannot be reached: {why}", place.host);
-        let sent = Arc::new(Sent::default());
-        let transport = Counted {
+        let transport = transport.unwrap_or_else(|_| Err("timed out".to_owned()));
+        let cannot = |why: String| format!("failed to connect to {}: {why}", place.host);
+        let sent = Arc::new(PacketCounts::default());
+        let transport = CountingTransport {
             inner: transport.map_err(cannot)?,
             sent: sent.clone(),
         };
@@ -150,11 +152,11 @@ impl Device {
         })
     }
 
-    /// Objects by their identifiers. Those that a device has not are left out.
+    /// Gets the objects with these OIDs, omitting those that the device does not have.
     pub(super) async fn get(&self, oids: &[Oid]) -> Result<Vec<VarBind>, String> {
         let mut found = Vec::new();
         if self.version == Version::V1 {
-            // One that is not there makes the whole answer an error.
+            // In SNMPv1, one missing object fails the whole request.
             for oid in oids {
                 match self.client.get(oid).await {
                     Ok(response) => found.extend(response.varbinds),
@@ -170,7 +172,7 @@ impl Device {
         Ok(found)
     }
 
-    /// All objects below one, or this one if there are none below it.
+    /// Returns the subtree under `root`, or `root` itself if it is a leaf.
     pub(super) async fn walk(&self, root: &Oid) -> Result<Vec<VarBind>, String> {
         let walk = self.client.walk(root.clone());
         let walk = walk.map_err(|error| error.to_string())?;
@@ -193,13 +195,13 @@ fn is_absent(error: &Error) -> bool {
     )
 }
 
-/// Counts what goes through.
-struct Counted {
+/// A transport wrapper that counts packets.
+struct CountingTransport {
     inner: BuiltinTransport,
-    sent: Arc<Sent>,
+    sent: Arc<PacketCounts>,
 }
 
-impl Transport for Counted {
+impl Transport for CountingTransport {
     async fn send(&self, data: &[u8]) -> async_snmp::Result<()> {
         self.inner.send(data).await
     }
@@ -259,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read_as_people_write_them() {
+    fn parses_device_addresses() {
         for (text, is_tcp, host, port) in [
             ("10.0.0.1", false, "10.0.0.1", 161),
             ("switch.example:1161", false, "switch.example", 1161),
@@ -270,8 +272,8 @@ mod tests {
         ] {
             let host = host.to_owned();
             assert_eq!(
-                Place::parse(text),
-                Ok(Place { is_tcp, host, port }),
+                DeviceAddress::parse(text),
+                Ok(DeviceAddress { is_tcp, host, port }),
                 "{text}"
             );
         }
@@ -282,7 +284,7 @@ mod tests {
             "10.0.0.1:snmp",
             "10.0.0.1:99999",
         ] {
-            assert!(Place::parse(text).is_err(), "{text}");
+            assert!(DeviceAddress::parse(text).is_err(), "{text}");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Lines for another server of StatsD, several in a datagram.
+//! Packs lines into datagrams for relaying to another StatsD server.
 
-/// What waits to be sent on.
+/// The buffer of lines waiting to be relayed.
 #[derive(Debug)]
 pub struct Relay {
     waiting: Vec<u8>,
@@ -8,20 +8,21 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// For datagrams of at most `max` bytes.
+    /// Creates a buffer for datagrams of at most `max` bytes.
     pub fn new(max: usize) -> Self {
         let waiting = Vec::new();
         Self { waiting, max }
     }
 
-    /// Adds lines. The datagrams that are full then; a line that fits into none is left out.
+    /// Adds lines and returns the datagrams that filled up. Lines too long for a datagram are
+    /// dropped.
     pub fn add(&mut self, lines: &[u8]) -> Vec<Vec<u8>> {
         let mut full = Vec::new();
         let max = self.max;
         let lines = lines.split(|byte| *byte == b'\n');
         for line in lines.filter(|line| !line.is_empty() && line.len() < max) {
             if self.waiting.len() + line.len() + 1 > max {
-                full.push(self.rest());
+                full.push(self.flush());
             }
             self.waiting.extend_from_slice(line);
             self.waiting.push(b'\n');
@@ -29,8 +30,8 @@ impl Relay {
         full
     }
 
-    /// What is left, which is to be sent after a while.
-    pub fn rest(&mut self) -> Vec<u8> {
+    /// Takes the partly filled datagram, for periodic flushing.
+    pub fn flush(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.waiting)
     }
 }
@@ -44,7 +45,7 @@ mod tests {
         let mut relay = Relay::new(10);
         assert!(relay.add(b"a:1|c\n").is_empty());
         assert_eq!(relay.add(b"b:1|c\n0123456789"), [b"a:1|c\n"]);
-        assert_eq!(relay.rest(), b"b:1|c\n");
-        assert!(relay.rest().is_empty());
+        assert_eq!(relay.flush(), b"b:1|c\n");
+        assert!(relay.flush().is_empty());
     }
 }

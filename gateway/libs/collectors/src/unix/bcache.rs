@@ -1,12 +1,12 @@
-//! bcache: disks with a faster one in front of them.
+//! Collects statistics of bcache, the block layer cache.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, number},
+    files::{Directory, number},
     page::Page,
 };
 
-/// Files of a cache set, their names, whether they only grow, and the number by which they are divided.
+/// Per cache set: the file, the metric name, whether it is a counter, and a divisor.
 const SET: [(&str, &str, bool, f64); 10] = [
     ("average_key_size", "average_key_size_sectors", false, 1.0),
     ("btree_cache_size", "btree_cache_size_bytes", false, 1.0),
@@ -40,7 +40,7 @@ const SET: [(&str, &str, bool, f64); 10] = [
     ),
 ];
 
-/// Files of a disk behind the cache.
+/// The statistics files of a backing device and their metric names.
 const TOTALS: [(&str, &str); 6] = [
     ("bypassed", "bypassed_bytes_total"),
     ("cache_hits", "cache_hits_total"),
@@ -59,10 +59,11 @@ const WRITEBACK: [(&str, &str); 5] = [
     ("change", "writeback_change"),
 ];
 
-const HELP: &str = "A value of bcache.";
+const HELP: &str = "A bcache statistic from sysfs.";
 
-pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    // No caches are no failure, as in the node exporter: some have an alert on collectors that fail.
+pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    // As in `node_exporter`, having no caches is not a failure, which could trigger alerts on
+    // failing collectors.
     for set in unix.options.paths.sys("fs/bcache").unwrap_or_default() {
         let of = ("uuid", &*set.name);
         for (file, name, is_counter, unit) in SET {
@@ -75,11 +76,11 @@ pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 false => page.gauge(&name, HELP, &[of], value / unit),
             }
         }
-        for folder in set.folders("") {
-            if let Some(number_of) = folder.behind("bdev") {
+        for folder in set.subdirectories("") {
+            if let Some(number_of) = folder.strip_name_prefix("bdev") {
                 backing(page, of, &folder, &format!("bdev{number_of}"));
             } else if folder
-                .behind("cache")
+                .strip_name_prefix("cache")
                 .is_some_and(|number| number.parse::<u32>().is_ok())
             {
                 cache(unix, page, of, &folder);
@@ -89,7 +90,7 @@ pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-fn backing(page: &mut Page, of: (&str, &str), folder: &Folder, name: &str) {
+fn backing(page: &mut Page, of: (&str, &str), folder: &Directory, name: &str) {
     let labels = [of, ("backing_device", name)];
     if let Some(dirty) = folder.text("dirty_data").as_deref().and_then(size) {
         page.gauge("node_bcache_dirty_data_bytes", HELP, &labels, dirty);
@@ -123,7 +124,7 @@ fn backing(page: &mut Page, of: (&str, &str), folder: &Folder, name: &str) {
     }
 }
 
-fn cache(unix: &Unix, page: &mut Page, of: (&str, &str), folder: &Folder) {
+fn cache(unix: &Unix, page: &mut Page, of: (&str, &str), folder: &Directory) {
     let labels = [of, ("cache_device", &*folder.name)];
     let value = |file: &str| folder.text(file).as_deref().and_then(size);
     if let Some(errors) = value("io_errors") {
@@ -158,7 +159,7 @@ fn cache(unix: &Unix, page: &mut Page, of: (&str, &str), folder: &Folder) {
     }
 }
 
-/// A number as bcache writes it for people: `1.5k` has 1536.
+/// Parses bcache's human-readable numbers: `1.5k` is 1536.
 pub(super) fn size(text: &str) -> Option<f64> {
     let power = "kMGTPEZY".chars().position(|unit| text.ends_with(unit));
     let Some(power) = power else {
@@ -173,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_they_are_written_for_people() {
+    fn parses_human_readable_sizes() {
         for (text, expected) in [
             ("542", 542.0),
             ("1.5k", 1536.0),

@@ -1,12 +1,12 @@
-//! Block devices that DRBD replicates, as its versions up to 8.4 show them.
+//! Collects statistics of DRBD devices, in the format of DRBD 8.4 and earlier.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{files::number, page::Page};
 
-/// Keys of `/proc/drbd`, their metrics, and the factors to these.
+/// The keys of `/proc/drbd`, their metrics, and their scale factors.
 const NUMBERS: [(&str, &str, f64); 12] = [
     ("ns", "network_sent_bytes_total", 1024.0),
-    // These are KiB too, but the node exporter shows them as they are, and dashboards reckon with that.
+    // This is also in KiB, but `node_exporter` does not scale it and dashboards rely on that.
     ("nr", "network_received_bytes_total", 1.0),
     ("dw", "disk_written_bytes_total", 1024.0),
     ("dr", "disk_read_bytes_total", 1024.0),
@@ -20,14 +20,18 @@ const NUMBERS: [(&str, &str, f64); 12] = [
     ("oos", "out_of_sync_bytes", 1024.0),
 ];
 
-/// Keys with a state for each of the two nodes, their metrics, and the state that is 1.
+/// The keys that hold a state per node, their metrics, and the state exposed as 1.
 const STATES: [(&str, &str, &str); 2] = [
     ("ro", "node_drbd_node_role_is_primary", "Primary"),
     ("ds", "node_drbd_disk_state_is_up_to_date", "UpToDate"),
 ];
 
-pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let text = unix.options.paths.proc("drbd").map_err(Fault::failed)?;
+pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let text = unix
+        .options
+        .paths
+        .proc("drbd")
+        .map_err(CollectError::failed)?;
     let mut device = None;
     for (key, value) in text
         .split_ascii_whitespace()
@@ -36,15 +40,15 @@ pub(super) fn drbd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         if value.is_empty() && key.parse::<u32>().is_ok() {
             device = Some(format!("drbd{key}"));
         } else if let Some(device) = &device {
-            show(page, ("device", device), key, value);
+            write_metrics(page, ("device", device), key, value);
         }
     }
     Ok(())
 }
 
-fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
+fn write_metrics(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
     if key == "cs" {
-        let help = "Whether a device is connected to its peer.";
+        let help = "Whether the device is connected to its peer.";
         page.gauge(
             "node_drbd_connected",
             help,
@@ -53,7 +57,7 @@ fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
         );
     } else if let Some((_, name, wanted)) = STATES.iter().find(|known| known.0 == key) {
         for (node, state) in ["local", "remote"].into_iter().zip(value.split('/')) {
-            let help = "Whether a node is in this state.";
+            let help = "Whether the node is in this state.";
             page.gauge(
                 name,
                 help,
@@ -67,7 +71,7 @@ fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
         let name = format!("node_drbd_{part}");
         page.by_name(
             &name,
-            "A count of a replicated device.",
+            "A DRBD device statistic from /proc/drbd.",
             &[device],
             value * factor,
         );
@@ -77,16 +81,16 @@ fn show(page: &mut Page, device: (&str, &str), key: &str, value: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
-    fn each_device_has_its_states_and_counts() {
+    fn exposes_states_and_counters_per_device() {
         let file = "version: 8.4.11 (api:1/proto:86-101)\n \
                     0: cs:Connected ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----\n    \
                     ns:2 nr:3 dw:4 dr:5 al:6 bm:7 lo:0 pe:1 ua:0 ap:0 ep:1 wo:f oos:8\n \
                     4: cs:Unconfigured\n";
         assert_lines(
-            &shown(drbd, &[("proc/drbd", file)]),
+            &collect_from_files(drbd, &[("proc/drbd", file)]),
             &[
                 r#"node_drbd_connected{device="drbd0"} 1"#,
                 r#"node_drbd_connected{device="drbd4"} 0"#,

@@ -1,39 +1,39 @@
-//! What the kernel counts of protocols and connections.
+//! Collects network protocol and connection statistics.
 
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, count, number, page_size},
+    files::{Directory, count, number, page_size},
     page::Page,
 };
 
-pub(super) fn arp(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn arp(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/arp")?;
     let mut entries: BTreeMap<&str, f64> = BTreeMap::new();
     let devices = text.lines().skip(1);
     for device in devices.filter_map(|line| line.split_ascii_whitespace().nth(5)) {
         *entries.entry(device).or_default() += 1.0;
     }
-    entries.retain(|device, _| unix.options.arp.takes(device));
+    entries.retain(|device, _| unix.options.arp.matches(device));
     for (device, entries) in entries {
-        let help = "Neighbours that a network device knows.";
+        let help = "Number of ARP entries of the device.";
         page.gauge("node_arp_entries", help, &[("device", device)], entries);
     }
     Ok(())
 }
 
-pub(super) fn bonding(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let class = Folder::new(unix.options.paths.sys.join("class/net"));
-    let masters = class.text("bonding_masters").ok_or(Fault::Absent)?;
+pub(super) fn bonding(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let class = Directory::new(unix.options.paths.sys.join("class/net"));
+    let masters = class.text("bonding_masters").ok_or(CollectError::NoData)?;
     for master in masters.split_ascii_whitespace() {
-        let folder = Folder::new(class.path.join(master));
+        let folder = Directory::new(class.path.join(master));
         let slaves = folder.text("bonding/slaves").unwrap_or_default();
         let is_up = |slave: &&str| {
-            // Older kernels have another prefix.
+            // Older kernels use a different prefix.
             let status =
                 |prefix| folder.text(&format!("{prefix}_{slave}/bonding_slave/mii_status"));
             status("lower").or_else(|| status("slave")).as_deref() == Some("up")
@@ -41,20 +41,20 @@ pub(super) fn bonding(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let slaves: Vec<&str> = slaves.split_ascii_whitespace().collect();
         let active = slaves.iter().filter(|slave| is_up(slave)).count();
         let labels = [("master", master)];
-        let help = "Network devices in a bond.";
+        let help = "Number of devices in the bond.";
         page.gauge(
             "node_bonding_slaves",
             help,
             &labels,
             count(slaves.len() as u64),
         );
-        let help = "Network devices in a bond that have a link.";
+        let help = "Number of devices in the bond whose link is up.";
         page.gauge("node_bonding_active", help, &labels, count(active as u64));
     }
     Ok(())
 }
 
-/// Columns of `/proc/net/stat/nf_conntrack` that are shown.
+/// The exposed columns of `/proc/net/stat/nf_conntrack`.
 const CONNTRACK: [&str; 8] = [
     "found",
     "invalid",
@@ -66,17 +66,17 @@ const CONNTRACK: [&str; 8] = [
     "search_restart",
 ];
 
-pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for (file, name, help) in [
         (
             "count",
             "node_nf_conntrack_entries",
-            "Connections that are tracked.",
+            "Number of tracked connections.",
         ),
         (
             "max",
             "node_nf_conntrack_entries_limit",
-            "Connections that may be tracked.",
+            "Maximum number of tracked connections.",
         ),
     ] {
         let text = unix
@@ -90,7 +90,7 @@ pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     let names: Vec<&str> = lines.next().into_iter().flatten().collect();
     let mut sums = vec![0; names.len()];
     for line in lines {
-        // A line for each processor.
+        // One line per CPU.
         for (sum, value) in sums.iter_mut().zip(line) {
             *sum += u64::from_str_radix(value, 16).unwrap_or_default();
         }
@@ -98,26 +98,26 @@ pub(super) fn conntrack(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     for (name, sum) in names.iter().zip(sums) {
         if CONNTRACK.contains(name) {
             let name = format!("node_nf_conntrack_stat_{name}");
-            page.gauge(&name, "A count of connection tracking.", &[], count(sum));
+            page.gauge(&name, "A connection tracking statistic.", &[], count(sum));
         }
     }
     Ok(())
 }
 
-pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let mut show = |protocol: &str, field: &str, value: &str| {
+pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let mut write_metrics = |protocol: &str, field: &str, value: &str| {
         let field = format!("{protocol}_{field}");
-        if unix.options.netstat_fields.takes(&field)
+        if unix.options.netstat_fields.matches(&field)
             && let Some(value) = number(value)
         {
             let name = format!("node_netstat_{field}");
-            page.untyped(&name, "A count of a network protocol.", &[], value);
+            page.untyped(&name, "A network protocol statistic.", &[], value);
         }
     };
     for file in ["net/netstat", "net/snmp"] {
         let text = unix.options.paths.proc(file)?;
         let lines: Vec<&str> = text.lines().collect();
-        // A line with names, and one with values.
+        // Each line of names is followed by a line of values.
         for pair in lines.chunks_exact(2) {
             let (names, values) = (
                 pair[0].split_ascii_whitespace(),
@@ -125,27 +125,27 @@ pub(super) fn netstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             );
             let protocol = pair[0].split(':').next().unwrap_or_default();
             for (name, value) in names.zip(values).skip(1) {
-                show(protocol, name, value);
+                write_metrics(protocol, name, value);
             }
         }
     }
-    // Not there where IPv6 is switched off.
+    // Missing if IPv6 is disabled.
     let text = unix.options.paths.proc("net/snmp6").unwrap_or_default();
     for line in text.lines() {
         let mut fields = line.split_ascii_whitespace();
         if let (Some(name), Some(value)) = (fields.next(), fields.next())
             && let Some(end) = name.find('6').map(|at| at + 1)
         {
-            show(&name[..end], &name[end..], value);
+            write_metrics(&name[..end], &name[end..], value);
         }
     }
     Ok(())
 }
 
-pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let page_size = page_size();
     for file in ["net/sockstat", "net/sockstat6"] {
-        // Each is missing where its protocol is switched off.
+        // Each file is missing if its protocol is disabled.
         let text = unix.options.paths.proc(file).unwrap_or_default();
         for line in text.lines() {
             let Some((protocol, fields)) = line.split_once(':') else {
@@ -157,16 +157,21 @@ pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                     continue;
                 };
                 if protocol == "sockets" {
-                    page.gauge("node_sockstat_sockets_used", "Sockets in use.", &[], value);
+                    page.gauge(
+                        "node_sockstat_sockets_used",
+                        "Number of sockets in use.",
+                        &[],
+                        value,
+                    );
                     continue;
                 }
                 let name = format!("node_sockstat_{protocol}_{}", pair[0]);
-                let help = "Sockets of a protocol in a state.";
+                let help = "A socket statistic of the protocol.";
                 page.gauge(&name, help, &[], value);
                 if pair[0] == "mem" {
                     page.gauge(
                         &format!("{name}_bytes"),
-                        "Memory of a protocol's sockets.",
+                        "Memory used by the protocol's sockets in bytes.",
                         &[],
                         value * page_size,
                     );
@@ -177,38 +182,42 @@ pub(super) fn sockstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Columns of `/proc/net/softnet_stat`, where they are shown.
+/// The exposed columns of `/proc/net/softnet_stat`, by position.
 const SOFTNET: [(usize, &str, &str); 6] = [
-    (0, "processed_total", "Packets that were processed."),
+    (0, "processed_total", "Number of packets processed."),
     (
         1,
         "dropped_total",
-        "Packets that were dropped because the backlog was full.",
+        "Number of packets dropped because the backlog was full.",
     ),
     (
         2,
         "times_squeezed_total",
-        "Times that packets were left for the next round.",
+        "Number of times packet processing ran out of budget.",
     ),
-    (8, "cpu_collision_total", "Collisions for a device's lock."),
+    (
+        8,
+        "cpu_collision_total",
+        "Number of collisions on a device's transmit lock.",
+    ),
     (
         9,
         "received_rps_total",
-        "Times that a processor was woken up by another for packets.",
+        "Number of times the CPU was woken by another to process packets.",
     ),
     (
         10,
         "flow_limit_count_total",
-        "Times that a flow had too many packets.",
+        "Number of times the flow limit was reached.",
     ),
 ];
 
-pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/softnet_stat")?;
     for (index, line) in text.lines().enumerate() {
         let hexadecimal = |text| u64::from_str_radix(text, 16).unwrap_or_default();
         let columns: Vec<u64> = line.split_ascii_whitespace().map(hexadecimal).collect();
-        // Newer kernels leave out processors that are switched off, and say which one it is.
+        // Newer kernels omit offline CPUs and add a column with the CPU number.
         let cpu = columns.get(12).copied().unwrap_or(index as u64).to_string();
         let labels = [("cpu", &*cpu)];
         for (column, name, help) in SOFTNET {
@@ -218,7 +227,7 @@ pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         let backlog = columns.get(11).copied().unwrap_or_default();
         page.gauge(
             "node_softnet_backlog_len",
-            "Packets that wait.",
+            "Number of packets in the backlog.",
             &labels,
             count(backlog),
         );
@@ -226,7 +235,8 @@ pub(super) fn softnet(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The queues of each socket in a file such as `/proc/net/udp`: state, bytes to send, bytes received.
+/// Returns the state, send queue and receive queue of each socket in a file such as
+/// `/proc/net/udp`.
 fn sockets(text: &str) -> impl Iterator<Item = (u64, u64, u64)> {
     text.lines().skip(1).filter_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(3);
@@ -237,7 +247,7 @@ fn sockets(text: &str) -> impl Iterator<Item = (u64, u64, u64)> {
     })
 }
 
-pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut found = false;
     for (file, ip) in [("net/udp", "v4"), ("net/udp6", "v6")] {
         let Ok(text) = unix.options.paths.proc(file) else {
@@ -253,16 +263,20 @@ pub(super) fn udp_queues(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             let labels = [("queue", queue), ("ip", ip)];
             page.gauge(
                 "node_udp_queues",
-                "Bytes in the queues of UDP's sockets.",
+                "Number of bytes queued in UDP sockets.",
                 &labels,
                 count(bytes),
             );
         }
     }
-    if found { Ok(()) } else { Err(Fault::Absent) }
+    if found {
+        Ok(())
+    } else {
+        Err(CollectError::NoData)
+    }
 }
 
-/// States of a connection, by number from 1 on.
+/// TCP states, numbered from 1.
 const STATES: [&str; 12] = [
     "established",
     "syn_sent",
@@ -278,7 +292,7 @@ const STATES: [&str; 12] = [
     "new_syn_recv",
 ];
 
-pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     let text = unix.options.paths.proc("net/tcp")?;
     let of_v6 = unix.options.paths.proc("net/tcp6").unwrap_or_default();
@@ -293,7 +307,7 @@ pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         *sums.entry("tx_queued_bytes").or_default() += sent;
     }
     for (state, sum) in sums {
-        let help = "Connections in each state.";
+        let help = "Number of TCP connections by state.";
         page.gauge(
             "node_tcp_connection_states",
             help,
@@ -306,14 +320,14 @@ pub(super) fn tcpstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 
 /// Columns of `/proc/net/ip_vs_stats`, in their order.
 const IPVS: [(&str, &str); 5] = [
-    ("connections_total", "Connections."),
-    ("incoming_packets_total", "Packets that came in."),
-    ("outgoing_packets_total", "Packets that went out."),
-    ("incoming_bytes_total", "Bytes that came in."),
-    ("outgoing_bytes_total", "Bytes that went out."),
+    ("connections_total", "Number of connections."),
+    ("incoming_packets_total", "Number of packets received."),
+    ("outgoing_packets_total", "Number of packets sent."),
+    ("incoming_bytes_total", "Number of bytes received."),
+    ("outgoing_bytes_total", "Number of bytes sent."),
 ];
 
-pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/ip_vs_stats")?;
     let values = text
         .lines()
@@ -371,13 +385,13 @@ pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for ((name, help), value) in [
             (
                 "node_ipvs_backend_connections_active",
-                "Connections of a backend that are in use.",
+                "Number of active connections to the backend.",
             ),
             (
                 "node_ipvs_backend_connections_inactive",
-                "Connections of a backend that are not in use.",
+                "Number of inactive connections to the backend.",
             ),
-            ("node_ipvs_backend_weight", "The share that a backend gets."),
+            ("node_ipvs_backend_weight", "Weight of the backend."),
         ]
         .into_iter()
         .zip(values)
@@ -388,7 +402,7 @@ pub(super) fn ipvs(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// One end of a virtual server.
+/// An IPVS virtual service or backend.
 #[derive(Clone, Debug, Default)]
 struct Service {
     protocol: String,
@@ -398,7 +412,7 @@ struct Service {
 }
 
 impl Service {
-    /// From an address such as `C0A80016:0CEA` or `[26200000000000000000000000000001]:0050`.
+    /// Parses an address such as `C0A80016:0CEA` or `[26200000000000000000000000000001]:0050`.
     fn of(protocol: &str, place: &str) -> Self {
         let (address, port) = place.rsplit_once(':').unwrap_or((place, "0"));
         let address = match address.strip_prefix('[') {

@@ -1,4 +1,5 @@
-//! One connection for one request, with what each part of opening it takes: a probe keeps none for the next.
+//! Opens a connection for a single HTTP request and times each phase. Probes never reuse
+//! connections.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -41,7 +42,7 @@ pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 type Stream = Box<dyn ReadWrite>;
 
-/// How web servers are reached.
+/// Connection settings of an HTTP probe.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialer<'a> {
     pub(super) tls: &'a TlsSettings,
@@ -49,18 +50,21 @@ pub(super) struct Dialer<'a> {
     pub(super) offers_http2: bool,
 }
 
-/// A connection on which one request can be sent.
+/// A connection for one request.
 pub(super) struct Connection {
     sender: Sender,
     pub(super) handshake: Option<Handshake>,
-    /// How long reaching the server took, without TLS.
+    /// Time to connect, excluding TLS.
     pub(super) connect: Duration,
     pub(super) tls: Duration,
-    /// Set where a proxy reads requests, and passes them on.
+    /// Set if requests go through a forward proxy instead of a tunnel.
     forwarder: Option<Intercept>,
-    /// Ends with this.
+    /// Aborted on drop.
     _driver: JoinSet<()>,
 }
+
+/// hyper's default is 100. Go limits only the total size of the headers.
+const MAX_RESPONSE_HEADERS: usize = 4096;
 
 enum Sender {
     Http1(http1::SendRequest<Full<Bytes>>),
@@ -68,8 +72,8 @@ enum Sender {
 }
 
 impl Dialer<'_> {
-    /// Opens a connection to the server of a URL, at the first of the addresses that answers. `name` is what its
-    /// certificate must carry.
+    /// Connects to the first reachable address for `url`. `name` is the name to verify the
+    /// certificate against.
     pub(super) async fn open(
         &self,
         url: &Url,
@@ -84,10 +88,10 @@ impl Dialer<'_> {
             |route: &Intercept| matches!(route.uri().scheme_str(), Some("socks5" | "socks5h"));
         let forwarder = route.clone().filter(|route| !is_secure && !is_socks(route));
         let stream: Stream = match &route {
-            None => Box::new(reach(addresses, url).await?),
+            None => Box::new(connect_any(addresses, url).await?),
             Some(route) => {
                 let failed = |why: String| format!("proxy {}: {why}", route.uri());
-                let proxy = self.reach_proxy(route.uri()).await.map_err(failed)?;
+                let proxy = self.connect_proxy(route.uri()).await.map_err(failed)?;
                 match &forwarder {
                     Some(_) => proxy,
                     None => {
@@ -116,7 +120,7 @@ impl Dialer<'_> {
             Some(_) => begun.elapsed().saturating_sub(connect),
             None => Duration::ZERO,
         };
-        let (sender, driver) = speak(stream, is_http2).await?;
+        let (sender, driver) = http_handshake(stream, is_http2).await?;
         Ok(Connection {
             sender,
             handshake,
@@ -127,18 +131,18 @@ impl Dialer<'_> {
         })
     }
 
-    async fn reach_proxy(&self, proxy: &Uri) -> Result<Stream, String> {
+    async fn connect_proxy(&self, proxy: &Uri) -> Result<Stream, String> {
         let url: Url = proxy
             .to_string()
             .parse()
-            .map_err(|_| "it is no URL".to_owned())?;
+            .map_err(|_| "invalid URL".to_owned())?;
         let host = url.host_str().unwrap_or_default();
         let addresses = address::lookup(host.trim_matches(['[', ']'])).await?;
-        let stream = reach(&addresses, &url).await?;
+        let stream = connect_any(&addresses, &url).await?;
         if url.scheme() != "https" {
             return Ok(Box::new(stream));
         }
-        // What a proxy's certificate says is nobody's business.
+        // Discard the metrics about the proxy's certificate.
         let mut report = Report::default();
         let mut settings = self.tls.clone();
         settings.server_name.clear();
@@ -154,19 +158,21 @@ impl Dialer<'_> {
         is_socks: bool,
     ) -> Result<Stream, String> {
         let mut reached = Some(TokioIo::new(proxy));
-        let reach = tower::service_fn(move |_: Uri| {
-            let reached = reached.take().ok_or("its connection is used already");
+        let connect_any = tower::service_fn(move |_: Uri| {
+            let reached = reached
+                .take()
+                .ok_or("the proxy connection is already in use");
             std::future::ready(reached)
         });
         if is_socks {
-            let mut socks = SocksV5::new(route.uri().clone(), reach);
+            let mut socks = SocksV5::new(route.uri().clone(), connect_any);
             if let Some((name, password)) = route.raw_auth() {
                 socks = socks.with_auth(name.to_owned(), password.to_owned());
             }
             let opened = socks.call(place).await;
             return Ok(opened.map_err(|error| error.to_string())?.into_inner());
         }
-        let mut tunnel = Tunnel::new(route.uri().clone(), reach);
+        let mut tunnel = Tunnel::new(route.uri().clone(), connect_any);
         if let Some(authorization) = route.basic_auth() {
             tunnel = tunnel.with_auth(authorization.clone());
         }
@@ -177,7 +183,8 @@ impl Dialer<'_> {
 }
 
 impl Connection {
-    /// Sends a request and waits for the head of the answer. `host` is what the server is called in it.
+    /// Sends a request and waits for the response headers. `host` is the value of the `Host`
+    /// header.
     pub(super) async fn send(
         &mut self,
         mut request: Request<Full<Bytes>>,
@@ -193,7 +200,7 @@ impl Connection {
         let uri = if is_whole { whole } else { path };
         *request.uri_mut() = uri
             .parse()
-            .map_err(|_| format!("{uri:?} cannot be asked for"))?;
+            .map_err(|_| format!("invalid request URI {uri:?}"))?;
         if let Some(authorization) = self.forwarder.as_ref().and_then(Intercept::basic_auth) {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, authorization.clone());
@@ -202,7 +209,7 @@ impl Connection {
             Sender::Http2(sender) => sender.send_request(request).await,
             Sender::Http1(sender) => {
                 let host = HeaderValue::from_str(host)
-                    .map_err(|_| format!("{host:?} is no name of a host"))?;
+                    .map_err(|_| format!("invalid Host header {host:?}"))?;
                 let headers = request.headers_mut();
                 headers.insert(header::HOST, host);
                 headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -213,13 +220,13 @@ impl Connection {
     }
 }
 
-/// Connects to the first address that lets it.
-async fn reach(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStream, String> {
+/// Connects to the first reachable address.
+async fn connect_any(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStream, String> {
     let port = url.port_or_known_default().unwrap_or(match url.scheme() {
         "socks5" | "socks5h" => 1080,
         _ => 80,
     });
-    let mut trouble = "there is no address to connect to".to_owned();
+    let mut trouble = "no address to connect to".to_owned();
     for address in addresses {
         let mut address = *address;
         address.set_port(port);
@@ -231,7 +238,7 @@ async fn reach(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStr
     Err(trouble)
 }
 
-/// Whom a tunnel is to lead to: the address that was found, or the name where the proxy is to find it.
+/// Returns the tunnel destination: the resolved address, or the host name if the proxy resolves it.
 fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
     let port = url.port_or_known_default().unwrap_or(443);
     let host = match addresses.first().map(SocketAddr::ip) {
@@ -242,12 +249,12 @@ fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
     let place = format!("{}://{host}:{port}/", url.scheme());
     place
         .parse()
-        .map_err(|_| format!("{host}:{port} cannot be reached"))
+        .map_err(|_| format!("invalid tunnel destination {host}:{port}"))
 }
 
-/// Begins to speak HTTP, in a task that ends with the connection.
-async fn speak(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), String> {
-    let failed = |error: hyper::Error| format!("the server does not speak HTTP: {error}");
+/// Performs the HTTP handshake and spawns the task that drives the connection.
+async fn http_handshake(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), String> {
+    let failed = |error: hyper::Error| format!("HTTP handshake failed: {error}");
     let mut driver = JoinSet::new();
     let stream = TokioIo::new(stream);
     let sender = if is_http2 {
@@ -257,12 +264,12 @@ async fn speak(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), 
         Sender::Http2(sender)
     } else {
         let mut builder = http1::Builder::new();
-        // Go's client accepts folded lines, spaces before the colon and long header lists.
+        // Accept the malformed response headers that Go's client accepts.
         builder
             .title_case_headers(true)
-            .max_headers(1000)
             .allow_obsolete_multiline_headers_in_responses(true)
-            .allow_spaces_after_header_name_in_responses(true);
+            .allow_spaces_after_header_name_in_responses(true)
+            .max_headers(MAX_RESPONSE_HEADERS);
         let speaking = builder.handshake(stream).await;
         let (sender, connection) = speaking.map_err(failed)?;
         driver.spawn(async { drop(connection.await) });

@@ -1,0 +1,111 @@
+//! Hands off a target's active series to its new owner in the cluster, so that series that
+//! disappear still get a staleness marker.
+//!
+//! The handoff is sent once over the peer transport, and is applied at the target's next scrape. If
+//! it is lost, because the old node is down or there are too many series, series that disappear in
+//! the meantime get no marker. Queries then return their last value for Prometheus's five-minute
+//! lookback.
+
+use bytes::Bytes;
+use common::sharding::{Handoffs, parcel};
+use engine::{
+    batch::{Codec, offload},
+    cluster::PeerRequest,
+};
+use prost::Message;
+use protos::Signal;
+
+/// Maximum total label size of a handoff, about 100,000 series. Larger targets are not handed off.
+const BYTES_MAX: usize = 16 << 20;
+
+/// A series that needs a staleness marker when it disappears.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct ActiveSeries {
+    /// Its labels, in remote write encoding.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) labels: Bytes,
+    /// Whether its samples are native histograms.
+    #[prost(bool, tag = "2")]
+    pub(super) histogram: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Wire {
+    #[prost(message, repeated, tag = "1")]
+    series: Vec<ActiveSeries>,
+}
+
+/// Encodes a handoff with the target's hash and its compressed series. Returns `None` if there are
+/// no series or too many.
+pub(super) async fn pack(
+    component: &str,
+    target: u64,
+    series: Vec<ActiveSeries>,
+) -> Option<PeerRequest> {
+    let bytes = series.iter().map(|series| series.labels.len()).sum();
+    if series.is_empty() || bytes > BYTES_MAX {
+        return None;
+    }
+    let pack = move || Codec::Zstd.compress(&Wire { series }.encode_to_vec());
+    let packed = offload(bytes, pack).await.ok()?;
+    Some(parcel(component, Signal::Metrics, target, &packed))
+}
+
+/// Takes the series that were handed off for a target.
+pub(super) async fn take(letters: &Handoffs, target: u64) -> Vec<ActiveSeries> {
+    let Some(letter) = letters.take(target) else {
+        return Vec::new();
+    };
+    let packed = letter.text.clone();
+    let read = offload(packed.len(), move || {
+        // Twice the label limit allows for the encoding overhead.
+        let plain = Codec::Zstd.decompress(&packed, 2 * BYTES_MAX as u64).ok()?;
+        Some(Wire::decode(plain).ok()?.series)
+    });
+    // A corrupt handoff is treated as lost.
+    read.await.ok().flatten().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use common::sharding::HandoffInbox;
+    use engine::cluster::PeerHandler;
+
+    use super::*;
+
+    fn series(count: u32, length: usize) -> Vec<ActiveSeries> {
+        let series = |number: u32| ActiveSeries {
+            labels: Bytes::from(number.to_string().repeat(length)),
+            histogram: number.is_multiple_of(2),
+        };
+        (0..count).map(series).collect()
+    }
+
+    #[tokio::test]
+    async fn handoff_round_trips() {
+        let letters = Arc::new(Handoffs::default());
+        let letterbox = HandoffInbox(letters.clone());
+        let left = series(1000, 50);
+        let parcel = pack("prometheus.scrape.a", 7, left.clone()).await;
+        let parcel = parcel.unwrap();
+        assert_eq!(parcel.component, "prometheus.scrape.a");
+        letterbox.take(parcel, None).await.unwrap();
+        assert_eq!(take(&letters, 7).await, left);
+        assert_eq!(take(&letters, 7).await, []);
+    }
+
+    #[tokio::test]
+    async fn empty_oversized_and_corrupt_handoffs_are_skipped() {
+        assert!(pack("c", 1, Vec::new()).await.is_none());
+        assert!(pack("c", 1, series(17, BYTES_MAX / 16)).await.is_none());
+        let letters = Arc::new(Handoffs::default());
+        let nonsense = parcel("c", Signal::Metrics, 1, b"nonsense");
+        HandoffInbox(letters.clone())
+            .take(nonsense, None)
+            .await
+            .unwrap();
+        assert_eq!(take(&letters, 1).await, []);
+    }
+}
