@@ -1,59 +1,54 @@
-//! One walk over an encoded request: is it valid, how much is it, may it be that much?
-//!
-//! It accepts exactly what the generated decoder accepts, because requests are merged without being
-//! decoded: one that the backend could not decode would take the whole merged batch with it. That
-//! includes encodings which no encoder writes (numbers longer than necessary, groups under unknown
-//! numbers, fields given twice) and the nesting limit of 100. Only the budget refuses more. Lengths of
-//! ids, ranges of enums and times are the backends' to judge.
-//!
-//! The walk is a loop over a table: for each message type, what to do about each key. Attributes,
-//! to which most fields belong, have a shape that is recognised at once (`attribute.rs`).
+//! Validates an encoded request, counts its contents and enforces limits in a single pass.
+//! It accepts exactly what the generated decoder accepts. Requests are merged without decoding, so
+//! one that the backend cannot decode would fail the whole merged batch. This includes unusual
+//! encodings (overlong varints, groups in unknown fields, duplicate fields) and the nesting limit
+//! of 100. Only the budget is stricter. ID lengths, enum ranges and timestamps do not fail
+//! validation.
+//! The pass is table-driven, with one action per message type and tag. Attributes, which make up
+//! most fields, have a fast path in `attribute.rs`.
 
 mod attribute;
+mod counter;
 mod skip;
 mod table;
-mod tally;
 mod text;
 
 use crate::budget::NESTING;
-use crate::error::{Fault, Reason};
+use crate::error::{RawError, Reason};
 use crate::schema::Name;
 use crate::{Budget, Counts, Signal, WireError, varint};
-use table::{Action, Scalar, Shape};
-use tally::Tally;
+use counter::Counter;
+use table::{Action, MessageTable, Scalar};
 
-/// Checks `body`, an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
-/// `ExportTraceServiceRequest`, and counts what it holds, without allocating.
-///
-/// Counted is what is on the wire. A field that is given twice although it can be there once counts
-/// twice, where a decoder would merge or replace it.
-///
+/// Validates an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
+/// `ExportTraceServiceRequest` and counts its contents without allocating.
+/// Counts reflect the wire: a singular field that occurs twice counts twice, although a decoder
+/// would merge or replace it.
 /// # Errors
-///
-/// When the body is malformed, or holds more than `budget` allows ([`Reason::is_limit`]).
+/// Fails if the body is malformed or exceeds `budget` (see [`Reason::is_limit`]).
 pub fn check(signal: Signal, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {
     check_message(Name::request(signal), body, budget)
 }
 
-/// The same for a body that is a message of type `root`.
+/// Like [`check`], for a message of type `root`.
 pub(crate) fn check_message(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {
     walk(root, body, budget).map_err(|fault| WireError::locate(root, body, fault))
 }
 
-/// A message that is open while one inside it is walked.
+/// An enclosing message on the parser's stack.
 #[derive(Clone, Copy)]
 struct Frame {
     end: usize,
-    shape: &'static Shape,
+    shape: &'static MessageTable,
 }
 
-fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
+fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, RawError> {
     let levels = budget.levels();
-    let mut shape = Shape::of(root);
+    let mut shape = MessageTable::of(root);
     let mut frames = [Frame { end: 0, shape }; NESTING as usize];
     let mut depth = 0;
     let mut window = body;
-    let mut tally = Tally::new(budget);
+    let mut tally = Counter::new(budget);
     let mut at = 0;
     loop {
         let Some(&first) = window.get(at) else {
@@ -83,12 +78,12 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
             }
             Action::OwnId(length) => {
                 let (start, end) = delimited(window, at, value)?;
-                tally.own_id(&window[start..end], length);
+                tally.required_id(&window[start..end], length);
                 end
             }
             Action::OwnName => {
                 let (start, end) = delimited(window, at, value)?;
-                tally.own_name(start < end);
+                tally.required_name(start < end);
                 string(window, at, value)?
             }
             Action::Message(name) => {
@@ -100,10 +95,10 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
                     }
                 }
                 let (start, end) = delimited(window, at, value)?;
-                let inner = Shape::of(name);
+                let inner = MessageTable::of(name);
                 tally.add(inner, at)?;
                 if depth == levels {
-                    return Err(Fault::new(at, Reason::Depth(levels as u32)));
+                    return Err(RawError::new(at, Reason::Depth(levels as u32)));
                 }
                 frames[depth] = Frame {
                     end: window.len(),
@@ -121,70 +116,79 @@ fn walk(root: Name, body: &[u8], budget: &Budget) -> Result<Counts, Fault> {
     }
 }
 
-/// Counts the plain attributes from the one whose key of one byte is at `at` on, and says where they end: not behind `end`.
+/// Counts a run of simple attributes that starts with the one-byte tag at `at`. Returns the end of
+/// the run, at most `end`.
 #[inline(always)]
-fn attributes(body: &[u8], mut at: usize, end: usize, tally: &mut Tally) -> Result<usize, Fault> {
+fn attributes(
+    body: &[u8],
+    mut at: usize,
+    end: usize,
+    tally: &mut Counter,
+) -> Result<usize, RawError> {
     let key = body[at];
     while let Some(length) = attribute::plain(&body[at..], key)
         && length <= end - at
     {
-        tally.add(Shape::of(Name::KeyValue), at)?;
-        tally.add(Shape::of(Name::AnyValue), at)?;
+        tally.add(MessageTable::of(Name::KeyValue), at)?;
+        tally.add(MessageTable::of(Name::AnyValue), at)?;
         at += length;
     }
     Ok(at)
 }
 
-// The functions below say where the value at `value` ends. What is wrong with it is reported at the
-// field's key, `at`.
+// The functions below return the end offset of the value at `value`. Errors are reported at the
+// field's tag, `at`.
 
 #[inline(always)]
-fn number(window: &[u8], at: usize, value: usize) -> Result<usize, Fault> {
+fn number(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
     match varint::read(window, value) {
         Some((_, end)) => Ok(end),
-        None => Err(Fault::new(at, Reason::Number)),
+        None => Err(RawError::new(at, Reason::Number)),
     }
 }
 
 #[inline(always)]
-fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, Fault> {
+fn fixed(window: &[u8], at: usize, value: usize, width: usize) -> Result<usize, RawError> {
     if window.len() - value < width {
-        return Err(Fault::new(at, Reason::Truncated));
+        return Err(RawError::new(at, Reason::Truncated));
     }
     Ok(value + width)
 }
 
-/// Here also where the content begins, behind its length.
+/// Returns the start and end offsets of a length-delimited value.
 #[inline(always)]
-fn delimited(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), Fault> {
+fn delimited(window: &[u8], at: usize, value: usize) -> Result<(usize, usize), RawError> {
     let Some((len, start)) = varint::read(window, value) else {
-        return Err(Fault::new(at, Reason::Number));
+        return Err(RawError::new(at, Reason::Number));
     };
     if len > (window.len() - start) as u64 {
-        return Err(Fault::new(at, Reason::Truncated));
+        return Err(RawError::new(at, Reason::Truncated));
     }
     Ok((start, start + len as usize))
 }
 
 #[inline(always)]
-fn string(window: &[u8], at: usize, value: usize) -> Result<usize, Fault> {
+fn string(window: &[u8], at: usize, value: usize) -> Result<usize, RawError> {
     let (start, end) = delimited(window, at, value)?;
     let content = &window[start..end];
     if text::is_valid(content) {
         Ok(end)
     } else {
-        Err(Fault::new(start + text::valid_len(content), Reason::Utf8))
+        Err(RawError::new(
+            start + text::valid_len(content),
+            Reason::Utf8,
+        ))
     }
 }
 
-/// One value of a repeated field, or a packed run of them.
+/// Validates one value of a repeated field, or a packed run.
 fn repeated(
     window: &[u8],
     at: usize,
     value: usize,
     scalar: Scalar,
-    tally: &mut Tally,
-) -> Result<usize, Fault> {
+    tally: &mut Counter,
+) -> Result<usize, RawError> {
     match scalar {
         Scalar::Text => {
             tally.add_string(at)?;
@@ -210,7 +214,7 @@ fn repeated(
         Scalar::PackedFixed64s => {
             let (start, end) = delimited(window, at, value)?;
             if !(end - start).is_multiple_of(8) {
-                return Err(Fault::new(at, Reason::Truncated));
+                return Err(RawError::new(at, Reason::Truncated));
             }
             tally.add_numbers((end - start) as u64 / 8);
             Ok(end)

@@ -1,4 +1,5 @@
-//! What Datadog's agents, tracers and libraries send, as OTLP, as the Collector's receiver translates it.
+//! Translates Datadog agent, tracer and library payloads to OTLP, matching the Collector's
+//! receiver.
 
 mod columns;
 mod indexed;
@@ -23,52 +24,52 @@ pub use self::logs::LogOptions;
 use self::{names::translated, span::DatadogSpan, tree::Tree};
 use crate::{
     Budget,
-    spans::{AttributeMap, Elements, FormatError, ScopeId, Spans},
+    translate::{AttributeMap, ElementCounter, FormatError, RequestBuilder, ScopeId},
 };
 
-/// The instrumentation that everything is said to come from.
+/// Instrumentation scope name for all translated data.
 const SCOPE: &str = "Datadog";
 
-/// The priority of a chunk that has none.
+/// Sentinel for a chunk without a sampling priority.
 const NO_PRIORITY: i64 = i8::MIN as i64;
 
-/// How spans are written.
+/// Trace payload formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traces {
-    /// Lists of spans, in JSON or MessagePack: `/v0.3/traces` and `/v0.4/traces`.
+    /// Lists of spans in JSON or MessagePack: `/v0.3/traces` and `/v0.4/traces`.
     Lists,
-    /// The same with each text once: `/v0.5/traces`.
+    /// Lists of spans with a string table: `/v0.5/traces`.
     Dictionary,
-    /// With what a tracer says of itself: `/v0.7/traces`.
+    /// Spans with tracer metadata: `/v0.7/traces`.
     Payload,
-    /// What an agent has collected, in protobuf: `/api/v0.2/traces`.
+    /// An agent payload in protobuf: `/api/v0.2/traces`.
     Agent,
 }
 
-/// What the headers of a request say of the tracer that sent it.
+/// Tracer metadata from the request headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracer {
-    /// The language of the application.
+    /// The application's language.
     pub language: String,
-    /// Its version.
+    /// The language version.
     pub language_version: String,
     /// The tracer's version.
     pub version: String,
-    /// The container that it runs in.
+    /// The container ID.
     pub container: String,
 }
 
-/// The upper halves of trace ids by the lower ones, as long as they are remembered: not every span has both, and those
-/// of a trace can come in several requests.
+/// Cache of the upper halves of trace IDs, keyed by the lower halves. Not every span carries both,
+/// and a trace can span several requests.
 #[derive(Debug)]
 pub struct TraceIds {
     size: usize,
-    /// The last ones, and those before them.
+    /// The current and the previous generation.
     known: Mutex<[HashMap<u64, u64>; 2]>,
 }
 
 impl TraceIds {
-    /// Remembers the last ids, this many at least.
+    /// Creates a cache that retains at least the last `size` IDs.
     pub fn new(size: usize) -> Self {
         Self {
             size,
@@ -76,11 +77,11 @@ impl TraceIds {
         }
     }
 
-    /// The upper half for a trace, which may have been told just now.
-    fn high(&self, low: u64, told: Option<u64>) -> u64 {
+    /// Returns the upper half for a trace, and caches it if the request carried one.
+    fn high(&self, low: u64, explicit: Option<u64>) -> u64 {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let found = || known.iter().find_map(|ids| ids.get(&low).copied());
-        let Some(high) = told.or_else(found) else {
+        let Some(high) = explicit.or_else(found) else {
             return 0;
         };
         if self.size > 0 {
@@ -93,10 +94,9 @@ impl TraceIds {
     }
 }
 
-/// Translates spans into a request.
-///
+/// Translates spans into an OTLP request.
 /// # Errors
-/// When they are malformed, or over `budget`.
+/// Fails if the body is malformed or exceeds `budget`.
 pub fn traces(
     format: Traces,
     body: &[u8],
@@ -104,12 +104,12 @@ pub fn traces(
     ids: &TraceIds,
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
-    let mut elements = Elements::new(budget);
-    let mut spans = Spans::new(budget);
+    let mut elements = ElementCounter::new(budget);
+    let mut spans = RequestBuilder::new(budget);
     let text: Cow<'_, str>;
     match format {
         Traces::Lists => {
-            // In MessagePack a list does not begin with a character of JSON.
+            // A MessagePack array starts with a non-ASCII byte, unlike JSON.
             let lists = match body.first() {
                 Some(0x80..) => Tree::msgpack(body, elements)?,
                 _ => {
@@ -121,7 +121,7 @@ pub fn traces(
         }
         Traces::Dictionary => {
             let body = Tree::msgpack(body, elements)?;
-            let lists = schema::spelled_out(&body, &mut Elements::new(budget))?;
+            let lists = schema::resolve_strings(&body, &mut ElementCounter::new(budget))?;
             add_lists(&lists, tracer, ids, &mut spans)?;
         }
         Traces::Payload => {
@@ -134,7 +134,7 @@ pub fn traces(
                 add_payload(payload, &agent, tracer, ids, &mut spans)?;
             }
             for payload in agent.get("indexed_payloads").elements() {
-                let payload = indexed::spelled_out(payload, &mut elements)?;
+                let payload = indexed::resolve_strings(payload, &mut elements)?;
                 add_payload(&payload, &agent, tracer, ids, &mut spans)?;
             }
         }
@@ -146,9 +146,9 @@ fn add_lists(
     lists: &[Tree<'_>],
     tracer: &Tracer,
     ids: &TraceIds,
-    items: &mut Spans,
+    items: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
-    // A tracer says of itself in its spans what it has no other place for.
+    // These formats carry the environment and version only in span tags.
     let [env, version] = ["env", "version"].map(|name| {
         let mut all = lists.iter().flat_map(Tree::elements);
         let found = all.find_map(|span| {
@@ -167,7 +167,7 @@ fn add_lists(
         &Tree::Null,
         tracer,
     );
-    let mut target = Target {
+    let mut target = TracerOutput {
         resource,
         scopes: HashMap::new(),
         version: &tracer.version,
@@ -179,13 +179,13 @@ fn add_lists(
     Ok(())
 }
 
-/// What a tracer says of itself, and the agent that it was sent to.
+/// Adds a tracer payload, using the agent's metadata as a fallback.
 fn add_payload(
     payload: &Tree<'_>,
     agent: &Tree<'_>,
     tracer: &Tracer,
     ids: &TraceIds,
-    items: &mut Spans,
+    items: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
     let get = |name: &str| payload.get(name).text();
     let or_agent = |name: &str| match get(name) {
@@ -205,7 +205,7 @@ fn add_payload(
         payload.get("tags"),
         tracer,
     );
-    let mut target = Target {
+    let mut target = TracerOutput {
         resource,
         scopes: HashMap::new(),
         version: get("tracer_version"),
@@ -219,7 +219,7 @@ fn add_payload(
     Ok(())
 }
 
-/// What all spans of a tracer have in common.
+/// Builds the resource attributes shared by all spans of a tracer.
 fn resource<const N: usize>(
     known: [(&str, &str); N],
     tags: &Tree<'_>,
@@ -249,8 +249,8 @@ fn resource<const N: usize>(
     attributes
 }
 
-/// Where the spans of a tracer go.
-struct Target<'t> {
+/// Output state for the spans of one tracer.
+struct TracerOutput<'t> {
     resource: AttributeMap,
     /// The output scope of each service seen so far.
     scopes: HashMap<String, ScopeId>,
@@ -258,19 +258,19 @@ struct Target<'t> {
     ids: &'t TraceIds,
 }
 
-impl Target<'_> {
+impl TracerOutput<'_> {
     /// Adds spans of one trace.
     fn add<'s>(
         &mut self,
         spans: &'s [Tree<'s>],
         priority: Option<f64>,
-        items: &mut Spans,
+        items: &mut RequestBuilder,
     ) -> Result<(), FormatError> {
         let all = || spans.iter().map(DatadogSpan);
         let priority = priority.or_else(|| all().find_map(|span| span.priority()));
-        let told = all().find_map(|span| span.trace_id_high());
+        let explicit = all().find_map(|span| span.trace_id_high());
         let low = spans.first().map_or(0, |span| span.get("trace_id").uint());
-        let high = self.ids.high(low, told);
+        let high = self.ids.high(low, explicit);
         for span in all() {
             items.ensure_capacity(span.embedded_json_memory())?;
             let scope = self.scope(span.service(), items)?;
@@ -279,7 +279,7 @@ impl Target<'_> {
         Ok(())
     }
 
-    fn scope(&mut self, service: &str, items: &mut Spans) -> Result<ScopeId, FormatError> {
+    fn scope(&mut self, service: &str, items: &mut RequestBuilder) -> Result<ScopeId, FormatError> {
         if let Some(scope) = self.scopes.get(service) {
             return Ok(*scope);
         }
@@ -296,7 +296,7 @@ impl Target<'_> {
     }
 }
 
-/// How metrics are written.
+/// Metrics payload formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Metrics {
     /// `/api/v1/series`, in JSON.
@@ -313,18 +313,18 @@ pub enum Metrics {
     Sketches,
 }
 
-/// Translates metrics into a request. `now` is the time of checks that have none, in nanoseconds since 1970.
-///
+/// Translates metrics into an OTLP request. `now`, in Unix nanoseconds, is used for service checks
+/// without a timestamp.
 /// # Errors
-/// When they are malformed, or over `budget`.
+/// Fails if the body is malformed or exceeds `budget`.
 pub fn metrics(
     format: Metrics,
     body: &[u8],
     now: u64,
     budget: &Budget,
 ) -> Result<Vec<u8>, FormatError> {
-    let mut elements = Elements::new(budget);
-    let mut items = Spans::new(budget);
+    let mut elements = ElementCounter::new(budget);
+    let mut items = RequestBuilder::new(budget);
     let text: Cow<'_, str>;
     let body = match format {
         Metrics::Series3 => columns::series(body, &mut elements)?,
@@ -360,27 +360,28 @@ pub fn metrics(
     Ok(items.finish())
 }
 
-/// Translates log records in JSON into a request.
-///
+/// Translates JSON log records into an OTLP request.
 /// # Errors
-/// When they are malformed, or over `budget`.
+/// Fails if the body is malformed or exceeds `budget`.
 pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>, FormatError> {
     let text = String::from_utf8_lossy(body);
-    let mut elements = Elements::new(budget);
+    let mut elements = ElementCounter::new(budget);
     let body = Tree::json(&text, &mut elements)?;
-    let mut items = Spans::new(budget);
+    let mut items = RequestBuilder::new(budget);
     for record in one_or_more(&body)? {
         logs::add(record, options, elements.clone(), &mut items)?;
     }
     Ok(items.finish())
 }
 
-/// The elements of a list, or the one object that stands there without it.
+/// Returns the elements of an array, or a single object as one element.
 fn one_or_more<'t, 'a>(body: &'t Tree<'a>) -> Result<&'t [Tree<'a>], FormatError> {
     match body {
         Tree::List(list) => Ok(list),
         Tree::Map(_) => Ok(std::slice::from_ref(body)),
-        _ => Err(FormatError::new("expected an object or a list of them")),
+        _ => Err(FormatError::new(
+            "expected an object or an array of objects",
+        )),
     }
 }
 

@@ -63,7 +63,7 @@ async fn valid_series_are_accepted_and_invalid_ones_reported() {
         (
             2,
             series(&[("__name__", "a"), ("b", "1"), ("b", "2")], &[(1.0, THEN)]),
-            "twice",
+            "duplicate label",
         ),
         (
             3,

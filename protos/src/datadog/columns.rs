@@ -1,24 +1,24 @@
-//! Series whose names, tags and numbers stand in columns, as agents send them since version 7.81.
-//!
-//! What occurs often stands in a dictionary, and is meant by its place there, the first one being 1: 0 is nothing.
-//! Places and times are differences to the one before. The columns of points hold those of all series after each other.
+//! The columnar series format that agents send since version 7.81.
+//! Repeated values are stored in dictionaries and referenced by 1-based index; 0 means none.
+//! Indexes and timestamps are delta-encoded. The point columns concatenate the points of all
+//! series.
 
 use std::borrow::Cow;
 
 use super::tree::Tree;
 use crate::{
     field::{Fields, Value, all, bytes, varints},
-    spans::{Elements, FormatError},
+    translate::{ElementCounter, FormatError},
     varint,
 };
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// The parts of `Payload`.
+/// Fields of `Payload`.
 const METADATA: u32 = 2;
 const DATA: u32 = 3;
 
-/// The dictionaries of `MetricData`.
+/// Dictionaries of `MetricData`.
 const NAMES: u32 = 1;
 const TAGS: u32 = 2;
 const TAG_SETS: u32 = 3;
@@ -28,30 +28,29 @@ const RESOURCE_TYPES: u32 = 6;
 const RESOURCE_NAMES: u32 = 7;
 const SOURCES: u32 = 8;
 
-/// Its columns with a number for each series.
+/// Columns with one value per series.
 const TYPES: u32 = 10;
-const NAME_PLACES: u32 = 11;
-const TAG_SET_PLACES: u32 = 12;
-const RESOURCE_SET_PLACES: u32 = 13;
+const NAME_REFS: u32 = 11;
+const TAG_SET_REFS: u32 = 12;
+const RESOURCE_SET_REFS: u32 = 13;
 const INTERVALS: u32 = 14;
 const POINT_COUNTS: u32 = 15;
-const SOURCE_PLACES: u32 = 23;
+const SOURCE_REFS: u32 = 23;
 
-/// Its columns with a number for each point.
+/// Columns with one value per point.
 const TIMES: u32 = 16;
 const INTEGERS: u32 = 17;
 const FLOATS: u32 = 18;
 const DOUBLES: u32 = 19;
 
-/// The bits of a type that say which column the values are in.
+/// Bits of the series type that select the value column.
 const VALUES: u64 = 0xf0;
 
-/// The series as `/api/v2/series` has them.
-///
+/// Converts the columns to the structure of `/api/v2/series`.
 /// # Errors
-/// If a column is too short, something is not in its dictionary, or everything is too long together: what stands in a
-/// dictionary once can be used by each series.
-pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<Tree<'a>> {
+/// Fails if a column is too short, an index is out of range, or the expanded series exceed the
+/// budget.
+pub(super) fn series<'a>(payload: &'a [u8], elements: &mut ElementCounter) -> Result<Tree<'a>> {
     let mut fields = Fields::new(payload);
     fields.by_ref().for_each(drop);
     fields.finish()?;
@@ -60,19 +59,19 @@ pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<T
     let dictionaries = Dictionaries::new(data, common, elements)?;
 
     let number = |column| varints(data, column).map(Ok);
-    let place = |column| {
+    let index = |column| {
         let differences = varints(data, column).map(signed);
-        differences.scan(0_i64, |place, difference| {
-            *place = place.wrapping_add(difference);
-            Some(Ok(*place))
+        differences.scan(0_i64, |index, difference| {
+            *index = index.wrapping_add(difference);
+            Some(Ok(*index))
         })
     };
-    let mut names = place(NAME_PLACES);
-    let mut tag_sets = place(TAG_SET_PLACES);
-    let mut resource_sets = place(RESOURCE_SET_PLACES);
-    let mut sources = place(SOURCE_PLACES);
+    let mut names = index(NAME_REFS);
+    let mut tag_sets = index(TAG_SET_REFS);
+    let mut resource_sets = index(RESOURCE_SET_REFS);
+    let mut sources = index(SOURCE_REFS);
     let (mut intervals, mut counts) = (number(INTERVALS), number(POINT_COUNTS));
-    let mut times = place(TIMES);
+    let mut times = index(TIMES);
     let mut integers = varints(data, INTEGERS).map(|value| Ok(signed(value) as f64));
     let mut floats = fixed(data, FLOATS);
     let mut doubles = fixed(data, DOUBLES);
@@ -96,7 +95,7 @@ pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<T
                 0x10 => next(&mut integers)?,
                 0x20 => next(&mut floats)?,
                 0x30 => next(&mut doubles)?,
-                _ => return Err(FormatError::new("a value has no known type")),
+                _ => return Err(FormatError::new("unknown value type")),
             };
             points.push(map([
                 ("timestamp", Tree::Int(time.into())),
@@ -116,7 +115,7 @@ pub(super) fn series<'a>(payload: &'a [u8], elements: &mut Elements) -> Result<T
     Ok(map([("series", Tree::List(all))]))
 }
 
-/// The next number of a column.
+/// Returns the next value of a column.
 fn next<T>(column: &mut impl Iterator<Item = Result<T>>) -> Result<T> {
     let next = column.next();
     next.unwrap_or_else(|| Err(FormatError::new("a column is too short")))
@@ -135,14 +134,14 @@ fn signed(zigzag: u64) -> i64 {
     (zigzag >> 1).cast_signed() ^ -((zigzag & 1).cast_signed())
 }
 
-/// What is at a place of a dictionary.
-fn found<'t, 'a>(dictionary: &'t [Tree<'a>], place: i64) -> Result<&'t Tree<'a>> {
-    let found = usize::try_from(place).ok();
-    let found = found.and_then(|place| dictionary.get(place));
-    found.ok_or_else(|| FormatError::new("something is not in its dictionary"))
+/// Looks up a dictionary entry.
+fn found<'t, 'a>(dictionary: &'t [Tree<'a>], index: i64) -> Result<&'t Tree<'a>> {
+    let found = usize::try_from(index).ok();
+    let found = found.and_then(|index| dictionary.get(index));
+    found.ok_or_else(|| FormatError::new("dictionary index is out of range"))
 }
 
-/// How many elements a copy counts as.
+/// Number of elements that a copy counts as.
 fn weight(tree: &Tree<'_>) -> u64 {
     match tree {
         Tree::List(list) => 1 + list.iter().map(weight).sum::<u64>(),
@@ -151,7 +150,7 @@ fn weight(tree: &Tree<'_>) -> u64 {
     }
 }
 
-/// The numbers of a column of `float` or `double`.
+/// Reads a `float` or `double` column.
 fn fixed(data: &[u8], column: u32) -> impl Iterator<Item = Result<f64>> {
     let fields = Fields::new(data).filter(move |field| field.number == column);
     fields.flat_map(move |field| {
@@ -173,7 +172,7 @@ fn fixed(data: &[u8], column: u32) -> impl Iterator<Item = Result<f64>> {
     })
 }
 
-/// What series have by its place. The first one of each is nothing.
+/// The dictionaries that series refer to. Entry 0 of each is empty.
 struct Dictionaries<'a> {
     names: Vec<Tree<'a>>,
     tag_sets: Vec<Tree<'a>>,
@@ -182,8 +181,8 @@ struct Dictionaries<'a> {
 }
 
 impl<'a> Dictionaries<'a> {
-    /// Those of `data`, in which every set has what is `common` to all series.
-    fn new(data: &'a [u8], common: &'a [u8], elements: &mut Elements) -> Result<Self> {
+    /// Reads the dictionaries of `data` and adds the `common` tags and resources to every set.
+    fn new(data: &'a [u8], common: &'a [u8], elements: &mut ElementCounter) -> Result<Self> {
         let mut read = |dictionary| texts(bytes(data, dictionary).unwrap_or_default(), elements);
         let (names, tags) = (read(NAMES)?, read(TAGS)?);
         let (resources, sources) = (read(RESOURCES)?, read(SOURCES)?);
@@ -199,8 +198,8 @@ impl<'a> Dictionaries<'a> {
     }
 }
 
-/// The texts of a dictionary, each of which stands behind its length.
-fn texts<'a>(mut rest: &'a [u8], elements: &mut Elements) -> Result<Vec<Tree<'a>>> {
+/// Reads a dictionary of length-prefixed strings.
+fn texts<'a>(mut rest: &'a [u8], elements: &mut ElementCounter) -> Result<Vec<Tree<'a>>> {
     let mut texts = vec![Tree::Text(Cow::Borrowed(""))];
     while !rest.is_empty() {
         elements.count()?;
@@ -209,29 +208,28 @@ fn texts<'a>(mut rest: &'a [u8], elements: &mut Elements) -> Result<Vec<Tree<'a>
             rest = behind;
             Some(text)
         });
-        let text = text.ok_or_else(|| FormatError::new("a text is cut off"))?;
+        let text = text.ok_or_else(|| FormatError::new("truncated string in dictionary"))?;
         texts.push(Tree::Text(String::from_utf8_lossy(text)));
     }
     Ok(texts)
 }
 
-/// Sets of tags, each of which stands behind its length. A place below zero is that of a set before, all of whose tags
-/// belong to this one.
+/// Reads length-prefixed tag sets. A negative index includes all tags of an earlier set.
 fn tag_sets<'a>(
     data: &[u8],
     tags: &[Tree<'a>],
     common: &[Tree<'a>],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
 ) -> Result<Vec<Tree<'a>>> {
     let mut numbers = varints(data, TAG_SETS).map(|number| Ok(signed(number)));
     let mut sets = vec![Tree::List(Vec::new())];
     while let Some(length) = numbers.next().transpose()? {
-        let (mut set, mut place) = (Vec::new(), 0_i64);
+        let (mut set, mut index) = (Vec::new(), 0_i64);
         for _ in 0..length {
-            place = place.wrapping_add(next(&mut numbers)?);
-            let added = match place {
-                ..0 => found(&sets, place.wrapping_neg())?.elements(),
-                place => std::slice::from_ref(found(tags, place)?),
+            index = index.wrapping_add(next(&mut numbers)?);
+            let added = match index {
+                ..0 => found(&sets, index.wrapping_neg())?.elements(),
+                index => std::slice::from_ref(found(tags, index)?),
             };
             for tag in added {
                 elements.take(weight(tag))?;
@@ -250,12 +248,12 @@ fn tag_sets<'a>(
     Ok(sets)
 }
 
-/// Sets of what series are measured on: a host, a device.
+/// Reads resource sets, such as a host and a device.
 fn resource_sets<'a>(
     data: &[u8],
     texts: &[Tree<'a>],
     common: &[Tree<'a>],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
 ) -> Result<Vec<Tree<'a>>> {
     let resource =
         |kind: &Tree<'a>, name: &Tree<'a>| map([("type", kind.clone()), ("name", name.clone())]);

@@ -1,57 +1,56 @@
-//! What happened since the last profile, of profiles that count since a process began.
+//! Computes delta profiles from cumulative ones.
 
 use hashbrown::{HashMap, hash_map::Entry};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{
-    DURATION, FUNCTION, LOCATION, MAPPING, Malformed, PERIOD_TYPE, SAMPLE, SAMPLE_TYPE, TEXT, TIME,
-    malformed,
+    DURATION, FUNCTION, LOCATION, MAPPING, PERIOD_TYPE, ProfileError, SAMPLE, SAMPLE_TYPE, TEXT,
+    TIME, malformed,
 };
 use crate::{
     field::{self, Fields, Value, write_bytes, write_varint},
     varint,
 };
 
-/// Numbers of a sample's fields.
+/// Field numbers of `Sample`.
 pub(super) const STACK: u32 = 1;
 pub(super) const VALUES: u32 = 2;
 const LABEL: u32 = 3;
 
-/// Bytes that a sample takes in all maps and lists together, and an entry of a table.
+/// Estimated memory per sample and per table entry.
 const SAMPLE_BYTES: u64 = 256;
 const ENTRY_BYTES: u64 = 64;
 
-/// Fields of a profile that are numbers of texts: frames to drop and to keep, comments, the type to show
-/// first, and a URL.
-const TEXT_NUMBERS: [u32; 5] = [7, 8, 13, 14, 15];
+/// Profile fields that are string indexes: drop frames, keep frames, comments, default sample type
+/// and documentation URL.
+const STRING_FIELDS: [u32; 5] = [7, 8, 13, 14, 15];
 
-/// Remembers a target's last profile, and takes it away from the next.
-///
-/// What is said of a process that was started anew counts from its beginning: it is one if all that is
-/// counted fell to less than half.
+/// Keeps a target's last profile and subtracts it from the next.
+/// If every cumulative total falls below half, the process is assumed to have restarted and nothing
+/// is subtracted.
 #[derive(Debug)]
 pub struct Delta {
-    /// Names and units of the values that count since the process began. The others are as they are.
+    /// Names and units of the cumulative sample types. Others pass through unchanged.
     counted: &'static [(&'static str, &'static str)],
-    last: Option<Last>,
+    last: Option<Baseline>,
 }
 
 #[derive(Debug, Default)]
-struct Last {
+struct Baseline {
     time: u64,
-    /// The values of each stack with its labels.
+    /// Values by stack and labels.
     stacks: HashMap<u128, Vec<i64>>,
     sums: Vec<i64>,
 }
 
 impl Delta {
-    /// Has seen nothing yet.
+    /// Creates a delta state for the given cumulative sample types.
     pub const fn new(counted: &'static [(&'static str, &'static str)]) -> Self {
         let last = None;
         Self { counted, last }
     }
 
-    /// About the memory that a look at this profile takes, in bytes: small fields become large maps.
+    /// Estimates the memory in bytes needed to process a profile.
     pub fn weigh(profile: &[u8]) -> u64 {
         let entries = Fields::new(profile).map(|field| match field.number {
             SAMPLE => SAMPLE_BYTES,
@@ -61,11 +60,10 @@ impl Delta {
         entries.sum()
     }
 
-    /// The profile of what happened since the last one; none if this is the first.
-    ///
+    /// Returns the difference from the previous profile, or `None` for the first.
     /// # Errors
-    /// If it points to what is not there. Then it is as if it had not come.
-    pub fn since_last(&mut self, profile: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
+    /// Fails if the profile has a dangling reference. The state is then unchanged.
+    pub fn since_last(&mut self, profile: &[u8]) -> Result<Option<Vec<u8>>, ProfileError> {
         let tables = Tables::read(profile)?;
         let is_counted = tables.counted(self.counted)?;
         let samples = tables.samples(is_counted.len())?;
@@ -75,7 +73,7 @@ impl Delta {
                 *sum = sum.saturating_add(*value);
             }
         }
-        let now = Last {
+        let now = Baseline {
             time: tables.time,
             stacks: samples
                 .iter()
@@ -87,7 +85,7 @@ impl Delta {
             self.last = Some(now);
             return Ok(None);
         };
-        let is_anew = last.is_followed_by_another(&now, &is_counted);
+        let is_anew = last.has_restarted(&now, &is_counted);
         let mut kept = Vec::new();
         for mut sample in samples {
             if let Some(before) = last.stacks.get(&sample.key).filter(|_| !is_anew) {
@@ -107,23 +105,23 @@ impl Delta {
     }
 }
 
-impl Last {
-    /// Whether the next profile is of another process: all that is counted fell to less than half.
-    fn is_followed_by_another(&self, next: &Self, is_counted: &[bool]) -> bool {
+impl Baseline {
+    /// Whether the process restarted, meaning that every cumulative total fell below half.
+    fn has_restarted(&self, next: &Self, is_counted: &[bool]) -> bool {
         let sums = self.sums.iter().zip(&next.sums).zip(is_counted);
         let mut counted = sums.filter(|(_, is_counted)| **is_counted).peekable();
         counted.peek().is_some() && counted.all(|((before, now), _)| *now < before / 2)
     }
 }
 
-/// A stack with its labels and values; of several that are the same, the sums.
+/// A stack with its labels and values, summed over duplicates.
 struct Sample<'a> {
     key: u128,
     message: &'a [u8],
     values: Vec<i64>,
 }
 
-/// What samples point to.
+/// The lookup tables of a profile.
 pub(super) struct Tables<'a> {
     pub(super) types: Vec<&'a [u8]>,
     pub(super) samples: Vec<&'a [u8]>,
@@ -134,7 +132,7 @@ pub(super) struct Tables<'a> {
 }
 
 impl<'a> Tables<'a> {
-    pub(super) fn read(profile: &'a [u8]) -> Result<Self, Malformed> {
+    pub(super) fn read(profile: &'a [u8]) -> Result<Self, ProfileError> {
         let mut tables = Self {
             types: Vec::new(),
             samples: Vec::new(),
@@ -161,20 +159,20 @@ impl<'a> Tables<'a> {
         }
         match fields.finish() {
             Ok(()) => Ok(tables),
-            Err(_) => malformed("is cut off, or is none of pprof's form"),
+            Err(_) => malformed("is truncated or not in pprof format"),
         }
     }
 
-    pub(super) fn text(&self, number: u64) -> Result<&'a [u8], Malformed> {
+    pub(super) fn text(&self, number: u64) -> Result<&'a [u8], ProfileError> {
         let text = usize::try_from(number).ok();
         let text = text.and_then(|number| self.texts.get(number).copied());
-        text.ok_or(Malformed {
-            reason: "points to a text that is not there",
+        text.ok_or(ProfileError {
+            reason: "refers to a missing string",
         })
     }
 
-    /// Which of the values count since the process began.
-    fn counted(&self, counted: &[(&str, &str)]) -> Result<Vec<bool>, Malformed> {
+    /// Returns which sample types are cumulative.
+    fn counted(&self, counted: &[(&str, &str)]) -> Result<Vec<bool>, ProfileError> {
         let each = self.types.iter().map(|kind| {
             let name = self.text(field::varint(kind, 1))?;
             let unit = self.text(field::varint(kind, 2))?;
@@ -184,8 +182,8 @@ impl<'a> Tables<'a> {
         each.collect()
     }
 
-    /// The samples, each stack with its labels once.
-    fn samples(&self, values: usize) -> Result<Vec<Sample<'a>>, Malformed> {
+    /// Returns the samples, merging those with the same stack and labels.
+    fn samples(&self, values: usize) -> Result<Vec<Sample<'a>>, ProfileError> {
         let mut samples: Vec<Sample<'a>> = Vec::with_capacity(self.samples.len());
         let mut places = HashMap::with_capacity(self.samples.len());
         let mut identities = HashMap::with_capacity(self.locations.len());
@@ -209,7 +207,7 @@ impl<'a> Tables<'a> {
             let key = xxh3_128(&scratch);
             let own: Vec<i64> = field::varints(message, VALUES).map(signed).collect();
             if own.len() != values {
-                return malformed("has a sample with too few or too many values");
+                return malformed("has a sample with the wrong number of values");
             }
             match places.entry(key) {
                 Entry::Vacant(place) => {
@@ -231,11 +229,11 @@ impl<'a> Tables<'a> {
         Ok(samples)
     }
 
-    /// What tells a location from others in every profile of a process: its address, or where there are
-    /// none, its functions and lines.
-    fn identity(&self, location: u64) -> Result<u64, Malformed> {
+    /// Identifies a location across profiles of one process, by address or else by functions and
+    /// lines.
+    fn identity(&self, location: u64) -> Result<u64, ProfileError> {
         let Some(message) = self.locations.get(&location) else {
-            return malformed("points to a location that is not there");
+            return malformed("refers to a missing location");
         };
         let address = field::varint(message, 3);
         if address != 0 {
@@ -251,7 +249,7 @@ impl<'a> Tables<'a> {
         Ok(xxh3_64(&scratch))
     }
 
-    fn label(&self, label: &[u8]) -> Result<u64, Malformed> {
+    fn label(&self, label: &[u8]) -> Result<u64, ProfileError> {
         let mut scratch = field::varint(label, 3).to_le_bytes().to_vec();
         for text in [1, 2, 4] {
             let text = self.text(field::varint(label, text))?;
@@ -261,20 +259,20 @@ impl<'a> Tables<'a> {
         Ok(xxh3_64(&scratch))
     }
 
-    /// The profile with these samples, and of the tables only what they need.
+    /// Writes the profile with these samples, dropping unreferenced table entries.
     fn write(
         &self,
         profile: &[u8],
         samples: &[Sample<'_>],
         duration: u64,
-    ) -> Result<Vec<u8>, Malformed> {
-        let needed = Needed::of(self, profile, samples)?;
+    ) -> Result<Vec<u8>, ProfileError> {
+        let needed = References::of(self, profile, samples)?;
         let mut out = Vec::with_capacity(profile.len() / 4);
         let (mut text, mut has_samples) = (0, false);
         for field in Fields::new(profile) {
             match (field.number, field.value) {
                 (SAMPLE, _) => {
-                    // All of them where the first was.
+                    // Write all samples at the position of the first.
                     if !std::mem::replace(&mut has_samples, true) {
                         samples.iter().for_each(|sample| sample.write(&mut out));
                     }
@@ -290,7 +288,7 @@ impl<'a> Tables<'a> {
                     }
                 }
                 (TEXT, Value::Bytes(_)) => {
-                    // Others keep their numbers.
+                    // Unused strings are emptied rather than removed, to preserve indexes.
                     match needed.texts[text] {
                         true => out.extend_from_slice(field.raw),
                         false => write_bytes(&mut out, TEXT, b""),
@@ -320,21 +318,25 @@ impl Sample<'_> {
     }
 }
 
-/// What of the tables some samples need.
-struct Needed {
+/// The table entries that a set of samples refers to.
+struct References {
     locations: HashMap<u64, ()>,
     functions: HashMap<u64, ()>,
     texts: Vec<bool>,
 }
 
-impl Needed {
-    fn of(tables: &Tables<'_>, profile: &[u8], samples: &[Sample<'_>]) -> Result<Self, Malformed> {
+impl References {
+    fn of(
+        tables: &Tables<'_>,
+        profile: &[u8],
+        samples: &[Sample<'_>],
+    ) -> Result<Self, ProfileError> {
         let mut needed = Self {
             locations: HashMap::new(),
             functions: HashMap::new(),
             texts: vec![false; tables.texts.len()],
         };
-        // The first text is the empty one.
+        // String 0 is the empty string and must remain.
         needed.text(0)?;
         for sample in samples {
             for location in field::varints(sample.message, STACK) {
@@ -361,7 +363,7 @@ impl Needed {
                     needed.texts_of(kind, &[1, 2])?
                 }
                 (MAPPING, Value::Bytes(mapping)) => needed.texts_of(mapping, &[5, 6])?,
-                (number, _) if TEXT_NUMBERS.contains(&number) => {
+                (number, _) if STRING_FIELDS.contains(&number) => {
                     field::varints(field.raw, number).try_for_each(|text| needed.text(text))?;
                 }
                 _ => {}
@@ -370,19 +372,19 @@ impl Needed {
         Ok(needed)
     }
 
-    fn texts_of(&mut self, message: &[u8], fields: &[u32]) -> Result<(), Malformed> {
+    fn texts_of(&mut self, message: &[u8], fields: &[u32]) -> Result<(), ProfileError> {
         let mut fields = fields.iter();
         fields.try_for_each(|number| self.text(field::varint(message, *number)))
     }
 
-    fn text(&mut self, number: u64) -> Result<(), Malformed> {
+    fn text(&mut self, number: u64) -> Result<(), ProfileError> {
         let text = usize::try_from(number).ok();
         match text.and_then(|number| self.texts.get_mut(number)) {
             Some(is_needed) => {
                 *is_needed = true;
                 Ok(())
             }
-            None => malformed("points to a text that is not there"),
+            None => malformed("refers to a missing string"),
         }
     }
 }
@@ -397,7 +399,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// pprof's message, as far as the tests need it.
+    /// The subset of pprof's `Profile` that the tests need.
     #[derive(Clone, PartialEq, Message)]
     struct Profile {
         #[prost(message, repeated, tag = "1")]
@@ -475,8 +477,8 @@ pub(super) mod tests {
 
     const COUNTED: &[(&str, &str)] = &[("alloc_objects", "count"), ("alloc_space", "bytes")];
 
-    /// A heap profile of stacks, innermost function first, with the values of each. Locations are
-    /// numbered as they come, so the same function has another number in another profile.
+    /// Builds a heap profile from stacks (leaf first) and values. Locations are numbered in order
+    /// of appearance, so IDs differ between profiles.
     pub(in crate::pprof) fn profile(time: i64, stacks: &[(&[&str], [i64; 4])]) -> Vec<u8> {
         let mut profile = Profile {
             time,
@@ -520,7 +522,7 @@ pub(super) mod tests {
         profile.encode_to_vec()
     }
 
-    /// The stacks and values of a profile, and its time and duration.
+    /// Returns the stacks with their values, the time and the duration.
     fn shown(bytes: &[u8]) -> (Vec<(String, Vec<i64>)>, i64, i64) {
         let profile = Profile::decode(bytes).unwrap();
         let name = |location: &u64| {
@@ -536,7 +538,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_what_happened_since_is_left() {
+    fn previous_profile_is_subtracted() {
         let mut delta = Delta::new(COUNTED);
         let first = profile(
             100,
@@ -569,7 +571,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_process_that_was_started_anew_counts_from_its_beginning() {
+    fn restart_resets_baseline() {
         let mut delta = Delta::new(COUNTED);
         let old = profile(1, &[(&["a"], [1000, 9000, 1, 1]), (&["b"], [5, 5, 0, 0])]);
         delta.since_last(&old).unwrap();
@@ -579,7 +581,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_points_nowhere_is_refused_and_forgotten() {
+    fn dangling_reference_is_rejected_without_state_change() {
         let mut delta = Delta::new(COUNTED);
         let good = profile(1, &[(&["a"], [1, 1, 0, 0])]);
         delta.since_last(&good).unwrap();
@@ -604,7 +606,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_number_in_the_place_of_a_text_is_none() {
+    fn varint_in_string_table_is_ignored() {
         let mut delta = Delta::new(COUNTED);
         let mut odd = profile(1, &[(&["a"], [1, 1, 0, 0])]);
         odd.extend(b"\x30\x01");
@@ -613,7 +615,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn stacks_are_told_apart_by_labels_and_addresses() {
+    fn stacks_are_distinguished_by_labels_and_addresses() {
         let stack: (&[&str], _) = (&["a"], [1, 1, 0, 0]);
         let mut profile = Profile::decode(&*profile(1, &[stack, stack])).unwrap();
         profile.samples[1].labels.push(Label { key: 1, number: 8 });

@@ -1,10 +1,6 @@
-//! Native histograms: from the form that targets expose to that of remote write, and whether one is
-//! consistent.
-//!
-//! Both forms hold the same numbers under other field numbers, so a histogram is translated by writing
-//! other keys before the same bytes.
-
-use std::fmt;
+//! Validates native histograms and converts them from the exposition encoding to remote write.
+//! Both encodings hold the same values under different field numbers, so conversion only rewrites
+//! tags.
 
 use crate::check::check_message;
 use crate::field::{self, Fields, Value};
@@ -13,64 +9,57 @@ use crate::{Budget, varint};
 
 pub(super) use crate::field::{varints, write_bytes, write_varint};
 
-/// The schema that means buckets with bounds of their own.
+/// The schema for custom buckets.
 pub(super) const CUSTOM: i32 = -53;
 
-/// Schemas of exponential buckets: Prometheus takes up to 52 and makes coarser what is above 8.
+/// Valid exponential schemas. Prometheus accepts up to 52 but downscales anything above 8.
 const EXPONENTIAL: std::ops::RangeInclusive<i32> = -4..=8;
 
-/// Buckets that one histogram may have: 16 times what client libraries allow by default (160). Each is
-/// a few bytes on the wire and can be much more to a backend.
+/// Maximum buckets per histogram: 16 times the client libraries' default of 160. Buckets are small
+/// on the wire but expensive for a backend.
 const BUCKETS_MAX: u64 = 2560;
 
-/// What is wrong with a histogram.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why a native histogram is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.as_str())]
 #[non_exhaustive]
-pub enum HistogramFault {
-    /// Its bytes are no histogram.
+pub enum HistogramError {
+    /// The message is malformed.
     Malformed,
-    /// A schema that does not exist.
+    /// The schema is unknown.
     Schema,
-    /// Spans that overlap.
+    /// Spans overlap.
     Offset,
-    /// Spans that say another number of buckets than there are.
+    /// Span lengths do not match the number of buckets.
     Spans,
-    /// A bucket with less than nothing in it.
+    /// A bucket has a negative count.
     Negative,
-    /// More observations in buckets than there are, or fewer.
+    /// The buckets do not add up to the count.
     Count,
-    /// Custom buckets whose bounds are not in order, not finite, or too few.
+    /// Custom bounds are unsorted, not finite, or too few.
     Bounds,
-    /// Custom buckets beside a zero bucket or negative ones, or bounds beside exponential buckets.
+    /// Custom and exponential bucket fields are mixed.
     Mixed,
-    /// More buckets than any backend takes.
+    /// There are too many buckets.
     Buckets,
 }
 
-impl HistogramFault {
-    /// A few words for a message.
+impl HistogramError {
+    /// A short description.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Malformed => "malformed",
-            Self::Schema => "no such schema",
+            Self::Schema => "unknown schema",
             Self::Offset => "spans overlap",
-            Self::Spans => "the spans say another number of buckets than there are",
+            Self::Spans => "span lengths do not match the number of buckets",
             Self::Negative => "a bucket has a negative count",
             Self::Count => "the buckets do not add up to the count",
             Self::Bounds => "the custom bounds are out of order, not finite or too few",
-            Self::Mixed => "custom and exponential buckets in one",
+            Self::Mixed => "custom and exponential buckets are mixed",
             Self::Buckets => "too many buckets",
         }
     }
 }
-
-impl fmt::Display for HistogramFault {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.as_str())
-    }
-}
-
-impl std::error::Error for HistogramFault {}
 
 /// Whether an encoded `io.prometheus.client.Histogram` has a native part: a span, or a zero bucket.
 pub(super) fn is_native(client: &[u8]) -> bool {
@@ -122,30 +111,28 @@ pub(super) fn write_double(out: &mut Vec<u8>, number: u32, value: f64) {
     out.extend_from_slice(&value.to_bits().to_le_bytes());
 }
 
-/// Whether an encoded histogram of remote write is one that a backend can take: the rules of
-/// Prometheus's `Histogram.Validate`.
-///
+/// Validates a histogram in remote write encoding with the rules of Prometheus's
+/// `Histogram.Validate`.
 /// # Errors
-///
-/// The first rule that it breaks.
-pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramFault> {
+/// Returns the first violated rule.
+pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramError> {
     check_message(Name::NativeHistogram, encoded, &Budget::UNLIMITED)
-        .map_err(|_| HistogramFault::Malformed)?;
+        .map_err(|_| HistogramError::Malformed)?;
     let schema = unzigzag32(field::varint(encoded, 4));
     let zero_threshold = f64::from_bits(field::fixed64(encoded, 5));
     let is_float = Fields::new(encoded).any(|field| field.number == 2);
-    let mut tally = Tally::default();
+    let mut bucket_sum = BucketSum::default();
     let positive = spans(encoded, 11)?;
     let negative = spans(encoded, 8)?;
     let bounds = doubles(encoded, 16);
     let have = if is_float { (13, 10) } else { (12, 9) };
-    let positive_buckets = tally.add(encoded, have.0, is_float)?;
-    let negative_buckets = tally.add(encoded, have.1, is_float)?;
+    let positive_buckets = bucket_sum.add(encoded, have.0, is_float)?;
+    let negative_buckets = bucket_sum.add(encoded, have.1, is_float)?;
     if positive.length != positive_buckets || negative.length != negative_buckets {
-        return Err(HistogramFault::Spans);
+        return Err(HistogramError::Spans);
     }
     if positive_buckets + negative_buckets > BUCKETS_MAX {
-        return Err(HistogramFault::Buckets);
+        return Err(HistogramError::Buckets);
     }
     let zero = if is_float {
         f64::from_bits(field::fixed64(encoded, 7))
@@ -154,77 +141,77 @@ pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramFault> {
     };
     if schema == CUSTOM {
         if negative.count > 0 || negative_buckets > 0 || zero != 0.0 || zero_threshold != 0.0 {
-            return Err(HistogramFault::Mixed);
+            return Err(HistogramError::Mixed);
         }
         check_bounds(bounds, &positive)?;
     } else if !EXPONENTIAL.contains(&schema) {
-        return Err(HistogramFault::Schema);
+        return Err(HistogramError::Schema);
     } else if bounds.count() > 0 {
-        return Err(HistogramFault::Mixed);
+        return Err(HistogramError::Mixed);
     }
-    tally.check(encoded, is_float, zero)
+    bucket_sum.check(encoded, is_float, zero)
 }
 
-/// What the spans of one side say.
+/// Summary of the spans of one side.
 #[derive(Default)]
 struct Spans {
     count: u64,
-    /// Buckets.
+    /// Number of buckets.
     length: u64,
-    /// Buckets, with those left out between them.
+    /// Number of buckets including gaps.
     reach: i64,
     first: i32,
 }
 
-fn spans(encoded: &[u8], number: u32) -> Result<Spans, HistogramFault> {
+fn spans(encoded: &[u8], number: u32) -> Result<Spans, HistogramError> {
     let mut spans = Spans::default();
     for span in field::all(encoded, number) {
         let offset = unzigzag32(field::varint(span, 1));
         let length = field::varint(span, 2) & u64::from(u32::MAX);
         match spans.count {
             0 => spans.first = offset,
-            _ if offset < 0 => return Err(HistogramFault::Offset),
+            _ if offset < 0 => return Err(HistogramError::Offset),
             _ => {}
         }
         spans.count += 1;
-        // Neither can overflow: each span took bytes, and is below 2^33.
+        // Cannot overflow: the input size bounds the number of spans, and each adds less than 2^33.
         spans.length += length;
         spans.reach += i64::from(offset) + length as i64;
     }
     Ok(spans)
 }
 
-fn check_bounds(bounds: impl Iterator<Item = f64>, spans: &Spans) -> Result<(), HistogramFault> {
+fn check_bounds(bounds: impl Iterator<Item = f64>, spans: &Spans) -> Result<(), HistogramError> {
     let mut before = f64::NEG_INFINITY;
     let mut count = 0;
     for bound in bounds {
         if bound.is_nan() || (count > 0 && bound <= before) {
-            return Err(HistogramFault::Bounds);
+            return Err(HistogramError::Bounds);
         }
         before = bound;
         count += 1;
     }
     if before == f64::INFINITY || spans.first < 0 || count + 1 < spans.reach {
-        return Err(HistogramFault::Bounds);
+        return Err(HistogramError::Bounds);
     }
     Ok(())
 }
 
-/// The observations in buckets.
+/// Sum of the bucket counts.
 #[derive(Default)]
-struct Tally {
+struct BucketSum {
     integers: u64,
 }
 
-impl Tally {
-    /// Adds the buckets in a field, and says how many there are.
-    fn add(&mut self, encoded: &[u8], number: u32, is_float: bool) -> Result<u64, HistogramFault> {
+impl BucketSum {
+    /// Adds the buckets in a field and returns their number.
+    fn add(&mut self, encoded: &[u8], number: u32, is_float: bool) -> Result<u64, HistogramError> {
         let mut buckets = 0;
         if is_float {
             for count in doubles(encoded, number) {
                 buckets += 1;
                 if count < 0.0 {
-                    return Err(HistogramFault::Negative);
+                    return Err(HistogramError::Negative);
                 }
             }
             return Ok(buckets);
@@ -235,20 +222,20 @@ impl Tally {
             count = count
                 .checked_add(unzigzag64(delta))
                 .filter(|count| *count >= 0)
-                .ok_or(HistogramFault::Negative)?;
+                .ok_or(HistogramError::Negative)?;
             let sum = self.integers.checked_add(count as u64);
-            self.integers = sum.ok_or(HistogramFault::Count)?;
+            self.integers = sum.ok_or(HistogramError::Count)?;
         }
         Ok(buckets)
     }
 
-    /// Integers must add up; floats need not, because they are rounded.
-    fn check(&self, encoded: &[u8], is_float: bool, zero: f64) -> Result<(), HistogramFault> {
+    /// Integer counts must add up exactly; float counts are exempt because of rounding.
+    fn check(&self, encoded: &[u8], is_float: bool, zero: f64) -> Result<(), HistogramError> {
         let count = field::varint(encoded, 1);
         if is_float {
             let count = f64::from_bits(field::fixed64(encoded, 2));
             return match count < 0.0 || zero < 0.0 {
-                true => Err(HistogramFault::Negative),
+                true => Err(HistogramError::Negative),
                 false => Ok(()),
             };
         }
@@ -256,23 +243,23 @@ impl Tally {
         let sum = self
             .integers
             .checked_add(zero)
-            .ok_or(HistogramFault::Count)?;
-        // Observations that are not a number are counted, and are in no bucket.
+            .ok_or(HistogramError::Count)?;
+        // NaN observations are counted but fall in no bucket.
         let may_be_more = f64::from_bits(field::fixed64(encoded, 3)).is_nan();
         match sum == count || (may_be_more && sum < count) {
             true => Ok(()),
-            false => Err(HistogramFault::Count),
+            false => Err(HistogramError::Count),
         }
     }
 }
 
-/// A `sint32` as it is on the wire.
+/// Decodes a `sint32`.
 pub(super) fn unzigzag32(value: u64) -> i32 {
     let value = value as u32;
     (value >> 1) as i32 ^ -((value & 1) as i32)
 }
 
-/// A `sint64` as it is on the wire.
+/// Decodes a `sint64`.
 pub(super) fn unzigzag64(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
@@ -282,7 +269,7 @@ pub(super) fn doubles(message: &[u8], number: u32) -> impl Iterator<Item = f64> 
     fixed64s(message, number).map(f64::from_bits)
 }
 
-/// The words of 64 bits of a repeated field, packed or not.
+/// The `fixed64` values of a repeated field, packed or not.
 pub(super) fn fixed64s(message: &[u8], number: u32) -> impl Iterator<Item = u64> + '_ {
     Fields::new(message)
         .filter(move |field| field.number == number)

@@ -1,6 +1,7 @@
-//! The head of every pipeline: a source hands a batch in and hears when it is safe.
+//! The start of every pipeline: a source submits a batch and learns when it is durable.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -19,52 +20,66 @@ use crate::{
     services::Services,
 };
 
-/// How often a client that waits for room in a queue looks again.
+/// How often a request that is blocked on a full queue retries.
 const FULL_QUEUE_POLL: Duration = Duration::from_millis(50);
 
-/// How long a client may wait for room in a queue before it is told to come back after all: below
-/// the time-out that SDKs use by default (10 s), so that it is answered.
+/// How long a request may block on a full queue before it is refused. It is below the SDKs' default
+/// timeout of 10 s, so that the client receives the refusal.
 const FULL_QUEUE_WAIT_MAX: Duration = Duration::from_secs(8);
 
-/// How often it is said that a destination misses something: often enough to be seen, and not for each request.
+/// The minimum interval between log messages about data that a destination misses.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What became of a batch that was taken.
+/// The result of an accepted batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accepted {
-    /// Items in it that were refused for good.
+    /// Items of the batch that were rejected permanently.
     pub rejected: u64,
-    /// Why.
+    /// The reason for the rejection.
     pub message: Option<String>,
 }
 
-/// A source's way into the pipeline.
+/// How a source reacts when a destination's share of the WAL is used up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Backpressure {
+    /// The batch is refused as a whole, and the source or its client retries.
+    Retry,
+    /// The same, but the data is in the WAL already, so an empty queue always admits it.
+    Transfer,
+    /// The source cannot wait, so only the full destination misses the batch.
+    Skip,
+}
+
+/// A source's entry point into the pipeline.
 #[derive(Clone, Debug)]
 pub struct Intake {
     component: Arc<str>,
     services: Services,
-    /// Whether what is taken is counted here, and recognised when it comes again.
+    /// Whether accepted items are counted in the ledger and deduplicated.
     counts_in_ledger: bool,
-    /// Whether each large body that comes has its memory to itself.
+    /// Whether each large body has a buffer of its own.
     has_own_buffers: bool,
-    /// When it was last said that a destination misses something.
+    backpressure: Backpressure,
+    /// When missed data was last logged.
     warned: Arc<Mutex<Option<tokio::time::Instant>>>,
 }
 
 impl Intake {
-    /// The intake of the component that stands here.
+    /// Creates the intake of a component.
     pub fn new(ctx: &ComponentContext) -> Self {
         Self {
             component: ctx.id().clone(),
             services: ctx.services().clone(),
             counts_in_ledger: true,
             has_own_buffers: false,
+            backpressure: Backpressure::Retry,
             warned: Arc::default(),
         }
     }
 
-    /// The intake of a server whose bodies of OTLP went through [`in_own_buffer`]. The log keeps a large one without a
-    /// copy; of a slice of something larger it would keep all, and count a part.
+    /// Creates the intake of a server whose OTLP bodies have passed through [`in_own_buffer`]. The
+    /// WAL then keeps large bodies without copying them. A slice of a larger buffer would keep the
+    /// whole buffer alive while only its own length is counted.
     pub fn with_own_buffers(ctx: &ComponentContext) -> Self {
         Self {
             has_own_buffers: true,
@@ -72,27 +87,48 @@ impl Intake {
         }
     }
 
-    /// The intake of a component that has a [`Backlog`](super::Backlog): its queues keep the account of
-    /// what it takes. Nor is anything taken for a repetition here: what leaves the backlog, or comes back
-    /// from another node, may be the very bytes that came once.
+    /// Creates the intake of a component with a [`Backlog`](super::Backlog), whose queues already
+    /// count its input. Deduplication is off, because data that leaves the backlog or returns from
+    /// another node can have the same bytes as the original request.
     pub fn behind_backlog(ctx: &ComponentContext) -> Self {
         let counts_in_ledger = false;
         Self {
             counts_in_ledger,
-            ..Self::new(ctx)
+            ..Self::new(ctx).transferring()
         }
     }
 
-    /// The component whose intake it is.
+    /// For a component whose output replaces data in its own queue. A full WAL does not stop it.
+    #[must_use]
+    pub fn transferring(self) -> Self {
+        let backpressure = Backpressure::Transfer;
+        Self {
+            backpressure,
+            ..self
+        }
+    }
+
+    /// For a source that cannot wait, such as a scrape or a UDP listener. A destination whose share
+    /// of the WAL is used up misses the batch, which is counted, and the others receive it.
+    #[must_use]
+    pub fn without_backpressure(self) -> Self {
+        let backpressure = Backpressure::Skip;
+        Self {
+            backpressure,
+            ..self
+        }
+    }
+
+    /// The ID of the component.
     pub fn component(&self) -> &Arc<str> {
         &self.component
     }
 
-    /// Takes a batch through the pipeline and returns when every destination's queue holds it
-    /// behind a synced commit.
+    /// Passes a batch through the pipeline, and returns when it is fsynced to the queue of every
+    /// destination.
     ///
     /// # Errors
-    /// If it was not taken; nothing of it is kept then.
+    /// If the batch was refused. None of it is stored then.
     pub fn submit(
         &self,
         to: &dyn Consumer,
@@ -101,8 +137,8 @@ impl Intake {
         self.submit_noting(to, batch, Vec::new())
     }
 
-    /// The same for a source that has something to note in the very commit with which the batch is
-    /// durable, such as how far it has read.
+    /// Like [`Intake::submit`], and changes persistent counters, such as a read position, in the
+    /// same commit.
     ///
     /// # Errors
     /// As [`Intake::submit`].
@@ -112,7 +148,7 @@ impl Intake {
         batch: Batch,
         notes: Vec<(wal::Tally, u64)>,
     ) -> impl Future<Output = Result<Accepted, Refusal>> {
-        // Not `async`: each such layer has room for the batch once more, and moves all that is inside.
+        // Not an `async fn`: each async layer stores another copy of the batch in the future.
         let span = match batch.context.own {
             true => Span::none(),
             false => debug_span!(
@@ -134,15 +170,15 @@ impl Intake {
     ) -> Result<Accepted, Refusal> {
         let (signal, items) = (batch.signal(), batch.items());
         let tenant = batch.context.tenant.clone();
-        // Held until the answer: what is in flight stays inside the memory budget.
+        // Held until the response, so that data in flight stays within the memory budget.
         let _reservation = batch.context.reservation.clone();
-        // What a source notes is new each time, whatever the bytes are.
+        // A batch that moves a read position is new, even if its bytes repeat.
         let may_repeat = self.counts_in_ledger && counts.is_empty();
         let key = match self.services.remembers_requests() && may_repeat {
             true => repeat::key(&self.component, &batch),
             false => None,
         };
-        // Held, so that nothing else gets its address.
+        // Held so that no other allocation can reuse its address, which is compared below.
         let own = match &batch.payload {
             Payload::Otlp(otlp) if self.has_own_buffers => Some(otlp.frame().bytes.clone()),
             _ => None,
@@ -183,7 +219,8 @@ impl Intake {
         result
     }
 
-    /// What components on the way have dropped: they took it, and it has ended there.
+    /// The ledger counts for items that processors dropped: accepted and dropped by the same
+    /// component.
     fn drops(&self, effects: &Effects) -> Vec<(wal::Tally, u64)> {
         let ledger = self.services.ledger();
         let drops = effects.drops().iter().flat_map(|dropped| {
@@ -202,7 +239,7 @@ impl Intake {
         drops.collect()
     }
 
-    /// Counts items that were refused before there was a batch.
+    /// Counts items that were refused before a batch was built.
     pub fn refused(
         &self,
         signal: impl Into<Signal>,
@@ -220,8 +257,8 @@ impl Intake {
         }
     }
 
-    /// Writes what was staged, and the count of it, in one commit; nothing of a request with a key that
-    /// was taken before.
+    /// Writes the staged records and their counts in one commit. Writes nothing if a request with
+    /// the same key was committed before.
     async fn commit(
         &self,
         key: Option<wal::RequestKey>,
@@ -239,13 +276,18 @@ impl Intake {
             }
             return Ok((accepted, wal::Committed::Appended));
         }
-        // Queues that are full, and the items that they miss.
+        if self.backpressure == Backpressure::Transfer {
+            for (queue, _) in &mut staged.appends {
+                *queue = queue.clone().for_transfer();
+            }
+        }
+        // Full queues, with the number of items that each misses.
         let mut missing: Vec<(String, u64)> = Vec::new();
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
         loop {
             let appends = combine(&staged.appends);
             match self.write(key, appends, counts.clone(), shares).await {
-                // A destination that is away does not keep from others what they want, too.
+                // A destination at its configured limit must not block the other destinations.
                 Err(wal::CommitError::QueueFull { queue }) if staged.may_miss(&queue) => {
                     let is_full = |(of, _): &mut (wal::Queue, wal::Record)| of.name() == queue;
                     let out = staged.appends.extract_if(.., is_full);
@@ -257,32 +299,73 @@ impl Intake {
                 {
                     tokio::time::sleep(FULL_QUEUE_POLL).await;
                 }
-                Ok(wal::Committed::Appended) => {
-                    missing
-                        .iter()
-                        .for_each(|(queue, items)| self.miss(queue, *items));
-                    return Ok((accepted, wal::Committed::Appended));
+                Err(wal::CommitError::LogFull) if self.backpressure == Backpressure::Skip => {
+                    self.commit_separately(&staged.appends, counts)
+                        .await
+                        .map_err(refusal)?;
+                    break;
                 }
+                Ok(wal::Committed::Appended) => break,
                 result => return result.map(|how| (accepted, how)).map_err(refusal),
             }
         }
+        for (queue, items) in missing {
+            self.miss(&queue, "queue_full", items);
+        }
+        Ok((accepted, wal::Committed::Appended))
     }
 
-    /// Counts what a destination misses whose queue is full, and says so.
-    fn miss(&self, queue: &str, items: u64) {
+    /// Commits the records of each queue on their own, and counts those that are refused as missed.
+    /// Fails if no queue admits its records.
+    async fn commit_separately(
+        &self,
+        staged: &[(wal::Queue, wal::Record)],
+        mut counts: Vec<(wal::Tally, u64)>,
+    ) -> Result<(), wal::CommitError> {
+        let mut by_queue: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for append in staged {
+            by_queue
+                .entry(append.0.name())
+                .or_default()
+                .push(append.clone());
+        }
+        let (queues, mut missed) = (by_queue.len(), Vec::new());
+        for (queue, appends) in by_queue {
+            match self
+                .write(None, combine(&appends), counts.clone(), false)
+                .await
+            {
+                // The source's counts go with the first commit that succeeds.
+                Ok(_) => counts.clear(),
+                Err(error) => {
+                    let items = appends.iter().map(|(_, record)| record.items).sum();
+                    missed.push((queue, refusal(error).reason, items));
+                }
+            }
+        }
+        if missed.len() == queues {
+            return Err(wal::CommitError::LogFull);
+        }
+        for (queue, reason, items) in missed {
+            self.miss(queue, reason, items);
+        }
+        Ok(())
+    }
+
+    /// Counts and logs the items that a full queue misses.
+    fn miss(&self, queue: &str, reason: &'static str, items: u64) {
         let Some((owner, key)) = QueueKey::parse(queue) else {
             return;
         };
         let (owner, ledger) = (owner.into(), self.services.ledger());
-        ledger.give_up(&owner, key.signal, &key.tenant, "queue_full", items);
+        ledger.give_up(&owner, key.signal, &key.tenant, reason, items);
         let now = tokio::time::Instant::now();
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
         if warned.is_none_or(|last| now - last >= WARN_INTERVAL) {
             *warned = Some(now);
             tracing::error!(
-                component = &*owner, signal = %key.signal, tenant = %key.tenant, items,
-                "the queue is full, and this destination misses what others get; it is counted as \
-                 dropped (queue_full)"
+                component = &*owner, signal = %key.signal, tenant = %key.tenant, items, reason,
+                "queue is full; dropping data for this destination only"
             );
         }
     }
@@ -306,8 +389,8 @@ impl Intake {
     }
 }
 
-/// A body that the log would keep without a copy, in little more memory than its length. It is copied unless it is so
-/// already, and nobody else has a part of its buffer.
+/// Returns a body that the WAL can keep without wasting memory. It is copied unless it is the only
+/// user of its buffer and nearly fills it.
 pub fn in_own_buffer(body: Bytes) -> Bytes {
     if body.len() < wal::SHARED_BYTES_MIN {
         return body;
@@ -321,7 +404,7 @@ pub fn in_own_buffer(body: Bytes) -> Bytes {
     }
 }
 
-/// Appends in which a record that goes to several queues stands once: a fan-out shares its bytes.
+/// Merges the appends that share a payload, so that a fan-out stores it once.
 fn combine(staged: &[(wal::Queue, wal::Record)]) -> Vec<wal::Append> {
     let mut combined: Vec<wal::Append> = Vec::with_capacity(staged.len());
     for (queue, record) in staged {
@@ -340,7 +423,7 @@ fn combine(staged: &[(wal::Queue, wal::Record)]) -> Vec<wal::Append> {
     combined
 }
 
-/// The log's refusal as the client should hear it.
+/// Maps a WAL error to the refusal for the client.
 fn refusal(error: wal::CommitError) -> Refusal {
     let message = error.to_string();
     match error {

@@ -1,22 +1,22 @@
-//! One data point as one series, or as the several that its kind has in Prometheus.
+//! Converts one data point to one or more series.
 
 use super::exemplar::{self, Exemplar};
-use super::{Converter, Request, TooLarge};
+use super::{Converter, OutputLimitError, Request};
 use crate::field::{self, Fields, Value};
 use crate::prometheus::histogram::fixed64s;
 use crate::prometheus::{STALE_HISTOGRAM, STALE_NAN, without_observations};
 use crate::{DataPoint, MetricKind as Kind};
 
-/// The flag that says that there was no value.
+/// The "no recorded value" flag.
 const NO_VALUE: u32 = 1;
 
-/// When a point was measured, and since when it counts.
+/// The timestamps of a data point.
 #[derive(Clone, Copy)]
 struct Times {
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     time: i64,
     start: Option<i64>,
-    /// Whether the series has ended.
+    /// Whether the point is a staleness marker.
     is_stale: bool,
 }
 
@@ -48,7 +48,7 @@ impl Converter {
         is_monotonic: bool,
         name: &str,
         point: DataPoint<'_>,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         self.set.clear();
         self.push_resource();
         for (name, value) in &self.scope {
@@ -88,7 +88,7 @@ impl Converter {
         exemplar::of_point(point.bytes(), number, times.time, &mut self.exemplar)
     }
 
-    /// Writes a series with one number.
+    /// Writes a float sample.
     fn number(
         &mut self,
         request: &mut Request<'_, '_>,
@@ -96,7 +96,7 @@ impl Converter {
         value: f64,
         times: Times,
         exemplars: &[Exemplar],
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         self.encode(name)?;
         let value = match times.is_stale {
             true => f64::from_bits(STALE_NAN),
@@ -120,14 +120,14 @@ impl Converter {
         Ok(())
     }
 
-    /// Where a zero is to be written before a sample, if it is.
+    /// Returns the start time if a zero sample should be written there.
     fn begins(&mut self, request: &mut Request<'_, '_>, times: Times) -> Option<i64> {
         let start = times.start?;
         let begins = request.state.begins(&self.labels, start);
         begins.then_some(start)
     }
 
-    /// Writes the native histogram that was made, or that its series has ended.
+    /// Writes the converted native histogram or a staleness marker.
     fn histogram(
         &mut self,
         request: &mut Request<'_, '_>,
@@ -135,7 +135,7 @@ impl Converter {
         is_good: bool,
         (point, exemplars): (DataPoint<'_>, u32),
         times: Times,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         if !is_good && !times.is_stale {
             self.dropped.histogram += 1;
             return Ok(());
@@ -160,14 +160,14 @@ impl Converter {
         Ok(())
     }
 
-    /// Writes the series of a histogram with stated bounds.
+    /// Writes the classic series of an explicit-bucket histogram.
     fn classic(
         &mut self,
         request: &mut Request<'_, '_>,
         name: &str,
         point: DataPoint<'_>,
         times: Times,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         let bytes = point.bytes();
         let count = field::fixed64(bytes, 4) as f64;
         if Fields::new(bytes).any(|found| found.number == 5) {
@@ -204,7 +204,7 @@ impl Converter {
         name: &str,
         point: DataPoint<'_>,
         times: Times,
-    ) -> Result<(), TooLarge> {
+    ) -> Result<(), OutputLimitError> {
         let bytes = point.bytes();
         let sum = f64::from_bits(field::fixed64(bytes, 5));
         let count = field::fixed64(bytes, 4) as f64;
@@ -220,7 +220,7 @@ impl Converter {
     }
 }
 
-/// The value of a number's point.
+/// The value of a number data point.
 fn value(point: DataPoint<'_>) -> f64 {
     point
         .fields()

@@ -1,20 +1,20 @@
-//! A family of series as one metric.
+//! Builds one OTLP metric from a family of series.
 
 use super::buckets;
-use super::group::{Group, attributes, exemplars};
+use super::group::{PointBuilder, attributes, exemplars};
 use super::write::{force_fixed64, nanoseconds, text_attribute, write_fixed64, write_text};
 use crate::prometheus::histogram::{CUSTOM, write_bytes, write_varint};
 use crate::prometheus::{
     Family as Description, HistogramView, Labels, MetricKind, SampleView, SeriesView, is_stale,
 };
 
-/// `AggregationTemporality` of values that count from a start.
+/// The cumulative `AggregationTemporality`.
 const CUMULATIVE: u64 = 2;
 
-/// The flag that says that there was no value.
+/// The "no recorded value" flag.
 pub(super) const NO_VALUE: u64 = 1;
 
-/// Words for units, and what UCUM has for them.
+/// Unit names and their UCUM codes.
 const UNITS: [(&str, &str); 26] = [
     ("days", "d"),
     ("hours", "h"),
@@ -44,7 +44,7 @@ const UNITS: [(&str, &str); 26] = [
     ("percent", "%"),
 ];
 
-/// The same for units behind `_per_`.
+/// Unit names after `_per_` and their UCUM codes.
 const PER_UNITS: [(&str, &str); 7] = [
     ("second", "s"),
     ("minute", "m"),
@@ -55,9 +55,9 @@ const PER_UNITS: [(&str, &str); 7] = [
     ("year", "y"),
 ];
 
-/// The form that a metric has in OTLP.
+/// The OTLP type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum OtlpType {
     Gauge,
     Sum {
         is_monotonic: bool,
@@ -66,12 +66,12 @@ pub(super) enum Form {
     Summary,
     /// A native histogram.
     Exponential,
-    /// A native histogram with custom buckets, which is one with stated bounds in OTLP.
+    /// A native histogram with custom buckets, which becomes an explicit-bucket histogram.
     Custom,
 }
 
-impl Form {
-    /// The form of the numbers of a family.
+impl OtlpType {
+    /// The OTLP type for a family's float samples.
     pub(super) fn of(kind: MetricKind) -> Self {
         match kind {
             MetricKind::Counter => Self::Sum { is_monotonic: true },
@@ -91,7 +91,7 @@ impl Form {
         }
     }
 
-    /// The field of a data point that has attributes, and that of its exemplars.
+    /// Field numbers of a data point's attributes and exemplars.
     pub(super) fn fields(self) -> (u32, u32) {
         match self {
             Self::Gauge | Self::Sum { .. } => (7, 5),
@@ -102,7 +102,7 @@ impl Form {
         }
     }
 
-    /// The label that is no attribute.
+    /// The `le` or `quantile` label, which does not become an attribute.
     pub(super) fn bound_label(self) -> Option<&'static str> {
         match self {
             Self::Gauge | Self::Sum { .. } => None,
@@ -112,21 +112,21 @@ impl Form {
     }
 }
 
-/// A metric that is being put together.
+/// A metric under construction.
 pub(super) struct Family<'a> {
     name: &'a str,
-    form: Form,
+    form: OtlpType,
     known: Option<&'a Description>,
-    /// The points that are whole, encoded.
+    /// The encoded finished points.
     points: Vec<u8>,
     count: u64,
-    /// Histograms and summaries that are being gathered, in the order in which they came.
-    groups: Vec<Group>,
+    /// Unfinished histogram and summary points, in arrival order.
+    groups: Vec<PointBuilder>,
     index: std::collections::HashMap<Vec<u8>, usize>,
 }
 
 impl<'a> Family<'a> {
-    pub(super) fn new(name: &'a str, form: Form, known: Option<&'a Description>) -> Self {
+    pub(super) fn new(name: &'a str, form: OtlpType, known: Option<&'a Description>) -> Self {
         Self {
             name,
             form,
@@ -139,11 +139,12 @@ impl<'a> Family<'a> {
     }
 
     pub(super) fn is(&self, name: &str, is_native: bool) -> bool {
-        self.name == name && matches!(self.form, Form::Exponential | Form::Custom) == is_native
+        self.name == name
+            && matches!(self.form, OtlpType::Exponential | OtlpType::Custom) == is_native
     }
 
-    /// Takes a number. `created` is when its counting began, in milliseconds, if a series of its own
-    /// says so. False if it fits nowhere.
+    /// Adds a float sample. `created` is the start time in milliseconds from a `_created` series,
+    /// or 0. Returns false if the sample does not fit the metric.
     pub(super) fn sample(
         &mut self,
         labels: Labels<'a>,
@@ -158,15 +159,15 @@ impl<'a> Family<'a> {
             created
         };
         match self.form {
-            Form::Gauge => self.number(labels, sample, 0, series),
-            Form::Sum { .. } => self.number(labels, sample, start, series),
-            Form::Histogram | Form::Summary => {
+            OtlpType::Gauge => self.number(labels, sample, 0, series),
+            OtlpType::Sum { .. } => self.number(labels, sample, start, series),
+            OtlpType::Histogram | OtlpType::Summary => {
                 let (suffix, form) = (name.strip_prefix(self.name).unwrap_or_default(), self.form);
                 let group = self.group(labels, sample.timestamp);
                 group.add(form, labels, suffix, sample, start, series)
             }
-            // A number cannot be part of a native histogram.
-            Form::Exponential | Form::Custom => false,
+            // A float sample cannot be part of a native histogram.
+            OtlpType::Exponential | OtlpType::Custom => false,
         }
     }
 
@@ -197,8 +198,8 @@ impl<'a> Family<'a> {
         self.count += 1;
     }
 
-    /// The point to which a series of a histogram or summary belongs.
-    fn group(&mut self, labels: Labels<'a>, time: i64) -> &mut Group {
+    /// Returns the point that a histogram or summary series belongs to.
+    fn group(&mut self, labels: Labels<'a>, time: i64) -> &mut PointBuilder {
         let attributes = attributes(labels, self.form);
         let is_last = self
             .groups
@@ -211,13 +212,13 @@ impl<'a> Family<'a> {
         let mut key = attributes.clone();
         key.extend_from_slice(&time.to_le_bytes());
         let place = *self.index.entry(key).or_insert_with(|| {
-            self.groups.push(Group::new(attributes, time));
+            self.groups.push(PointBuilder::new(attributes, time));
             self.groups.len() - 1
         });
         &mut self.groups[place]
     }
 
-    /// Takes a native histogram.
+    /// Adds a native histogram.
     pub(super) fn native(&mut self, series: SeriesView<'a>, histogram: HistogramView<'a>) {
         let labels = series.labels();
         if is_stale(histogram.sum()) {
@@ -228,14 +229,14 @@ impl<'a> Family<'a> {
         write_fixed64(&mut point, 2, nanoseconds(histogram.start()));
         write_fixed64(&mut point, 3, nanoseconds(histogram.timestamp()));
         match self.form {
-            Form::Custom => buckets::write_custom(&mut point, histogram.encoded()),
+            OtlpType::Custom => buckets::write_custom(&mut point, histogram.encoded()),
             _ => buckets::write_exponential(&mut point, histogram.encoded()),
         }
         exemplars(&mut point, self.form.fields().1, series);
         self.push(&point);
     }
 
-    /// Says that a native histogram has ended.
+    /// Adds a staleness marker for a native histogram.
     pub(super) fn end_native(&mut self, labels: Labels<'a>, time: i64) -> bool {
         let mut point = attributes(labels, self.form);
         write_fixed64(&mut point, 3, nanoseconds(time));
@@ -244,8 +245,8 @@ impl<'a> Family<'a> {
         true
     }
 
-    /// Appends the metric as a field of its scope, if it has points. How many it has, and how many
-    /// samples became none.
+    /// Appends the metric to its scope unless it is empty. Returns the number of points and of
+    /// dropped samples.
     pub(super) fn write(mut self, out: &mut Vec<u8>) -> (u64, u64) {
         let mut dropped = 0;
         for group in std::mem::take(&mut self.groups) {
@@ -260,7 +261,7 @@ impl<'a> Family<'a> {
         let mut metric = Vec::with_capacity(self.points.len() + 256);
         write_text(&mut metric, 1, self.name);
         let kind = match (self.form, self.known) {
-            (Form::Exponential | Form::Custom, _) => MetricKind::Histogram,
+            (OtlpType::Exponential | OtlpType::Custom, _) => MetricKind::Histogram,
             (_, known) => known.map(|known| known.kind).unwrap_or_default(),
         };
         if let Some(known) = self.known {
@@ -269,16 +270,16 @@ impl<'a> Family<'a> {
         }
         let mut data = std::mem::take(&mut self.points);
         let field = match self.form {
-            Form::Gauge => 5,
-            Form::Sum { .. } => 7,
-            Form::Histogram | Form::Custom => 9,
-            Form::Exponential => 10,
-            Form::Summary => 11,
+            OtlpType::Gauge => 5,
+            OtlpType::Sum { .. } => 7,
+            OtlpType::Histogram | OtlpType::Custom => 9,
+            OtlpType::Exponential => 10,
+            OtlpType::Summary => 11,
         };
-        if !matches!(self.form, Form::Gauge | Form::Summary) {
+        if !matches!(self.form, OtlpType::Gauge | OtlpType::Summary) {
             write_varint(&mut data, 2, CUMULATIVE);
         }
-        if self.form == (Form::Sum { is_monotonic: true }) {
+        if self.form == (OtlpType::Sum { is_monotonic: true }) {
             write_varint(&mut data, 3, 1);
         }
         write_bytes(&mut metric, field, &data);
@@ -288,7 +289,7 @@ impl<'a> Family<'a> {
     }
 }
 
-/// A unit as UCUM writes it.
+/// Converts a unit to UCUM.
 fn ucum(unit: &str) -> String {
     let find = |word: &str, table: &[(&str, &str)]| {
         let found = table.iter().find(|(known, _)| *known == word);
@@ -308,7 +309,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_translated_back() {
+    fn units_are_converted_to_ucum() {
         for (word, expected) in [
             ("seconds", "s"),
             ("bytes_per_second", "By/s"),

@@ -1,15 +1,17 @@
-//! Where the series of a request come from: targets as resources, and the scopes in them.
+//! Maps targets to resources and scopes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::family::{Family, Form};
+use indexmap::IndexMap;
+
+use super::family::{Family, OtlpType};
 use super::write::{text_attribute, write_text};
 use super::{SCOPE, SCOPE_LABELS};
 use crate::prometheus::histogram::write_bytes;
 use crate::prometheus::{Families, Labels, NAME};
 
-/// Attributes that Kubernetes' discovery knows.
+/// Kubernetes discovery labels and their resource attributes.
 const KUBERNETES: [(&str, &str); 7] = [
     ("__meta_kubernetes_pod_name", "k8s.pod.name"),
     ("__meta_kubernetes_pod_uid", "k8s.pod.uid"),
@@ -20,7 +22,7 @@ const KUBERNETES: [(&str, &str); 7] = [
     ("__meta_kubernetes_endpoint_node_name", "k8s.node.name"),
 ];
 
-/// Attributes for the names of controllers, by their kinds.
+/// Resource attribute for the controller name, by controller kind.
 const CONTROLLERS: [(&str, &str); 5] = [
     ("ReplicaSet", "k8s.replicaset.name"),
     ("DaemonSet", "k8s.daemonset.name"),
@@ -29,17 +31,17 @@ const CONTROLLERS: [(&str, &str); 5] = [
     ("CronJob", "k8s.cronjob.name"),
 ];
 
-/// The target that series are of.
+/// The target that series were scraped from.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
-    /// All its labels, also those that begin with two underscores, sorted by name.
+    /// All target labels, including `__`-prefixed ones, sorted by name.
     pub labels: Arc<[(String, String)]>,
-    /// What it said of its families.
+    /// The target's metric metadata.
     pub families: Arc<Families>,
 }
 
 impl Origin {
-    /// The value of a label, empty if there is none.
+    /// The value of a label, or empty if it is absent.
     pub fn label(&self, name: &str) -> &str {
         let at = self
             .labels
@@ -48,27 +50,27 @@ impl Origin {
     }
 }
 
-/// A target, and what is of it.
+/// A target and its metrics.
 pub(super) struct Resource<'a> {
     job: &'a str,
     instance: &'a str,
-    /// Names and values; of several with the same name the last counts.
-    attributes: Vec<(&'a str, &'a str)>,
-    scopes: Vec<Scope<'a>>,
-    /// Attributes of scopes, encoded.
-    scope_attributes: Vec<([&'a str; 3], Vec<u8>)>,
+    /// For duplicate names the last value wins.
+    attributes: IndexMap<&'a str, &'a str>,
+    scopes: IndexMap<[&'a str; 3], Scope<'a>>,
+    /// Encoded scope attributes.
+    scope_attributes: HashMap<[&'a str; 3], Vec<u8>>,
 }
 
 /// The metrics of a scope.
 pub(super) struct Scope<'a> {
-    /// Name, version and schema.
+    /// Name, version and schema URL.
     key: [&'a str; 3],
     families: Vec<Family<'a>>,
     index: HashMap<(&'a str, bool), usize>,
 }
 
 impl<'a> Resource<'a> {
-    /// A target. Whoever pushes series may leave out of which job and instance they are.
+    /// Creates the resource for a target. `job` and `instance` may be empty for pushed series.
     pub(super) fn new(job: &'a str, instance: &'a str, origin: &'a Origin) -> Self {
         let mut attributes = Vec::new();
         if !job.is_empty() {
@@ -77,7 +79,7 @@ impl<'a> Resource<'a> {
         if !instance.is_empty() {
             let (host, port) = split(instance);
             let scheme = origin.label("__scheme__");
-            if is_discernible(host) {
+            if is_specific_host(host) {
                 attributes.extend([("net.host.name", host), ("server.address", host)]);
             }
             attributes.extend([
@@ -103,9 +105,9 @@ impl<'a> Resource<'a> {
         Self {
             job,
             instance,
-            attributes,
-            scopes: Vec::new(),
-            scope_attributes: Vec::new(),
+            attributes: attributes.into_iter().collect(),
+            scopes: IndexMap::new(),
+            scope_attributes: HashMap::new(),
         }
     }
 
@@ -113,44 +115,36 @@ impl<'a> Resource<'a> {
         self.job == job && self.instance == instance
     }
 
-    /// Takes the labels of `target_info`.
+    /// Adds the labels of `target_info` as resource attributes.
     pub(super) fn add_info(&mut self, labels: Labels<'a>) {
-        let others = labels.iter().filter(|(name, _)| !is_of_target(name));
-        for (name, value) in others {
-            match self.attributes.iter_mut().find(|(known, _)| *known == name) {
-                Some((_, known)) => *known = value,
-                None => self.attributes.push((name, value)),
-            }
-        }
+        let others = labels.iter().filter(|(name, _)| !is_target_label(name));
+        self.attributes.extend(others);
     }
 
-    /// Takes the labels of `otel_scope_info`.
+    /// Adds the labels of `otel_scope_info` as scope attributes.
     pub(super) fn add_scope_info(&mut self, key: [&'a str; 3], labels: Labels<'a>) {
         let mut encoded = Vec::new();
-        let is_known = |name: &str| is_of_target(name) || SCOPE_LABELS.contains(&name);
+        let is_known = |name: &str| is_target_label(name) || SCOPE_LABELS.contains(&name);
         for (name, value) in labels.iter().filter(|(name, _)| !is_known(name)) {
             text_attribute(&mut encoded, 3, name, value);
         }
-        self.scope_attributes.retain(|(known, _)| *known != key);
-        self.scope_attributes.push((key, encoded));
+        self.scope_attributes.insert(key, encoded);
     }
 
     pub(super) fn scope(&mut self, key: [&'a str; 3]) -> &mut Scope<'a> {
-        // There are few, and most often one.
-        let found = self.scopes.iter().position(|scope| scope.key == key);
-        let place = found.unwrap_or_else(|| {
-            self.scopes.push(Scope {
-                key,
-                families: Vec::new(),
-                index: HashMap::new(),
-            });
-            self.scopes.len() - 1
-        });
-        &mut self.scopes[place]
+        // Most targets have one scope, which this finds without hashing.
+        if self.scopes.first().is_some_and(|(first, _)| *first == key) {
+            return &mut self.scopes[0];
+        }
+        self.scopes.entry(key).or_insert_with(|| Scope {
+            key,
+            families: Vec::new(),
+            index: HashMap::new(),
+        })
     }
 
-    /// Appends the resource with its metrics as a field of a request, if it has any. How many points
-    /// there are, and how many samples became none.
+    /// Appends the resource to a request unless it is empty. Returns the number of points and of
+    /// dropped samples.
     pub(super) fn write(self, out: &mut Vec<u8>, version: &str) -> (u64, u64) {
         let mut message = Vec::new();
         let mut attributes = Vec::new();
@@ -159,12 +153,11 @@ impl<'a> Resource<'a> {
         }
         write_bytes(&mut message, 1, &attributes);
         let (mut points, mut dropped) = (0, 0);
-        for scope in self.scopes {
-            let known = self
+        for (key, scope) in self.scopes {
+            let attributes = self
                 .scope_attributes
-                .iter()
-                .find(|(key, _)| *key == scope.key);
-            let attributes = known.map_or(&[][..], |(_, attributes)| attributes);
+                .get(&key)
+                .map_or(&[][..], Vec::as_slice);
             let (written, lost) = scope.write(&mut message, attributes, version);
             points += written;
             dropped += lost;
@@ -180,11 +173,11 @@ impl<'a> Scope<'a> {
     pub(super) fn family(
         &mut self,
         name: &'a str,
-        form: Form,
+        form: OtlpType,
         known: Option<&'a crate::prometheus::Family>,
     ) -> &mut Family<'a> {
-        let is_native = matches!(form, Form::Exponential | Form::Custom);
-        // The series of one family stand behind each other.
+        let is_native = matches!(form, OtlpType::Exponential | OtlpType::Custom);
+        // The series of a family are usually adjacent.
         if let Some(last) = self.families.last()
             && last.is(name, is_native)
         {
@@ -225,11 +218,12 @@ impl<'a> Scope<'a> {
     }
 }
 
-fn is_of_target(name: &str) -> bool {
+fn is_target_label(name: &str) -> bool {
     matches!(name, NAME | "job" | "instance")
 }
 
-/// Host and port of an instance, as Go splits them: without a port all of it is the host.
+/// Splits an instance into host and port like Go's `SplitHostPort`. Without a port, all of it is
+/// the host.
 fn split(instance: &str) -> (&str, &str) {
     let Some((host, port)) = instance.rsplit_once(':') else {
         return (instance, "");
@@ -241,8 +235,8 @@ fn split(instance: &str) -> (&str, &str) {
     }
 }
 
-/// Whether a host tells one machine from another.
-fn is_discernible(host: &str) -> bool {
+/// Whether a host name identifies a host, unlike loopback addresses.
+fn is_specific_host(host: &str) -> bool {
     match host.parse::<std::net::IpAddr>() {
         Ok(address) => !address.is_loopback() && !address.is_unspecified(),
         Err(_) => host != "localhost",
@@ -254,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_are_hosts_and_ports() {
+    fn instance_is_split_into_host_and_port() {
         let table = [
             ("host:9100", ("host", "9100")),
             ("host", ("host", "")),
@@ -272,7 +266,7 @@ mod tests {
             ("10.0.0.1", true),
             ("node-1", true),
         ] {
-            assert_eq!(is_discernible(host), expected, "{host}");
+            assert_eq!(is_specific_host(host), expected, "{host}");
         }
     }
 }

@@ -25,7 +25,7 @@ impl Outlet {
     /// Creates the outlet of a component.
     pub fn new(ctx: &ComponentContext, fanout: Fanout) -> Self {
         Self {
-            intake: Intake::new(ctx),
+            intake: Intake::new(ctx).without_backpressure(),
             fanout,
             memory: ctx.services().memory().clone(),
         }

@@ -1,4 +1,4 @@
-//! What Elasticsearch and OpenSearch tell over HTTP, as `elasticsearch_exporter` shows it.
+//! Collects Elasticsearch and OpenSearch metrics, named as in `elasticsearch_exporter`.
 
 mod about;
 mod cluster;
@@ -22,23 +22,23 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::{
+    log_once::LogOnce,
     page::Page,
-    said::Said,
-    web::{Failure, PATH, Web},
+    web::{HttpTransport, PATH, RequestError},
 };
-use about::About;
+use about::ClusterInfo;
 use indices::{Aliases, Indices};
 
-/// What is shown beside the health of the cluster and of its nodes.
+/// Selects the metrics to collect in addition to cluster health and node statistics.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The node that is shown; none for all of them.
+    /// The node to collect statistics from. `None` means all.
     pub node: Option<String>,
     /// Statistics of each index.
     pub indices: bool,
-    /// Those of each shard, and so of each index.
+    /// Statistics of each shard. Implies `indices`.
     pub shards: bool,
-    /// The indices' other names, if there is something to show of them.
+    /// Index aliases. Requires `indices` or `shards`.
     pub aliases: bool,
     /// Settings of each index.
     pub index_settings: bool,
@@ -46,49 +46,49 @@ pub struct Options {
     pub cluster_settings: bool,
     /// Snapshots by repository.
     pub snapshots: bool,
-    /// The policies by which snapshots are made.
+    /// Snapshot lifecycle management policies.
     pub snapshot_policies: bool,
     /// Data streams.
     pub data_streams: bool,
-    /// How often the cluster's name and version are asked for; 0 for once.
+    /// Interval between requests for the cluster name and version. 0 means once.
     pub about_interval: Duration,
-    /// How long each part may take.
+    /// Timeout for each group of metrics.
     pub timeout: Duration,
 }
 
-/// A server, and how it went with it so far.
+/// The Elasticsearch collector.
 #[derive(Debug)]
 pub struct Elasticsearch {
-    web: Web,
-    /// Where it is, without names and passwords.
+    web: HttpTransport,
+    /// The server's URL, without credentials.
     url: String,
     options: Options,
-    about: Mutex<About>,
-    past: Mutex<BTreeMap<&'static str, Past>>,
-    said: Said,
+    about: Mutex<ClusterInfo>,
+    past: Mutex<BTreeMap<&'static str, ScrapeCounters>>,
+    said: LogOnce,
 }
 
-/// How often a part was asked for.
+/// Request counters for one group of metrics.
 #[derive(Clone, Copy, Debug, Default)]
-struct Past {
+struct ScrapeCounters {
     asked: f64,
     unreadable: f64,
 }
 
 impl Elasticsearch {
-    /// One that has asked nothing yet.
-    pub fn new(web: Web, url: String, options: Options) -> Self {
+    /// Creates the collector.
+    pub fn new(web: HttpTransport, url: String, options: Options) -> Self {
         Self {
             web,
             url,
             options,
             about: Mutex::default(),
             past: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
-    /// Asks for all parts at once, and shows those that are answered.
+    /// Sends all requests concurrently, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let (options, web) = (&self.options, &self.web);
         let of_nodes = match &options.node {
@@ -99,17 +99,17 @@ impl Elasticsearch {
         let settings = "/_cluster/settings?include_defaults=true";
         let (about, health, nodes, indices, snapshots, policies, settings, of_indices, streams) = tokio::join!(
             self.about(),
-            self.ask(true, web.json::<Value>("/_cluster/health")),
-            self.ask(true, web.json::<Value>(&of_nodes)),
-            self.ask(has_indices, self.indices()),
-            self.ask(options.snapshots, self.snapshots()),
-            self.ask(options.snapshot_policies, self.policies()),
-            self.ask(options.cluster_settings, web.json::<Value>(settings)),
-            self.ask(
+            self.fetch_if_enabled(true, web.json::<Value>("/_cluster/health")),
+            self.fetch_if_enabled(true, web.json::<Value>(&of_nodes)),
+            self.fetch_if_enabled(has_indices, self.indices()),
+            self.fetch_if_enabled(options.snapshots, self.snapshots()),
+            self.fetch_if_enabled(options.snapshot_policies, self.policies()),
+            self.fetch_if_enabled(options.cluster_settings, web.json::<Value>(settings)),
+            self.fetch_if_enabled(
                 options.index_settings,
                 web.json::<BTreeMap<String, Value>>("/_all/_settings")
             ),
-            self.ask(
+            self.fetch_if_enabled(
                 options.data_streams,
                 web.json::<Value>("/_data_stream/*/_stats")
             ),
@@ -117,57 +117,57 @@ impl Elasticsearch {
 
         let page = &mut Page::new(exposition);
         about.write(&self.url, page);
-        if let Some(answer) = self.account("cluster_health", health, page) {
+        if let Some(answer) = self.write_scrape_status("cluster_health", health, page) {
             cluster::write_health(&answer, page);
         }
-        if let Some(answer) = self.account("node_stats", nodes, page) {
+        if let Some(answer) = self.write_scrape_status("node_stats", nodes, page) {
             nodes::write(&answer, page);
         }
-        if let Some((indices, aliases)) = self.account("index_stats", indices, page) {
+        if let Some((indices, aliases)) = self.write_scrape_status("index_stats", indices, page) {
             indices.write(about.cluster(), page);
             indices::write_aliases(&aliases, about.cluster(), page);
         }
         for (repository, answer) in self
-            .account("snapshot_stats", snapshots, page)
+            .write_scrape_status("snapshot_stats", snapshots, page)
             .into_iter()
             .flatten()
         {
             snapshots::write(&repository, &answer, page);
         }
-        if let Some((status, stats)) = self.account("slm_stats", policies, page) {
+        if let Some((status, stats)) = self.write_scrape_status("slm_stats", policies, page) {
             snapshots::write_policies(&status, &stats, page);
         }
         if options.cluster_settings {
-            let answer = self.account("clustersettings_stats", settings, page);
+            let answer = self.write_scrape_status("clustersettings_stats", settings, page);
             cluster::write_settings(answer.as_ref(), page);
         }
         if options.index_settings {
-            let answer = self.account("indices_settings_stats", of_indices, page);
+            let answer = self.write_scrape_status("indices_settings_stats", of_indices, page);
             cluster::write_index_settings(answer.as_ref(), page);
         }
-        if let Some(answer) = self.account("data_stream_stats", streams, page) {
+        if let Some(answer) = self.write_scrape_status("data_stream_stats", streams, page) {
             cluster::write_streams(&answer, page);
         }
     }
 
-    /// What a part answers, if it is wanted.
-    async fn ask<T>(
+    /// Runs a request with the timeout, if it is enabled.
+    async fn fetch_if_enabled<T>(
         &self,
         is_wanted: bool,
-        part: impl Future<Output = Result<T, Failure>>,
-    ) -> Option<Result<T, Failure>> {
+        part: impl Future<Output = Result<T, RequestError>>,
+    ) -> Option<Result<T, RequestError>> {
         if !is_wanted {
             return None;
         }
         let limit = self.options.timeout;
         let answer = timeout(limit, part).await;
         Some(answer.unwrap_or_else(|_| {
-            let why = format!("no answer within {limit:?}");
-            Err(Failure::Unanswered(why))
+            let why = format!("no response within {limit:?}");
+            Err(RequestError::Failed(why))
         }))
     }
 
-    async fn indices(&self) -> Result<(Indices, Aliases), Failure> {
+    async fn indices(&self) -> Result<(Indices, Aliases), RequestError> {
         let level = if self.options.shards {
             "&level=shards"
         } else {
@@ -183,30 +183,30 @@ impl Elasticsearch {
         tokio::try_join!(self.web.json(&stats), aliases)
     }
 
-    /// The snapshots of each repository that tells them.
-    async fn snapshots(&self) -> Result<Vec<(String, Value)>, Failure> {
+    /// Fetches the snapshots of each repository, skipping those that fail.
+    async fn snapshots(&self) -> Result<Vec<(String, Value)>, RequestError> {
         let repositories: BTreeMap<String, Value> = self.web.json("/_snapshot").await?;
         let answers = repositories.into_keys().map(async |repository| {
             let name = utf8_percent_encode(&repository, PATH);
             let path = format!("/_snapshot/{name}/_all");
             let answer = self.web.json(&path).await;
-            let part = format!("the snapshots in {repository} of {}", self.url);
+            let part = format!("snapshot repository {repository} at {}", self.url);
             self.said.failed(&part, answer.as_ref().err());
             Some((repository, answer.ok()?))
         });
         Ok(join_all(answers).await.into_iter().flatten().collect())
     }
 
-    async fn policies(&self) -> Result<(Value, Value), Failure> {
+    async fn policies(&self) -> Result<(Value, Value), RequestError> {
         let web = &self.web;
         tokio::try_join!(web.json("/_slm/status"), web.json("/_slm/stats"))
     }
 
-    /// Shows how a part went, and gives what it answered.
-    fn account<T>(
+    /// Writes the status metrics of a group, and returns its response.
+    fn write_scrape_status<T>(
         &self,
         part: &'static str,
-        answer: Option<Result<T, Failure>>,
+        answer: Option<Result<T, RequestError>>,
         page: &mut Page,
     ) -> Option<T> {
         let answer = answer?;
@@ -218,23 +218,28 @@ impl Elasticsearch {
             let mut all = self.past.lock().unwrap_or_else(PoisonError::into_inner);
             let past = all.entry(part).or_default();
             past.asked += 1.0;
-            if let Err(Failure::Unreadable(_)) = answer {
+            if let Err(RequestError::Decode(_)) = answer {
                 past.unreadable += 1.0;
             }
             *past
         };
         let name = |what: &str| format!("elasticsearch_{part}_{what}");
         let is_up = f64::from(u8::from(answer.is_ok()));
-        page.gauge(&name("up"), "Whether it was answered.", &[], is_up);
-        let help = "Times that it was asked for.";
+        page.gauge(
+            &name("up"),
+            "Whether the last request succeeded.",
+            &[],
+            is_up,
+        );
+        let help = "Number of requests sent.";
         page.counter(&name("total_scrapes"), help, &[], past.asked);
-        let help = "Times that the answer could not be read.";
+        let help = "Number of responses that could not be parsed.";
         page.counter(&name("json_parse_failures"), help, &[], past.unreadable);
         answer.ok()
     }
 
-    /// What the server says of itself, which is asked for now and then.
-    async fn about(&self) -> About {
+    /// Returns the cluster information, refreshing it if it is due.
+    async fn about(&self) -> ClusterInfo {
         let known = {
             let about = self.about.lock().unwrap_or_else(PoisonError::into_inner);
             about.clone()
@@ -242,7 +247,9 @@ impl Elasticsearch {
         if !known.is_due(self.options.about_interval) {
             return known;
         }
-        let answer = self.ask(true, self.web.json::<Value>("/")).await;
+        let answer = self
+            .fetch_if_enabled(true, self.web.json::<Value>("/"))
+            .await;
         let mut about = self.about.lock().unwrap_or_else(PoisonError::into_inner);
         about.take(answer.and_then(Result::ok));
         about.clone()

@@ -108,7 +108,7 @@ const PROTOCOLS: [(&str, AuthProtocol, &str, PrivProtocol); 6] = [
     ),
 ];
 
-/// Answers the community `secret`, and a user for each protocol. Ends with the test.
+/// Starts an agent that accepts the community `secret` and one user per protocol.
 async fn serve(objects: Objects) -> SocketAddr {
     let engine =
         AuthoritativeEngine::install(generate_engine_id().unwrap(), |_| Ok::<_, Infallible>(()));
@@ -141,7 +141,7 @@ fn communities() -> Config {
     config
 }
 
-async fn ask(snmp: &Snmp, device: &str, modules: &[&str], auth: &str) -> Result<String, String> {
+async fn fetch(snmp: &Snmp, device: &str, modules: &[&str], auth: &str) -> Result<String, String> {
     let request = Request {
         device: device.to_owned(),
         modules: modules.iter().map(|&name| name.to_owned()).collect(),
@@ -153,7 +153,7 @@ async fn ask(snmp: &Snmp, device: &str, modules: &[&str], auth: &str) -> Result<
     Ok(page.finish())
 }
 
-/// Scrapes go from one thread to another.
+/// Asserts that the future is `Send`.
 fn movable<F: Future + Send>(future: F) -> F {
     future
 }
@@ -161,7 +161,7 @@ fn movable<F: Future + Send>(future: F) -> F {
 const PORT_1: &str = r#"{ifIndex="1",ifAlias="",ifDescr="port 1",ifName="ge-0/1""#;
 
 #[tokio::test]
-async fn a_switch_is_asked_in_all_versions() {
+async fn scrapes_switch_with_every_snmp_version() {
     let device = serve(switch()).await.to_string();
     let mut config = communities();
     for (name, _, encryption, _) in PROTOCOLS {
@@ -173,7 +173,7 @@ async fn a_switch_is_asked_in_all_versions() {
     let snmp = Snmp::new(config, 2);
     let users = PROTOCOLS.iter().map(|(name, ..)| *name);
     for auth in ["v1", "v2"].into_iter().chain(users) {
-        let page = ask(&snmp, &device, &["if_mib", "system"], auth).await;
+        let page = fetch(&snmp, &device, &["if_mib", "system"], auth).await;
         let page = page.unwrap_or_else(|why| panic!("{auth}: {why}"));
         for line in [
             "ifNumber 2".to_owned(),
@@ -188,27 +188,27 @@ async fn a_switch_is_asked_in_all_versions() {
                 "{auth}: {line} is not in {page}"
             );
         }
-        // Version 1 has no such counters.
+        // SNMPv1 has no 64-bit counters.
         let line = format!("ifHCInOctets{PORT_1}}} 1099511627776\n");
         assert_eq!(page.contains(&line), auth != "v1", "{auth}: {page}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_device_is_given_up_before_the_scrape_is() {
+async fn silent_device_fails_before_scrape_timeout() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let device = silent.local_addr().unwrap().to_string();
     let begun = Instant::now();
-    let why = ask(&Snmp::new(communities(), 1), &device, &["if_mib"], "v2").await;
+    let why = fetch(&Snmp::new(communities(), 1), &device, &["if_mib"], "v2").await;
     assert!(
-        why.clone().unwrap_err().contains("no answer in 9s"),
+        why.clone().unwrap_err().contains("no response within 9s"),
         "{why:?}"
     );
     assert!(begun.elapsed() < Duration::from_secs(10));
 }
 
 #[tokio::test]
-async fn rows_are_filtered_and_what_fails_is_missing_by_itself() {
+async fn filters_rows_and_isolates_failing_module() {
     let device = serve(switch()).await.to_string();
     let mut config = communities();
     let port = "indexes: [{labelname: ifIndex, type: gauge}]";
@@ -228,7 +228,9 @@ async fn rows_are_filtered_and_what_fails_is_missing_by_itself() {
             metrics: []"
     )));
     let snmp = Snmp::new(config, 1);
-    let page = ask(&snmp, &device, &["some", "late"], "v2").await.unwrap();
+    let page = fetch(&snmp, &device, &["some", "late"], "v2")
+        .await
+        .unwrap();
     for line in [
         "ifNumber 2",
         r#"ifDescr{ifIndex="2",ifDescr="port 2"} 1"#,
@@ -243,7 +245,7 @@ async fn rows_are_filtered_and_what_fails_is_missing_by_itself() {
 }
 
 #[test]
-fn objects_become_samples_of_all_kinds() {
+fn converts_every_object_type() {
     let config = config(
         r#"
 modules:
@@ -289,7 +291,7 @@ modules:
     ]);
     let mut exposition = Exposition::new();
     let mut page = Page::new(&mut exposition);
-    config.modules["all"].show(&found, &mut Written::default(), &mut page);
+    config.modules["all"].write_metrics(&found, &mut SeenSeries::default(), &mut page);
     let page = exposition.finish();
     for line in [
         r#"state{state="down"} 1"#,
@@ -315,7 +317,7 @@ modules:
 }
 
 #[test]
-fn what_is_wrong_is_said_without_values() {
+fn config_errors_omit_values() {
     let user = "version: 3, username: me, security_level: authPriv";
     for (text, expected) in [
         (
@@ -328,12 +330,12 @@ fn what_is_wrong_is_said_without_values() {
         ),
         (
             "auths: {a: {community: [hunter22]}}",
-            "auths.a.community must be a text",
+            "auths.a.community must be a string",
         ),
         ("auths: {a: hunter22}", "auths.a must be a map"),
         (
             &format!("auths: {{a: {{{user}, password: hunter}}}}"),
-            "auths.a.password must have 8 characters",
+            "auths.a.password must have at least 8 characters",
         ),
         (
             &format!("auths: {{a: {{{user}, auth_protocol: hunter22}}}}"),
@@ -345,7 +347,7 @@ fn what_is_wrong_is_said_without_values() {
         ),
         (
             "modules: {a: {metrics: [{oid: 1.3, type: Foo}]}}",
-            "modules.a.metrics[0].type is the unknown type",
+            "modules.a.metrics[0].type has the unknown type",
         ),
     ] {
         let why = Config::parse(text, &compile).unwrap_err();
@@ -357,16 +359,16 @@ fn what_is_wrong_is_said_without_values() {
 }
 
 #[tokio::test]
-async fn unknown_names_are_answered_with_the_known_ones() {
+async fn unknown_name_error_lists_known_names() {
     let snmp = Snmp::new(Config::built_in(&compile).unwrap(), 1);
-    let why = ask(&snmp, "127.0.0.1", &["mikrotik"], "public_v2")
+    let why = fetch(&snmp, "127.0.0.1", &["mikrotik"], "public_v2")
         .await
         .unwrap_err();
     assert!(
         why.contains("if_mib") && why.contains("snmp_exporter/releases"),
         "{why}"
     );
-    let why = ask(&snmp, "127.0.0.1", &["if_mib"], "mine")
+    let why = fetch(&snmp, "127.0.0.1", &["if_mib"], "mine")
         .await
         .unwrap_err();
     assert!(why.contains("public_v1, public_v2"), "{why}");

@@ -1,19 +1,19 @@
-//! `flatten`: maps within maps as one.
+//! The `flatten` editor, which flattens nested maps.
 
 use std::collections::HashMap;
 
 use super::editors::{inputs, target};
-use super::{Function, Kind, editor, may, need, written};
+use super::{Function, Kind, editor, optional, required, written};
 use crate::Value;
 use crate::value::{Map, MapBuilder};
 
 pub(super) const TABLE: &[Function] = &[editor(
     "flatten",
     &[
-        need("target", Kind::Path),
-        may("prefix", Kind::WrittenText),
-        may("depth", Kind::WrittenInt),
-        may("resolve_conflicts", Kind::WrittenBool),
+        required("target", Kind::Path),
+        optional("prefix", Kind::WrittenText),
+        optional("depth", Kind::WrittenInt),
+        optional("resolve_conflicts", Kind::WrittenBool),
     ],
     |arguments, context| {
         let target = target(arguments)?;
@@ -49,10 +49,10 @@ fn join(prefix: &str, key: &str) -> String {
 
 struct Flat {
     map: MapBuilder<'static>,
-    /// How often a key came again.
+    /// Number of conflicts per key.
     seen: HashMap<String, usize>,
     depth_max: i64,
-    /// Whether keys that come again get a number instead of the place of the first.
+    /// Whether a conflicting key gets a numeric suffix instead of overwriting the earlier value.
     keeps_all: bool,
 }
 

@@ -1,15 +1,17 @@
-//! XML: as maps, and changed in place by XPath.
+//! Converts XML to maps, and edits it using XPath.
 
 mod document;
 mod maps;
 mod xpath;
 
-use super::{Argument, Function, Inputs, Kind, Parameter, converter, may, need, written_text};
+use super::{
+    Argument, Function, Inputs, Kind, Parameter, converter, literal_text, optional, required,
+};
 use crate::Failure;
 use document::{Document, Kind as Node, ROOT};
-use xpath::{Found, XPath};
+use xpath::{Match, XPath};
 
-const TARGET: Parameter = need("target", Kind::Text);
+const TARGET: Parameter = required("target", Kind::Text);
 
 pub(super) const TABLE: &[Function] = &[
     converter("ParseXML", super::text::TARGET, |inputs| {
@@ -21,7 +23,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "GetXML",
-        &[TARGET, need("xpath", Kind::WrittenText)],
+        &[TARGET, required("xpath", Kind::WrittenText)],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
@@ -30,8 +32,8 @@ pub(super) const TABLE: &[Function] = &[
             let mut out = String::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
-                    Found::Attribute(..) => document::escape(&mut out, found.text(&document)),
-                    Found::Node(node) => match &document.node(node).kind {
+                    Match::Attribute(..) => document::escape(&mut out, found.text(&document)),
+                    Match::Node(node) => match &document.node(node).kind {
                         Node::Element { .. } | Node::Text(_) => document.write(node, &mut out),
                         Node::Data(text) => document::escape(&mut out, text),
                         _ => {}
@@ -44,7 +46,7 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "")),
     converter(
         "RemoveXML",
-        &[TARGET, need("xpath", Kind::WrittenText)],
+        &[TARGET, required("xpath", Kind::WrittenText)],
         |inputs| {
             if inputs.text(0)?.is_empty() {
                 return Ok("".into());
@@ -53,9 +55,9 @@ pub(super) const TABLE: &[Function] = &[
             let mut nodes = Vec::new();
             for found in inputs.ready::<XPath>(1)?.find(&document) {
                 match found {
-                    Found::Attribute(node, name) => document.remove_attribute(node, &name),
-                    Found::Node(ROOT) => {}
-                    Found::Node(node) => nodes.push(node),
+                    Match::Attribute(node, name) => document.remove_attribute(node, &name),
+                    Match::Node(ROOT) => {}
+                    Match::Node(node) => nodes.push(node),
                 }
             }
             document.detach(&nodes);
@@ -67,8 +69,8 @@ pub(super) const TABLE: &[Function] = &[
         "InsertXML",
         &[
             TARGET,
-            need("xpath", Kind::WrittenText),
-            need("sub_document", Kind::Text),
+            required("xpath", Kind::WrittenText),
+            required("sub_document", Kind::Text),
         ],
         |inputs| {
             if inputs.text(0)?.is_empty() {
@@ -76,10 +78,10 @@ pub(super) const TABLE: &[Function] = &[
             }
             let mut document = document(inputs)?;
             let inserted = Document::new(&inputs.text(2)?).map_err(Failure::new)?;
-            // Each node is there once: the first place gets them.
+            // The inserted nodes can have only one parent, so only the first match receives them.
             let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
             match places.next() {
-                Some(Found::Node(node)) if document.node(node).can_hold() => {
+                Some(Match::Node(node)) if document.node(node).can_hold() => {
                     document.graft(node, &inserted);
                     Ok(document.text().into())
                 }
@@ -91,11 +93,11 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "")),
     converter(
         "ConvertAttributesToElementsXML",
-        &[TARGET, may("xpath", Kind::WrittenText)],
+        &[TARGET, optional("xpath", Kind::WrittenText)],
         |inputs| {
             let mut document = document(inputs)?;
             for found in inputs.ready::<XPath>(1)?.find(&document) {
-                if let Found::Attribute(node, name) = &found {
+                if let Match::Attribute(node, name) = &found {
                     let text = found.text(&document).to_owned();
                     document.remove_attribute(*node, name);
                     let element = document.add(*node, Node::element(name));
@@ -110,15 +112,15 @@ pub(super) const TABLE: &[Function] = &[
         "ConvertTextToElementsXML",
         &[
             TARGET,
-            may("xpath", Kind::WrittenText),
-            may("element_name", Kind::WrittenText),
+            optional("xpath", Kind::WrittenText),
+            optional("element_name", Kind::WrittenText),
         ],
         |inputs| {
             let mut document = document(inputs)?;
             let name = inputs.text_or(2, "")?;
             let name = if name.is_empty() { "value" } else { &*name };
             for found in inputs.ready::<XPath>(1)?.find(&document) {
-                if let Found::Node(node) = found {
+                if let Match::Node(node) = found {
                     wrap_texts(&mut document, node, name);
                 }
             }
@@ -128,9 +130,9 @@ pub(super) const TABLE: &[Function] = &[
     .checked(|arguments, _| read_path(arguments, "/")),
 ];
 
-/// Reads the second argument, or `default` if it is not given.
+/// Compiles the XPath argument, or `default` if it is absent.
 fn read_path(arguments: &mut [Argument], default: &str) -> Result<(), String> {
-    let given = written_text(arguments, 1).filter(|path| !path.is_empty());
+    let given = literal_text(arguments, 1).filter(|path| !path.is_empty());
     arguments[1] = Argument::ready(XPath::new(given.unwrap_or(default))?);
     Ok(())
 }
@@ -140,7 +142,7 @@ fn document(inputs: Inputs<'_>) -> Result<Document, Failure> {
     document.map_err(|error| Failure::new(format!("parse xml: {error}")))
 }
 
-/// Makes elements of the texts that stand beside others.
+/// Wraps each text node that has siblings in an element.
 fn wrap_texts(document: &mut Document, top: usize, name: &str) {
     let mut open = vec![top];
     while let Some(node) = open.pop() {

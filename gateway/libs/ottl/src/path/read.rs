@@ -1,17 +1,17 @@
-//! What a path gives.
+//! Reads the value of a path.
 
 use std::borrow::Cow;
 
 use protos::{AttributeValue, MetricKind, Value as Wire};
 
-use super::{Form, Path, Place, PointField, keys::pick, keys::value_type, tracestate};
+use super::{FieldRef, FieldType, Path, PointField, keys::pick, keys::value_type, tracestate};
 use crate::Failure;
 use crate::context::Context;
 use crate::eval::Scope;
 use crate::record::Record;
 use crate::value::{Id, Map, Time, Value};
 
-/// The kinds of spans by their numbers, as `kind.string` and `kind.deprecated_string` have them.
+/// Span kinds by number, as `kind.string` and `kind.deprecated_string` spell them.
 pub(super) const KINDS: [(&str, &str); 6] = [
     ("Unspecified", "SPAN_KIND_UNSPECIFIED"),
     ("Internal", "SPAN_KIND_INTERNAL"),
@@ -22,7 +22,7 @@ pub(super) const KINDS: [(&str, &str); 6] = [
 ];
 
 impl Path {
-    /// The present value.
+    /// Reads the current value.
     pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, Failure> {
         let context = scope.context;
         let record = context.frame(self.place.frame);
@@ -37,16 +37,16 @@ impl Path {
             }
         };
         match self.place.form {
-            Form::Attributes => attribute(self.place.number),
-            Form::Point(_) => context
+            FieldType::Attributes => attribute(self.place.number),
+            FieldType::Point(_) => context
                 .kind
                 .map_or(Ok(Value::Nil), |kind| attribute(kind.attributes())),
-            Form::TraceState => {
+            FieldType::TraceState => {
                 let state = record.text(self.place.number);
                 let value = tracestate::get(state, &first.name(scope)?);
                 Ok(value.unwrap_or_default().into())
             }
-            Form::Body => match self.place.read(context)? {
+            FieldType::Body => match self.place.read(context)? {
                 value @ (Value::Map(_) | Value::List(_)) => pick(value, &self.keys, scope, false),
                 other => {
                     let kind = value_type(&other);
@@ -59,70 +59,74 @@ impl Path {
     }
 }
 
-impl Place {
+impl FieldRef {
     fn read<'v>(&self, context: &'v Context<'v>) -> Result<Value<'v>, Failure> {
         let record = context.frame(self.frame);
         let number = self.number;
         Ok(match self.form {
-            Form::Text | Form::TraceState => record.text(number).into(),
-            Form::Count | Form::Flags => Value::Int((record.number(number) as u32).into()),
-            Form::Enum => Value::Int((record.number(number) as i32).into()),
-            Form::ExemplarInt => Value::Int(record.number(number) as i64),
-            Form::ExemplarDouble => Value::Double(f64::from_bits(record.number(number))),
-            Form::Nanoseconds => Value::Int(record.number(number) as i64),
-            Form::Time => Time::utc((record.number(number) as i64).into())
+            FieldType::Text | FieldType::TraceState => record.text(number).into(),
+            FieldType::Count | FieldType::Flags => {
+                Value::Int((record.number(number) as u32).into())
+            }
+            FieldType::Enum => Value::Int((record.number(number) as i32).into()),
+            FieldType::ExemplarInt => Value::Int(record.number(number) as i64),
+            FieldType::ExemplarDouble => Value::Double(f64::from_bits(record.number(number))),
+            FieldType::Nanoseconds => Value::Int(record.number(number) as i64),
+            FieldType::Time => Time::utc((record.number(number) as i64).into())
                 .map(Value::Time)
                 .into(),
-            Form::TraceId => Value::Id(Id::Trace(id(record.bytes(number)))),
-            Form::SpanId => Value::Id(Id::Span(id(record.bytes(number)))),
-            Form::TraceIdText => hex(&id::<16>(record.bytes(number))).into(),
-            Form::SpanIdText => hex(&id::<8>(record.bytes(number))).into(),
-            Form::Attributes => attributes(record, number),
-            Form::Body => Value::decode(record.bytes(number)),
-            Form::BodyText => AttributeValue::new(record.bytes(number)).to_text().into(),
-            Form::KindText => kind(record.number(number))
+            FieldType::TraceId => Value::Id(Id::Trace(id(record.bytes(number)))),
+            FieldType::SpanId => Value::Id(Id::Span(id(record.bytes(number)))),
+            FieldType::TraceIdText => hex(&id::<16>(record.bytes(number))).into(),
+            FieldType::SpanIdText => hex(&id::<8>(record.bytes(number))).into(),
+            FieldType::Attributes => attributes(record, number),
+            FieldType::Body => Value::decode(record.bytes(number)),
+            FieldType::BodyText => AttributeValue::new(record.bytes(number)).to_text().into(),
+            FieldType::KindText => kind(record.number(number))
                 .map_or("", |(text, _)| text)
                 .into(),
-            Form::KindSymbol => kind(record.number(number))
+            FieldType::KindSymbol => kind(record.number(number))
                 .map_or("", |(_, text)| text)
                 .into(),
-            Form::Status => Value::Messages("ptrace.Status", vec![record.bytes(number).into()]),
-            Form::StatusCode => {
+            FieldType::Status => {
+                Value::Messages("ptrace.Status", vec![record.bytes(number).into()])
+            }
+            FieldType::StatusCode => {
                 let status = Record::new(record.bytes(number).into());
                 Value::Int((status.number(3) as i32).into())
             }
-            Form::StatusMessage => {
+            FieldType::StatusMessage => {
                 let status = Record::new(record.bytes(number).into());
                 status.text(2).to_owned().into()
             }
-            Form::Messages(name) => messages(record, name, number),
-            Form::MetricType => Value::Int(context.kind.map_or(0, metric_type)),
-            Form::Temporality => match context.kind {
+            FieldType::Messages(name) => messages(record, name, number),
+            FieldType::MetricType => Value::Int(context.kind.map_or(0, metric_type)),
+            FieldType::Temporality => match context.kind {
                 None | Some(MetricKind::Gauge | MetricKind::Summary) => Value::Nil,
                 Some(_) => Value::Int((record.number(number) as i32).into()),
             },
-            Form::IsMonotonic => match context.kind {
+            FieldType::IsMonotonic => match context.kind {
                 Some(MetricKind::Sum) => Value::Bool(record.number(number) != 0),
                 _ => Value::Nil,
             },
-            Form::DataPoints => match context.kind {
+            FieldType::DataPoints => match context.kind {
                 Some(kind) => messages(record, points_name(kind), number),
                 None => Value::Nil,
             },
-            Form::Point(field) => match context.kind {
+            FieldType::Point(field) => match context.kind {
                 Some(kind) => read_point(record, kind, field),
                 None => Value::Nil,
             },
-            Form::EventIndex => match context.index {
+            FieldType::EventIndex => match context.index {
                 Some(index) => Value::Int(index),
                 None => return Err(Failure::new("no 'event_index' property has been set")),
             },
-            Form::Cache => Value::Map(context.cache.lend()),
-            Form::ClientAddress => {
+            FieldType::Cache => Value::Map(context.cache.borrowed()),
+            FieldType::ClientAddress => {
                 let address = context.client.address.map(|address| address.to_string());
                 address.into()
             }
-            Form::ClientMetadata => {
+            FieldType::ClientMetadata => {
                 let headers = context.client.metadata.iter();
                 let headers = headers.map(|(name, values)| {
                     let values = values.iter().map(|value| Value::from(&**value));
@@ -130,7 +134,7 @@ impl Place {
                 });
                 Map::from_iter(headers).into()
             }
-            Form::ClientAuth => {
+            FieldType::ClientAuth => {
                 let known = context.client.auth.iter();
                 Map::from_iter(known.map(|(name, value)| (&**name, &**value))).into()
             }
@@ -138,12 +142,12 @@ impl Place {
     }
 }
 
-/// The bytes of an id; one of another length is none.
+/// An ID of the wrong length reads as all zeros.
 fn id<const N: usize>(bytes: &[u8]) -> [u8; N] {
     bytes.try_into().unwrap_or([0; N])
 }
 
-/// Bytes in hexadecimal digits.
+/// Encodes bytes as hexadecimal.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
@@ -185,7 +189,7 @@ pub(super) const fn points_name(kind: MetricKind) -> &'static str {
     }
 }
 
-/// The number that a field has in data points of a kind; none if they do not have it.
+/// The number of a field in data points of this metric type, if they have it.
 pub(super) const fn point_field(kind: MetricKind, field: PointField) -> Option<u32> {
     use MetricKind::{ExponentialHistogram, Gauge, Histogram, Sum, Summary};
     Some(match (field, kind) {
@@ -259,12 +263,12 @@ fn read_point<'v>(record: &'v Record<'_>, kind: MetricKind, field: PointField) -
     }
 }
 
-/// The number that protobuf's `sint32` stands for.
+/// Decodes a protobuf `sint32`.
 const fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 
-/// The numbers of a repeated field with eight bytes each, packed or not.
+/// The values of a repeated 64-bit field, packed or not.
 fn fixed(record: &Record<'_>, number: u32) -> impl Iterator<Item = u64> {
     let fields = record.fields().filter(move |field| field.number == number);
     fields.flat_map(|field| match field.value {

@@ -1,4 +1,4 @@
-//! When something was written, as it says.
+//! Parses timestamps.
 
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
@@ -6,7 +6,6 @@ use ottl::TimeFormat;
 use super::severity::missing;
 use crate::{Entry, Field, Value, settings::Settings};
 
-/// Finds the time of an entry.
 pub(crate) struct TimeParser {
     from: Field,
     layout: Layout,
@@ -14,17 +13,16 @@ pub(crate) struct TimeParser {
 
 enum Layout {
     Written(TimeFormat, TimeZone),
-    /// Seconds or parts of them since 1970: how many nanoseconds the number before the point counts, and how many
-    /// the one behind it.
+    /// A Unix time. Holds the unit of the integer part and of the fractional part, in nanoseconds.
     Epoch(i64, Option<i64>),
 }
 
 impl TimeParser {
     pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, String> {
-        let from = Settings::needed("parse_from", settings.field("parse_from", false)?)?;
+        let from = Settings::required("parse_from", settings.field("parse_from", false)?)?;
         let kind = settings.text("layout_type")?.unwrap_or("strptime");
         let layout = settings.text("layout")?.filter(|layout| !layout.is_empty());
-        let layout = Settings::needed("layout", layout)?;
+        let layout = Settings::required("layout", layout)?;
         let location = settings.text("location")?.unwrap_or_default();
         let written = |format, is_utc: bool| -> Result<Layout, String> {
             let zone = match location {
@@ -41,7 +39,7 @@ impl TimeParser {
                     .map_err(|why| format!("invalid strptime layout: {why}"))?;
                 written(format, layout.ends_with('Z') && !layout.ends_with("%Z"))?
             }
-            "gotime" => written(TimeFormat::of_go(layout), layout.ends_with('Z'))?,
+            "gotime" => written(TimeFormat::from_go_layout(layout), layout.ends_with('Z'))?,
             "epoch" => match layout {
                 "s" => Layout::Epoch(1_000_000_000, None),
                 "ms" => Layout::Epoch(1_000_000, None),
@@ -86,7 +84,7 @@ fn epoch(value: &Value, unit: i64, part: Option<i64>) -> Option<i64> {
     let text = match (value, value.as_f64()) {
         (Value::String(text), _) => text.trim().to_owned(),
         (_, Some(number)) if value.is_f64() => match part {
-            // As many digits as there are parts of a second.
+            // Pad the fraction to the number of digits that its unit implies.
             Some(part) => {
                 let digits = (1_000_000_000 / part).ilog10() as usize;
                 format!("{number:.digits$}")

@@ -1,4 +1,4 @@
-//! Operators that change one thing about an entry.
+//! Transformer operators, each of which makes one change to an entry.
 
 use ottl::Compile;
 
@@ -7,7 +7,7 @@ use crate::{
     settings::Settings,
 };
 
-/// Sequences by which terminals are told colours and places.
+/// ANSI control sequences, which set colors and move the cursor.
 const CONTROL_SEQUENCES: &str = r"\x1B\[[\x30-\x3F]*[\x20-\x2F]*[\x40-\x7E]";
 
 fn absent(field: &Field) -> String {
@@ -15,8 +15,8 @@ fn absent(field: &Field) -> String {
 }
 
 pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", true)?)?;
-    let value = Settings::needed("value", settings.value("value"))?;
+    let field = Settings::required("field", settings.field("field", true)?)?;
+    let value = Settings::required("value", settings.value("value"))?;
     let expression = value
         .as_str()
         .and_then(|text| text.strip_prefix("EXPR(")?.strip_suffix(')'));
@@ -35,10 +35,10 @@ pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, S
     }))
 }
 
-/// `copy`, and `move`, which takes away what it has copied.
+/// Implements `copy`, and `move`, which also removes the source.
 pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, String> {
-    let from = Settings::needed("from", settings.field("from", true)?)?;
-    let to = Settings::needed("to", settings.field("to", true)?)?;
+    let from = Settings::required("from", settings.field("from", true)?)?;
+    let to = Settings::required("to", settings.field("to", true)?)?;
     Ok(Box::new(move |entry| {
         let value = match moves {
             true => from.take(entry),
@@ -50,7 +50,7 @@ pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, Strin
 }
 
 pub(crate) fn remove(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", true)?)?;
+    let field = Settings::required("field", settings.field("field", true)?)?;
     Ok(Box::new(move |entry| {
         field.take(entry).map(drop).ok_or_else(|| absent(&field))
     }))
@@ -68,7 +68,7 @@ pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, String> {
             .iter()
             .filter_map(|field| Some((field, field.get(entry)?.clone())))
             .collect();
-        // Parts of which nothing is named stay as they are.
+        // The body, attributes or resource is left unchanged if none of its fields is listed.
         for root in [Root::Body, Root::Attributes, Root::Resource] {
             if fields.iter().any(|field| field.root == root) {
                 let all = Field {
@@ -86,7 +86,7 @@ pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, String> {
 }
 
 pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", false)?)?;
+    let field = Settings::required("field", settings.field("field", false)?)?;
     if field.keys.is_empty() {
         return Err("field cannot be a root".to_owned());
     }
@@ -94,7 +94,7 @@ pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, String> {
         None => Err(absent(&field)),
         Some(Value::Object(entries)) => {
             for (name, value) in entries {
-                field.beside(&name).set(entry, value);
+                field.sibling(&name).set(entry, value);
             }
             Ok(())
         }
@@ -106,7 +106,7 @@ pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, String> {
 }
 
 pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", true)?)?;
+    let field = Settings::required("field", settings.field("field", true)?)?;
     let keys: Vec<String> = settings
         .texts("keys")?
         .into_iter()
@@ -117,7 +117,7 @@ pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
     }
     Ok(Box::new(move |entry| {
         let values = field.get(entry).ok_or_else(|| absent(&field))?.as_array();
-        let values = values.ok_or_else(|| format!("field {field} is no list"))?;
+        let values = values.ok_or_else(|| format!("field {field} is not a list"))?;
         if values.len() != keys.len() {
             return Err(format!(
                 "field {field} contains {} values, and there are {} keys",
@@ -127,14 +127,14 @@ pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
         }
         let entries = keys.iter().cloned().zip(values.iter().cloned());
         let entries: Map<String, Value> = entries.collect();
-        // The list is in the way of the map.
+        // Remove the list before storing the map in its place.
         field.take(entry);
         field.set(entry, entries.into());
         Ok(())
     }))
 }
 
-/// Replaces a text by what is made of it.
+/// Builds an operator that rewrites a string field.
 fn rewrite(
     field: Field,
     rewrite: impl Fn(&str) -> Result<String, String> + Send + Sync + 'static,
@@ -143,7 +143,7 @@ fn rewrite(
         let value = field.get(entry).ok_or_else(|| absent(&field))?;
         let text = value
             .as_str()
-            .ok_or_else(|| format!("field {field} is {value}, and no text"))?;
+            .ok_or_else(|| format!("field {field} is {value}, which is not a string"))?;
         let text = rewrite(text)?;
         field.set(entry, text.into());
         Ok(())
@@ -151,7 +151,7 @@ fn rewrite(
 }
 
 pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", false)?)?;
+    let field = Settings::required("field", settings.field("field", false)?)?;
     let replacement = settings
         .text("replace_with")?
         .unwrap_or_default()
@@ -165,13 +165,18 @@ pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result
         _ => return Err("either regex or regex_name must be set".to_owned()),
     };
     Ok(rewrite(field, move |text| {
-        Ok(pattern.replace_all(text, replacement.as_str()).into_owned())
+        let expand = |groups: &regex::Captures<'_>| {
+            let mut expanded = String::new();
+            syntax::pattern::expand(&pattern, groups, &replacement, &mut expanded);
+            expanded
+        };
+        Ok(pattern.replace_all(text, expand).into_owned())
     }))
 }
 
-/// Takes the quotes away that Go's `strconv.Quote` puts around a text.
+/// Unquotes a string like Go's `strconv.Unquote`.
 pub(crate) fn unquote(settings: &Settings<'_>) -> Result<Change, String> {
-    let field = Settings::needed("field", settings.field("field", false)?)?;
+    let field = Settings::required("field", settings.field("field", false)?)?;
     Ok(rewrite(field, |text| {
         let wrong = || format!("{text:?} is not quoted");
         if let Some(inside) = text
@@ -216,7 +221,7 @@ fn unescaped(text: &str, quote: char) -> Option<String> {
             continue;
         }
         let escaped = rest.chars().next()?;
-        // Where the digits of a code begin, how many there are, and what they count by.
+        // The offset, number and radix of the escape's digits.
         let (start, count, base) = match escaped {
             'x' => (1, 2, 16),
             'u' => (1, 4, 16),

@@ -1,4 +1,4 @@
-//! Takes datagrams and connections, and sends copies of what came in them.
+//! Receives StatsD lines over UDP, TCP and Unix sockets, and relays them.
 
 use std::{
     fs::{self, Permissions},
@@ -24,28 +24,28 @@ use tokio::{
 
 use super::Arguments;
 
-/// The largest datagram, and the longest line that a connection can bring.
+/// Maximum size of a packet, and of a line on a TCP connection.
 const BYTES_MAX: usize = 1 << 16;
 
-/// Connections at once. Others wait until one of them ends.
+/// Maximum number of concurrent connections. Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 1000;
 
-/// How long a line waits for others before its copy is sent.
+/// Maximum time a line is buffered before it is relayed.
 const RELAY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Who gets what comes.
-struct Takers {
+/// The destinations of received lines.
+struct LineSinks {
     statsd: Arc<Statsd>,
-    copies: Option<Copies>,
+    copies: Option<RelaySocket>,
 }
 
-/// Another server that gets all lines, too.
-struct Copies {
+/// Relays all lines to another StatsD server.
+struct RelaySocket {
     socket: UdpSocket,
     waiting: Mutex<Relay>,
 }
 
-/// Listens wherever it is to.
+/// Runs all configured listeners.
 pub(super) async fn run(
     arguments: &Arguments,
     statsd: &Arc<Statsd>,
@@ -62,19 +62,19 @@ pub(super) async fn run(
         udp.as_ref().and_then(Listener::datagrams),
         usize::try_from(arguments.read_buffer),
     ) {
-        // As much as the system allows.
+        // Best effort: the kernel caps the size.
         let _ = SockRef::from(socket).set_recv_buffer_size(bytes);
     }
-    let takers = Arc::new(Takers {
+    let sinks = Arc::new(LineSinks {
         statsd: statsd.clone(),
-        copies: Copies::open(arguments).await?,
+        copies: RelaySocket::open(arguments).await?,
     });
     let never = |ended: Option<Result<(), String>>| ended.unwrap_or(Ok(()));
     let (udp, tcp, unixgram, copies) = (
-        OptionFuture::from(udp.as_ref().map(|udp| datagrams(udp, &takers))),
-        OptionFuture::from(tcp.as_ref().map(|tcp| connections(tcp, &takers))),
-        OptionFuture::from(unixgram.as_ref().map(|socket| socket.receive(&takers))),
-        OptionFuture::from(takers.copies.as_ref().map(Copies::send_rests)),
+        OptionFuture::from(udp.as_ref().map(|udp| datagrams(udp, &sinks))),
+        OptionFuture::from(tcp.as_ref().map(|tcp| connections(tcp, &sinks))),
+        OptionFuture::from(unixgram.as_ref().map(|socket| socket.receive(&sinks))),
+        OptionFuture::from(sinks.copies.as_ref().map(RelaySocket::flush_periodically)),
     );
     try_join4(
         async { never(udp.await) },
@@ -86,7 +86,7 @@ pub(super) async fn run(
     .map(drop)
 }
 
-/// Listens at a place, if there is one.
+/// Opens a listener, unless the address is empty.
 async fn open(
     ctx: &ComponentContext,
     place: &str,
@@ -99,31 +99,34 @@ async fn open(
     ctx.services().listeners().open(&address).await.map(Some)
 }
 
-impl Takers {
-    async fn take(&self, lines: &[u8]) {
-        self.statsd.take(lines);
+impl LineSinks {
+    async fn ingest(&self, lines: &[u8]) {
+        self.statsd.ingest(lines);
         if let Some(copies) = &self.copies {
             copies.add(lines).await;
         }
     }
 }
 
-// === datagrams ===
+// === UDP and Unix datagram sockets ===
 
-async fn datagrams(listener: &Listener, takers: &Takers) -> Result<(), String> {
+async fn datagrams(listener: &Listener, sinks: &LineSinks) -> Result<(), String> {
     let Some(socket) = listener.datagrams() else {
-        return Err("it cannot be listened on for datagrams".to_owned());
+        return Err("the listener is not a UDP socket".to_owned());
     };
     let mut buffer = vec![0; BYTES_MAX];
     loop {
         let received = socket.recv_from(&mut buffer).await;
-        let (length, _) = received.map_err(|error| format!("cannot receive datagrams: {error}"))?;
-        takers.statsd.note(|counts| counts.udp_packets += 1.0);
-        takers.take(&buffer[..length]).await;
+        let (length, _) =
+            received.map_err(|error| format!("failed to receive UDP packet: {error}"))?;
+        sinks
+            .statsd
+            .update_counts(|counts| counts.udp_packets += 1.0);
+        sinks.ingest(&buffer[..length]).await;
     }
 }
 
-/// A socket in the file system, which goes with this.
+/// A Unix datagram socket whose file is removed on drop.
 struct Unixgram {
     socket: UnixDatagram,
     path: PathBuf,
@@ -133,12 +136,12 @@ impl Unixgram {
     fn bind(path: PathBuf, mode: u32) -> Result<Self, String> {
         let failed = |error: std::io::Error| {
             let advice = match error.kind() {
-                ErrorKind::AddrInUse => ": another process has it, choose another path",
+                ErrorKind::AddrInUse => "; another process is using it, choose another path",
                 _ => "",
             };
             format!("cannot listen on {}: {error}{advice}", path.display())
         };
-        // A process that was killed leaves its socket behind; nobody answers there.
+        // A killed process leaves its socket file behind, which refuses connections.
         let is_stale = UnixDatagram::unbound()
             .and_then(|socket| socket.connect(&path))
             .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
@@ -154,13 +157,16 @@ impl Unixgram {
         Ok(bound)
     }
 
-    async fn receive(&self, takers: &Takers) -> Result<(), String> {
+    async fn receive(&self, sinks: &LineSinks) -> Result<(), String> {
         let mut buffer = vec![0; BYTES_MAX];
         loop {
             let received = self.socket.recv(&mut buffer).await;
-            let length = received.map_err(|error| format!("cannot receive datagrams: {error}"))?;
-            takers.statsd.note(|counts| counts.unixgram_packets += 1.0);
-            takers.take(&buffer[..length]).await;
+            let length = received
+                .map_err(|error| format!("failed to receive from the Unix socket: {error}"))?;
+            sinks
+                .statsd
+                .update_counts(|counts| counts.unixgram_packets += 1.0);
+            sinks.ingest(&buffer[..length]).await;
         }
     }
 }
@@ -171,19 +177,19 @@ impl Drop for Unixgram {
     }
 }
 
-// === connections ===
+// === TCP ===
 
-async fn connections(listener: &Listener, takers: &Arc<Takers>) -> Result<(), String> {
+async fn connections(listener: &Listener, sinks: &Arc<LineSinks>) -> Result<(), String> {
     let mut open = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
                 Ok(stream) => {
-                    takers.statsd.note(|counts| counts.tcp_connections += 1.0);
-                    let takers = takers.clone();
-                    open.spawn(async move { connection(stream, &takers).await });
+                    sinks.statsd.update_counts(|counts| counts.tcp_connections += 1.0);
+                    let sinks = sinks.clone();
+                    open.spawn(async move { connection(stream, &sinks).await });
                 }
-                // The system has none to give at the moment.
+                // Usually out of file descriptors, so back off.
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
             },
             Some(_) = open.join_next(), if !open.is_empty() => {}
@@ -191,28 +197,34 @@ async fn connections(listener: &Listener, takers: &Arc<Takers>) -> Result<(), St
     }
 }
 
-async fn connection(mut stream: Stream, takers: &Takers) {
+async fn connection(mut stream: Stream, sinks: &LineSinks) {
     let mut buffer: Vec<u8> = Vec::with_capacity(BYTES_MAX);
     loop {
         match stream.read_buf(&mut buffer).await {
             Ok(0) if buffer.is_empty() => return,
-            Ok(0) => return takers.take(&buffer).await,
+            Ok(0) => return sinks.ingest(&buffer).await,
             Ok(_) => {}
-            Err(_) => return takers.statsd.note(|counts| counts.tcp_errors += 1.0),
+            Err(_) => {
+                return sinks
+                    .statsd
+                    .update_counts(|counts| counts.tcp_errors += 1.0);
+            }
         }
         if let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') {
-            takers.take(&buffer[..end]).await;
+            sinks.ingest(&buffer[..end]).await;
             buffer.drain(..=end);
         }
         if buffer.len() >= BYTES_MAX {
-            return takers.statsd.note(|counts| counts.tcp_long_lines += 1.0);
+            return sinks
+                .statsd
+                .update_counts(|counts| counts.tcp_long_lines += 1.0);
         }
     }
 }
 
-// === copies ===
+// === relay ===
 
-impl Copies {
+impl RelaySocket {
     async fn open(arguments: &Arguments) -> Result<Option<Self>, String> {
         let place = &arguments.relay_addr;
         if place.is_empty() {
@@ -220,7 +232,8 @@ impl Copies {
         }
         let failed = |error: std::io::Error| format!("cannot send to relay_addr {place}: {error}");
         let address = tokio::net::lookup_host(place).await.map_err(failed)?.next();
-        let address = address.ok_or_else(|| format!("relay_addr {place} has no address"))?;
+        let address =
+            address.ok_or_else(|| format!("relay_addr {place} did not resolve to an address"))?;
         let own = if address.is_ipv4() {
             "0.0.0.0:0"
         } else {
@@ -239,10 +252,10 @@ impl Copies {
         }
     }
 
-    async fn send_rests(&self) -> Result<(), String> {
+    async fn flush_periodically(&self) -> Result<(), String> {
         loop {
             tokio::time::sleep(RELAY_INTERVAL).await;
-            let rest = self.waiting(Relay::rest);
+            let rest = self.waiting(Relay::flush);
             if !rest.is_empty() {
                 self.send(&rest).await;
             }
@@ -250,7 +263,7 @@ impl Copies {
     }
 
     async fn send(&self, datagram: &[u8]) {
-        // Who is not there gets nothing, as with all datagrams.
+        // Relaying over UDP is best effort.
         let _ = self.socket.send(datagram).await;
     }
 

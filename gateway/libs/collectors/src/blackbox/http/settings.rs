@@ -1,4 +1,4 @@
-//! What a module says of HTTP.
+//! The `http` section of a module.
 
 use std::collections::BTreeMap;
 
@@ -7,27 +7,27 @@ use syntax::Secret;
 
 use super::{
     super::{
-        settings::{Check, Pattern, filled, secret, size},
+        settings::{Check, Pattern, null_as_default, secret, size},
         tls::TlsSettings,
     },
     proxy::ProxySettings,
 };
 
-/// Headers by name.
-pub(super) type Secrets = BTreeMap<String, Vec<Hidden>>;
+/// Secret header values, by header name.
+pub(super) type Secrets = BTreeMap<String, Vec<SecretValue>>;
 
-/// A value that is never shown.
+/// A secret value, which is never logged.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Hidden(#[serde(deserialize_with = "secret")] pub(super) Secret);
+pub(super) struct SecretValue(#[serde(deserialize_with = "secret")] pub(super) Secret);
 
-/// How a web server is probed.
+/// Settings of the HTTP prober.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(in super::super) struct HttpSettings {
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) valid_status_codes: Vec<u16>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) valid_http_versions: Vec<String>,
     pub(super) preferred_ip_protocol: String,
     pub(super) ip_protocol_fallback: bool,
@@ -36,15 +36,15 @@ pub(in super::super) struct HttpSettings {
     pub(super) fail_if_ssl: bool,
     pub(super) fail_if_not_ssl: bool,
     pub(super) method: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(in super::super) headers: BTreeMap<String, String>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_body_matches_regexp: Vec<Pattern>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_body_not_matches_regexp: Vec<Pattern>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_header_matches: Vec<HeaderRule>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) fail_if_header_not_matches: Vec<HeaderRule>,
     pub(super) body: String,
     pub(super) body_file: String,
@@ -57,16 +57,16 @@ pub(in super::super) struct HttpSettings {
     #[serde(deserialize_with = "secret")]
     pub(super) bearer_token: Secret,
     pub(super) bearer_token_file: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(in super::super) tls_config: TlsSettings,
     follow_redirects: bool,
     pub(super) enable_http2: bool,
     proxy_url: String,
     no_proxy: String,
     proxy_from_environment: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     proxy_connect_header: Secrets,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) http_headers: BTreeMap<String, HeaderValues>,
 }
 
@@ -108,7 +108,7 @@ impl Default for HttpSettings {
     }
 }
 
-/// What a header must or must not be.
+/// A regular expression check on a response header.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct HeaderRule {
@@ -117,16 +117,16 @@ pub(super) struct HeaderRule {
     pub(super) allow_missing: bool,
 }
 
-/// Values of a header, of which some are secret or stand in files.
+/// Values of a request header: literal, secret, or read from files.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct HeaderValues {
     pub(super) values: Vec<String>,
-    pub(super) secrets: Vec<Hidden>,
+    pub(super) secrets: Vec<SecretValue>,
     pub(super) files: Vec<String>,
 }
 
-/// Name and password.
+/// Credentials for HTTP basic authentication.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct BasicAuth {
@@ -137,7 +137,7 @@ pub(super) struct BasicAuth {
     pub(super) password_file: String,
 }
 
-/// A header `Authorization`.
+/// An `Authorization` header.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Authorization {
@@ -148,7 +148,7 @@ pub(super) struct Authorization {
     pub(super) credentials_file: String,
 }
 
-/// A token that is fetched with client credentials.
+/// Settings for the OAuth 2.0 client credentials flow.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct OAuth2 {
@@ -156,17 +156,17 @@ pub(super) struct OAuth2 {
     #[serde(deserialize_with = "secret")]
     pub(super) client_secret: Secret,
     pub(super) client_secret_file: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) scopes: Vec<String>,
     pub(super) token_url: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) endpoint_params: BTreeMap<String, String>,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     pub(super) tls_config: TlsSettings,
     proxy_url: String,
     no_proxy: String,
     proxy_from_environment: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     proxy_connect_header: Secrets,
 }
 
@@ -264,7 +264,7 @@ impl HttpSettings {
         Ok(())
     }
 
-    /// Whether redirects are followed; the older word for it counts where it is set.
+    /// Whether to follow redirects. The deprecated `no_follow_redirects` takes precedence.
     pub(super) fn follows_redirects(&self) -> bool {
         self.no_follow_redirects
             .map_or(self.follow_redirects, |refuses| !refuses)
@@ -291,7 +291,7 @@ impl OAuth2 {
     }
 }
 
-/// Whether a header `Accept-Encoding` asks for this compression, too.
+/// Whether an `Accept-Encoding` header allows `compression`.
 fn accepts(header: &str, compression: &str) -> bool {
     if header.is_empty() || compression.is_empty() {
         return true;
@@ -311,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_compression_must_be_one_that_is_asked_for() {
+    fn compression_must_be_in_accept_encoding() {
         let table = [
             ("gzip", "", true),
             ("", "gzip", true),
