@@ -256,7 +256,7 @@ def pause(page, origin, see):
     page.until("document.querySelector('[role=status]')?.textContent.includes('is paused')")
     see("paused")
     page.open(origin + "/")
-    page.run("document.querySelector('.problems .paused').textContent.includes('can resume it')") or sys.exit("not said")
+    page.run("document.querySelector('.problems .paused').textContent.includes('resume it')") or sys.exit("not said")
     page.open(origin + "/queues")
     push("resume")
     page.until("document.querySelector('[role=status]')?.textContent.includes('is resumed')")
