@@ -177,7 +177,7 @@ pub struct Producer {
     /// The acknowledgements required for a record to count as delivered: `-1` for all in-sync
     /// replicas, `1` for the partition leader only, or `0` for none. With `1` or `0`, a broker
     /// failure can lose records. Alloy's default is `1`.
-    #[attr(default = 1)]
+    #[attr(default = -1)]
     required_acks: i64,
     /// Compression settings.
     #[block]
@@ -627,6 +627,15 @@ mod tests {
             let error = decode::<Arguments>(&format!("protocol_version = \"2.1.0\"\n{bad}"));
             let error = error.unwrap_err();
             assert!(error.contains(part), "{bad}: {error}");
+        }
+    }
+
+    #[test]
+    fn waits_for_all_replicas_by_default() {
+        for producer in ["", "producer { }"] {
+            let text = format!("protocol_version = \"2.1.0\"\n{producer}");
+            let arguments = decode::<Arguments>(&text).unwrap();
+            assert!(matches!(arguments.producer.acks(), Ok(Acks::All)));
         }
     }
 
