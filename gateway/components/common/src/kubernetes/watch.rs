@@ -134,12 +134,30 @@ pub struct Selector {
 impl Selector {
     fn config(&self) -> Config {
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-        Config {
+        let config = Config {
             label_selector: some(&self.label),
             field_selector: some(&self.field),
             page_size: Some(PAGE),
             ..Config::default()
+        };
+        if !self.selects_one_node() {
+            return config;
         }
+        // A consistent list can make the API server read every pod from etcd, once per node of a
+        // DaemonSet. `resourceVersion=0` is served from the watch cache instead. The cache does
+        // not paginate, so larger lists keep the consistent read to bound our memory.
+        Config {
+            page_size: None,
+            ..config.any_semantic()
+        }
+    }
+
+    /// Whether the field selector matches only the pods of one node, or objects with one name.
+    fn selects_one_node(&self) -> bool {
+        self.field.split(',').any(|requirement| {
+            let field = requirement.split_once('=').map(|(field, _)| field.trim());
+            matches!(field, Some("spec.nodeName" | "metadata.name"))
+        })
     }
 }
 
@@ -420,4 +438,39 @@ fn is_gone(error: &watcher::Error) -> bool {
 /// that.
 fn is_not_begun(error: &watcher::Error) -> bool {
     matches!(error, watcher::Error::WatchStartFailed(_))
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::runtime::watcher::ListSemantic;
+
+    use super::*;
+
+    #[test]
+    fn lists_one_node_from_the_watch_cache() {
+        for (field, is_cached) in [
+            ("spec.nodeName=a", true),
+            ("status.phase=Running,spec.nodeName==a", true),
+            ("metadata.name=a", true),
+            ("spec.nodeName!=a", false),
+            ("status.phase=Running", false),
+            ("", false),
+        ] {
+            let selector = Selector {
+                label: String::new(),
+                field: field.to_owned(),
+            };
+            let config = selector.config();
+            let expected = if is_cached {
+                (ListSemantic::Any, None)
+            } else {
+                (ListSemantic::MostRecent, Some(PAGE))
+            };
+            assert_eq!(
+                (config.list_semantic, config.page_size),
+                expected,
+                "{field}"
+            );
+        }
+    }
 }
