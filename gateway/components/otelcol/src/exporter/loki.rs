@@ -27,7 +27,8 @@ use common::{
 };
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, Payload, Refusal, Signal, Staged,
+        Batch, ConsumeFuture, Consumer, Entry, Labels, Loki, MemoryBudget, Payload, Refusal,
+        RefusalKind, Reservation, Signal, Staged,
     },
     graph::{self, ComponentContext, ConsumerHandle, Fanout},
 };
@@ -109,7 +110,7 @@ impl graph::Component for Component {
 }
 
 impl Consumer for Component {
-    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let (signal, items) = (batch.signal(), batch.items());
             if signal != Signal::Logs {
@@ -125,7 +126,13 @@ impl Consumer for Component {
             let body = body.map_err(|error| malformed(error.to_string()))?;
             let request = ExportLogsServiceRequest::decode(body);
             let request = request.map_err(|error| malformed(error.to_string()))?;
-            let (loki, failed) = translate(&request, now());
+            let held = batch.context.reservation.as_ref();
+            let held = held.map_or(0, |reservation| reservation.bytes());
+            let mut memory = LineMemory::new(self.ctx.services().memory(), held)?;
+            let (loki, failed) = translate(&request, now(), &mut memory)?;
+            // Keep the request's own reservation until the entries have been forwarded.
+            let reservation = Arc::new(memory.reservation);
+            let _request_memory = batch.context.reservation.replace(reservation);
             let entries = loki.entries();
             let mut staged = match entries {
                 0 => Staged::nothing(),
@@ -150,8 +157,54 @@ struct Failed {
     reason: Option<String>,
 }
 
+/// Charges converted entries to the memory budget. Every line repeats its resource and scope, so
+/// the entries can be thousands of times larger than the request.
+struct LineMemory {
+    reservation: Reservation,
+    /// The size above which a request is rejected permanently.
+    max_bytes: u64,
+}
+
+impl LineMemory {
+    /// `held` is the memory that is already reserved for the request.
+    fn new(budget: &MemoryBudget, held: u64) -> Result<Self, Refusal> {
+        let reservation = budget.reserve(0);
+        Ok(Self {
+            reservation: reservation
+                .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?,
+            // The other half is for the next component, which encodes the entries again.
+            max_bytes: budget.limit().saturating_sub(held) / 2,
+        })
+    }
+
+    fn charge(&mut self, labels: &Labels, entry: &Entry) -> Result<(), Refusal> {
+        let labels = labels.iter().map(|(name, value)| name.len() + value.len());
+        let bytes = (labels.sum::<usize>() + entry.line.len()) as u64;
+        if self.reservation.bytes() + bytes > self.max_bytes {
+            let message = format!(
+                "the request expands to more than {} bytes of log lines, because each line \
+                 repeats its resource attributes; send fewer records per request or raise \
+                 --memory.budget",
+                self.max_bytes
+            );
+            return Err(Refusal {
+                kind: RefusalKind::TooLarge,
+                reason: "too_large",
+                message: message.into(),
+            });
+        }
+        self.reservation
+            .grow(bytes)
+            .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))
+    }
+}
+
 /// Converts a request to Loki streams.
-fn translate(request: &ExportLogsServiceRequest, now: i64) -> (Loki, Failed) {
+fn translate(
+    request: &ExportLogsServiceRequest,
+    now: i64,
+    memory: &mut LineMemory,
+) -> Result<(Loki, Failed), Refusal> {
     let mut lines = Vec::new();
     let mut failed = Failed::default();
     for resource in &request.resource_logs {
@@ -160,7 +213,10 @@ fn translate(request: &ExportLogsServiceRequest, now: i64) -> (Loki, Failed) {
         for scope in &resource.scope_logs {
             for record in &scope.log_records {
                 match line(record, attributes, scope.scope.as_ref(), now) {
-                    Ok((labels, entry)) => lines.push((Arc::new(labels), entry)),
+                    Ok((labels, entry)) => {
+                        memory.charge(&labels, &entry)?;
+                        lines.push((Arc::new(labels), entry));
+                    }
                     Err(reason) => {
                         failed.count += 1;
                         failed.reason.get_or_insert(reason);
@@ -169,7 +225,7 @@ fn translate(request: &ExportLogsServiceRequest, now: i64) -> (Loki, Failed) {
             }
         }
     }
-    (Loki::gather(lines), failed)
+    Ok((Loki::gather(lines), failed))
 }
 
 /// Converts a record to its labels and entry.
@@ -527,9 +583,14 @@ mod tests {
         }
     }
 
+    fn convert(request: &ExportLogsServiceRequest) -> (Loki, Failed) {
+        let mut memory = LineMemory::new(&MemoryBudget::new(1 << 20), 0).unwrap();
+        translate(request, 7, &mut memory).unwrap()
+    }
+
     /// Returns the labels and line of one record.
     fn one(record: LogRecord, resource: &[(&str, &str)]) -> (String, String) {
-        let (loki, failed) = translate(&request(record, resource), 7);
+        let (loki, failed) = convert(&request(record, resource));
         assert_eq!(failed.count, 0);
         let stream = &loki.streams()[0];
         (stream.labels.to_string(), stream.entries[0].line.clone())
@@ -630,12 +691,32 @@ mod tests {
                 observed_time_unix_nano: observed,
                 ..record(&[])
             };
-            let (loki, _) = translate(&request(record, &[]), 7);
+            let (loki, _) = convert(&request(record, &[]));
             loki.streams()[0].entries[0].timestamp_nanoseconds
         };
         assert_eq!((at(5, 6), at(0, 6), at(0, 0)), (5, 6, 7));
-        let (loki, failed) = translate(&request(record(&[("loki.format", "xml")]), &[]), 7);
+        let (loki, failed) = convert(&request(record(&[("loki.format", "xml")]), &[]));
         assert_eq!((loki.entries(), failed.count), (0, 1));
         assert!(failed.reason.unwrap().contains("xml"));
+    }
+
+    #[test]
+    fn repeated_resource_is_charged_to_the_memory_budget() {
+        let budget = MemoryBudget::new(1 << 20);
+        let long = "v".repeat(10_000);
+        let reserved_for = |records: usize| {
+            let mut request = request(record(&[]), &[("process.command_line", &long)]);
+            request.resource_logs[0].scope_logs[0].log_records = vec![record(&[]); records];
+            let mut memory = LineMemory::new(&budget, 0)?;
+            translate(&request, 7, &mut memory).map(|_| budget.used())
+        };
+
+        assert!(reserved_for(10).unwrap() > 100_000);
+        let too_large = reserved_for(1000).unwrap_err();
+        assert!(matches!(too_large.kind, RefusalKind::TooLarge));
+        assert_eq!(budget.used(), 0);
+
+        let _other_requests = budget.reserve(1_000_000).unwrap();
+        assert!(reserved_for(10).unwrap_err().is_retryable());
     }
 }
