@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub const AUTHORITY: &str = "https://login.microsoftonline.com";
 
 /// The token endpoint for managed identities.
-const MACHINE: &str = "http://169.254.169.254/metadata/identity/oauth2/token";
+const IMDS_URL: &str = "http://169.254.169.254/metadata/identity/oauth2/token";
 
 /// The default workload identity token file. `AZURE_FEDERATED_TOKEN_FILE` overrides it.
 const POD_TOKEN: &str = "/var/run/secrets/azure/tokens/azure-identity-token";
@@ -80,7 +80,7 @@ pub struct Bank {
 
 /// A token request.
 #[derive(Debug, PartialEq, Eq)]
-struct Question {
+struct TokenRequest {
     url: String,
     /// The form body of a POST request.
     form: Option<String>,
@@ -120,17 +120,17 @@ impl Bank {
     /// Fails if the credentials are unavailable or the request fails.
     #[boxed]
     pub async fn token(&self) -> Result<Token, String> {
-        let question = self.question()?;
-        let client = match question.form {
+        let token_request = self.token_request()?;
+        let client = match token_request.form {
             Some(_) => &self.client,
             None => &self.near,
         };
-        let token = ask(client, question).await;
+        let token = fetch(client, token_request).await;
         token.map_err(|why| format!("failed to get a token from Azure: {why}"))
     }
 
     /// Builds the token request for the identity.
-    fn question(&self) -> Result<Question, String> {
+    fn token_request(&self) -> Result<TokenRequest, String> {
         match &self.identity {
             Identity::Environment { tenant } => self.of_environment(tenant),
             Identity::Machine { client } => Ok(self.of_machine(client)),
@@ -152,7 +152,7 @@ impl Bank {
         }
     }
 
-    fn of_environment(&self, tenant: &str) -> Result<Question, String> {
+    fn of_environment(&self, tenant: &str) -> Result<TokenRequest, String> {
         let variable = &self.variable;
         let client = variable("AZURE_CLIENT_ID");
         let given = Some(tenant.to_owned()).filter(|tenant| !tenant.is_empty());
@@ -171,11 +171,11 @@ impl Bank {
         Ok(self.of_machine(&client.unwrap_or_default()))
     }
 
-    fn of_client(&self, tenant: &str, client: &str, proof: &str) -> Question {
+    fn of_client(&self, tenant: &str, client: &str, proof: &str) -> TokenRequest {
         let authority = (self.variable)("AZURE_AUTHORITY_HOST");
         let authority = authority.as_deref().unwrap_or(self.authority);
         let (client, scopes) = (encode(client), encode(&self.scopes.join(" ")));
-        Question {
+        TokenRequest {
             url: format!(
                 "{}/{}/oauth2/v2.0/token",
                 authority.trim_end_matches('/'),
@@ -188,7 +188,7 @@ impl Bank {
         }
     }
 
-    fn of_machine(&self, client: &str) -> Question {
+    fn of_machine(&self, client: &str) -> TokenRequest {
         // Managed identity endpoints take a resource, which is the scope without `/.default`.
         let scope = self.scopes.first().map(String::as_str).unwrap_or_default();
         let resource = encode(scope.strip_suffix("/.default").unwrap_or(scope));
@@ -198,13 +198,13 @@ impl Bank {
         };
         let variable = &self.variable;
         match (variable("IDENTITY_ENDPOINT"), variable("IDENTITY_HEADER")) {
-            (Some(endpoint), Some(secret)) => Question {
+            (Some(endpoint), Some(secret)) => TokenRequest {
                 url: format!("{endpoint}?api-version=2019-08-01&resource={resource}{identity}"),
                 form: None,
                 header: Some(("x-identity-header", secret)),
             },
-            _ => Question {
-                url: format!("{MACHINE}?api-version=2018-02-01&resource={resource}{identity}"),
+            _ => TokenRequest {
+                url: format!("{IMDS_URL}?api-version=2018-02-01&resource={resource}{identity}"),
                 form: None,
                 header: Some(("metadata", "true".to_owned())),
             },
@@ -246,26 +246,26 @@ fn of_file(file: &str) -> Result<String, String> {
     ))
 }
 
-async fn ask(client: &Client, question: Question) -> Result<Token, String> {
-    let url: Uri = question
+async fn fetch(client: &Client, token_request: TokenRequest) -> Result<Token, String> {
+    let url: Uri = token_request
         .url
         .parse()
-        .map_err(|_| format!("{} is not a valid URL", question.url))?;
+        .map_err(|_| format!("{} is not a valid URL", token_request.url))?;
     let place = url.authority().map(ToString::to_string).unwrap_or_default();
     let mut headers = HeaderMap::new();
-    if let Some((name, value)) = question.header {
+    if let Some((name, value)) = token_request.header {
         let mut value = HeaderValue::from_str(&value)
             .map_err(|_| "IDENTITY_HEADER is not a valid HTTP header value".to_owned())?;
         value.set_sensitive(true);
         headers.insert(HeaderName::from_static(name), value);
     }
     let mut method = Method::GET;
-    if question.form.is_some() {
+    if token_request.form.is_some() {
         method = Method::POST;
         let form = HeaderValue::from_static("application/x-www-form-urlencoded");
         headers.insert(CONTENT_TYPE, form);
     }
-    let body = question.form.unwrap_or_default();
+    let body = token_request.form.unwrap_or_default();
     let mut request = Request::new(Full::new(Bytes::from(body)));
     *request.method_mut() = method;
     *request.uri_mut() = url;
@@ -311,17 +311,17 @@ mod tests {
     fn asked_as(
         identity: Identity,
         variables: &'static [(&str, &str)],
-    ) -> Result<Question, String> {
+    ) -> Result<TokenRequest, String> {
         let scopes = ["https://hub.example/.default".to_owned()];
         let mut bank = Bank::new(identity, AUTHORITY, &scopes)?;
         bank.variable = Box::new(move |name| {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
         });
-        bank.question()
+        bank.token_request()
     }
 
-    fn asked(variables: &'static [(&str, &str)]) -> Result<Question, String> {
+    fn asked(variables: &'static [(&str, &str)]) -> Result<TokenRequest, String> {
         let tenant = String::new();
         asked_as(Identity::Environment { tenant }, variables)
     }
@@ -334,9 +334,17 @@ mod tests {
             client: client.clone(),
             secret: "s3cret".into(),
         };
-        let question = asked_as(application, &[("AZURE_CLIENT_SECRET", "another")]).unwrap();
-        assert_eq!(question.url, format!("{AUTHORITY}/us/oauth2/v2.0/token"));
-        assert!(question.form.unwrap().ends_with("&client_secret=s3cret"));
+        let token_request = asked_as(application, &[("AZURE_CLIENT_SECRET", "another")]).unwrap();
+        assert_eq!(
+            token_request.url,
+            format!("{AUTHORITY}/us/oauth2/v2.0/token")
+        );
+        assert!(
+            token_request
+                .form
+                .unwrap()
+                .ends_with("&client_secret=s3cret")
+        );
         let machine = Identity::Machine {
             client: client.clone(),
         };
@@ -344,9 +352,15 @@ mod tests {
             ("IDENTITY_ENDPOINT", "http://near"),
             ("IDENTITY_HEADER", "h"),
         ];
-        let question = asked_as(machine, variables).unwrap();
-        assert!(question.url.starts_with("http://near?"), "{question:?}");
-        assert!(question.url.ends_with("&client_id=me"), "{question:?}");
+        let token_request = asked_as(machine, variables).unwrap();
+        assert!(
+            token_request.url.starts_with("http://near?"),
+            "{token_request:?}"
+        );
+        assert!(
+            token_request.url.ends_with("&client_id=me"),
+            "{token_request:?}"
+        );
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "t0ken\n").unwrap();
         let pod = Identity::Pod {
@@ -354,8 +368,13 @@ mod tests {
             client,
             file: file.path().to_string_lossy().into_owned(),
         };
-        let question = asked_as(pod, &[]).unwrap();
-        assert!(question.form.unwrap().ends_with("&client_assertion=t0ken"));
+        let token_request = asked_as(pod, &[]).unwrap();
+        assert!(
+            token_request
+                .form
+                .unwrap()
+                .ends_with("&client_assertion=t0ken")
+        );
     }
 
     #[test]
@@ -377,7 +396,7 @@ mod tests {
         );
         let machine = asked(&[("AZURE_CLIENT_ID", "me")]).unwrap();
         let url = format!(
-            "{MACHINE}?api-version=2018-02-01&resource=https%3A%2F%2Fhub%2Eexample&client_id=me"
+            "{IMDS_URL}?api-version=2018-02-01&resource=https%3A%2F%2Fhub%2Eexample&client_id=me"
         );
         assert_eq!((machine.url, machine.form), (url, None));
         let missing = asked(&[

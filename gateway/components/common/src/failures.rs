@@ -9,14 +9,14 @@ use std::{
 use tokio::time::Instant;
 
 /// Minimum time between log messages with the same key.
-const SILENCE: Duration = Duration::from_secs(30);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Tracks when each kind of error was last logged.
 #[derive(Debug, Default)]
-pub struct Failures(Mutex<HashMap<String, Told>>);
+pub struct Failures(Mutex<HashMap<String, LastLogged>>);
 
 #[derive(Debug)]
-struct Told {
+struct LastLogged {
     at: Instant,
     /// The number of occurrences since then.
     since: u64,
@@ -29,13 +29,13 @@ impl Failures {
         let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(told) = told.get_mut(what) {
             told.since += 1;
-            if now.saturating_duration_since(told.at) < SILENCE {
+            if now.saturating_duration_since(told.at) < LOG_INTERVAL {
                 return None;
             }
             told.at = now;
             return Some(std::mem::take(&mut told.since));
         }
-        told.insert(what.to_owned(), Told { at: now, since: 0 });
+        told.insert(what.to_owned(), LastLogged { at: now, since: 0 });
         Some(1)
     }
 

@@ -22,13 +22,13 @@ use syntax::Secret;
 use crate::blocks::http_client::HttpClientArguments;
 
 /// The credentials file that `gcloud` writes, relative to the home directory.
-const USUAL_FILE: &str = ".config/gcloud/application_default_credentials.json";
+const DEFAULT_CREDENTIALS_FILE: &str = ".config/gcloud/application_default_credentials.json";
 
 /// The default metadata server. `GCE_METADATA_HOST` overrides it.
 const METADATA: &str = "169.254.169.254";
 
 /// Timeout for each request.
-const LIMIT: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The lifetime to request for tokens.
 const LIFETIME: Duration = Duration::from_secs(3600);
@@ -105,7 +105,8 @@ impl Bank {
         };
         Ok(Self {
             file: variable("GOOGLE_APPLICATION_CREDENTIALS").map(PathBuf::from),
-            usual_file: variable("HOME").map(|home| Path::new(&home).join(USUAL_FILE)),
+            usual_file: variable("HOME")
+                .map(|home| Path::new(&home).join(DEFAULT_CREDENTIALS_FILE)),
             metadata: variable("GCE_METADATA_HOST").unwrap_or_else(|| METADATA.to_owned()),
             project: variable("GOOGLE_CLOUD_PROJECT"),
             client: client(true)?,
@@ -452,7 +453,7 @@ async fn ask(
         .parse::<Uri>()
         .map_err(|_| format!("{url} is not a valid URL"))?;
     *request.headers_mut() = headers;
-    let answer = client.send(request, LIMIT).await;
+    let answer = client.send(request, TIMEOUT).await;
     let answer = answer.map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&answer.body).into_owned();
     match answer.status.is_success() {

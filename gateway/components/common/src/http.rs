@@ -25,6 +25,8 @@ use engine::{
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
+use crate::ArgumentError;
+
 /// How often certificate files are checked for changes. Operators verify a renewal right away, and
 /// reading two small files per second is cheap.
 const CERTIFICATE_AGE: Duration = Duration::from_secs(1);
@@ -244,7 +246,7 @@ impl Tls {
     ///
     /// # Errors
     /// Fails if arguments are missing or conflict.
-    pub fn check(&self) -> Result<(), (&'static str, String)> {
+    pub fn check(&self) -> Result<(), ArgumentError> {
         if self.windows_certificate_filter.is_some() {
             let reason =
                 "is not supported: Corten does not run on Windows; use cert_file and key_file";

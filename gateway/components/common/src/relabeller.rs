@@ -12,7 +12,10 @@ use engine::{
 use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::LabelSet;
 
-use crate::blocks::rule::{self, RuleBlock};
+use crate::{
+    ArgumentError,
+    blocks::rule::{self, RuleBlock},
+};
 
 /// Arguments shared by `loki.relabel` and `pyroscope.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -27,7 +30,7 @@ pub struct RelabelArguments {
 }
 
 impl RelabelArguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.max_cache_size {
             0 => Err(("max_cache_size", "must be greater than 0".to_owned())),
             _ => Ok(()),
@@ -39,8 +42,8 @@ impl RelabelArguments {
 pub struct Relabeller {
     rules: Rules,
     /// Capacity of the cache.
-    known_max: usize,
-    known: Mutex<Known>,
+    cache_capacity: usize,
+    known: Mutex<Cache>,
     /// Cache hits and misses.
     hits: Counter,
     misses: Counter,
@@ -48,7 +51,7 @@ pub struct Relabeller {
 
 /// Relabeling results. `None` means that the label set was dropped.
 #[derive(Default)]
-struct Known {
+struct Cache {
     labels: HashMap<Labels, Option<Labels>>,
     set: LabelSet,
     scratch: Scratch,
@@ -57,7 +60,7 @@ struct Known {
 /// Holds the cache lock for one batch.
 pub struct Relabelling<'r> {
     relabeller: &'r Relabeller,
-    known: MutexGuard<'r, Known>,
+    known: MutexGuard<'r, Cache>,
 }
 
 impl Relabeller {
@@ -68,7 +71,7 @@ impl Relabeller {
     pub fn new(arguments: &RelabelArguments, [hits, misses]: [Counter; 2]) -> Result<Self, String> {
         Ok(Self {
             rules: rule::compile(&arguments.rules)?,
-            known_max: usize::try_from(arguments.max_cache_size).unwrap_or(usize::MAX),
+            cache_capacity: usize::try_from(arguments.max_cache_size).unwrap_or(usize::MAX),
             known: Mutex::default(),
             hits,
             misses,
@@ -94,7 +97,7 @@ impl Relabelling<'_> {
     pub fn labels(&mut self, labels: &Labels) -> Option<Labels> {
         let Relabeller {
             rules,
-            known_max,
+            cache_capacity,
             hits,
             misses,
             ..
@@ -106,7 +109,7 @@ impl Relabelling<'_> {
         }
         misses.inc();
         let made = relabel(rules, labels, &mut known.set, &mut known.scratch);
-        if known.labels.len() >= *known_max {
+        if known.labels.len() >= *cache_capacity {
             known.labels.clear();
         }
         known.labels.insert(labels.clone(), made.clone());

@@ -16,6 +16,8 @@ use http::{HeaderMap, Uri};
 use syntax::Secret;
 
 use keys::{Asker, Keys};
+
+use crate::ArgumentError;
 pub use signature::Scope;
 use source::Source;
 
@@ -69,7 +71,7 @@ impl Sigv4 {
         }
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.access_key.is_empty() == self.own_secret().is_none() {
             true => Ok(()),
             false => Err((

@@ -4,6 +4,8 @@ use std::str::FromStr;
 
 use http::HeaderName;
 
+use crate::ArgumentError;
+
 /// Where to read the tenant ID from. This block is specific to Corten.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -14,7 +16,7 @@ pub struct Tenant {
 }
 
 impl Tenant {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         self.name().map(drop).map_err(|why| ("header", why))
     }
 

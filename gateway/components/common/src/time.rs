@@ -89,7 +89,7 @@ const LONG_DAYS: [&str; 7] = [
 ];
 
 /// Layout tokens, each listed before its prefixes.
-const SIGNS: &[(&str, Part)] = &[
+const TOKENS: &[(&str, Part)] = &[
     ("January", Part::LongMonth),
     ("Jan", Part::Month),
     ("Monday", Part::LongWeekDay),
@@ -165,7 +165,7 @@ fn nanoseconds(time: jiff::Timestamp) -> Option<i64> {
 
 /// The fields parsed from a timestamp.
 #[derive(Debug, Default)]
-struct Found {
+struct ParsedFields {
     year: Option<i64>,
     month: Option<i64>,
     day: Option<i64>,
@@ -212,7 +212,7 @@ impl Layout {
     /// # Errors
     /// Fails if the text does not match the layout or a field is out of range.
     pub fn parse(&self, text: &str, zone: &TimeZone, now: jiff::Timestamp) -> Result<i64, String> {
-        let mut found = Found::default();
+        let mut found = ParsedFields::default();
         let rest = self.read(text, &mut found)?;
         if !rest.is_empty() {
             return Err(format!("{text:?} has extra text {rest:?}"));
@@ -232,7 +232,7 @@ impl Layout {
         nanoseconds(time).ok_or_else(|| format!("{text:?} is out of range"))
     }
 
-    fn read<'t>(&self, text: &'t str, found: &mut Found) -> Result<&'t str, String> {
+    fn read<'t>(&self, text: &'t str, found: &mut ParsedFields) -> Result<&'t str, String> {
         let mut rest = text;
         for (at, part) in self.parts.iter().enumerate() {
             let next = self.parts.get(at + 1);
@@ -281,7 +281,7 @@ fn sign(layout: &str) -> Option<(Part, usize)> {
     if layout.starts_with("_2006") {
         return None;
     }
-    let (text, part) = SIGNS.iter().find(|(text, _)| layout.starts_with(text))?;
+    let (text, part) = TOKENS.iter().find(|(text, _)| layout.starts_with(text))?;
     let next = layout.as_bytes().get(text.len());
     let in_word =
         matches!(part, Part::Month | Part::WeekDay) && next.is_some_and(u8::is_ascii_lowercase);
@@ -290,7 +290,12 @@ fn sign(layout: &str) -> Option<(Part, usize)> {
 
 impl Part {
     /// Parses this part and returns the remaining text.
-    fn read<'t>(&self, text: &'t str, next: Option<&Self>, found: &mut Found) -> Option<&'t str> {
+    fn read<'t>(
+        &self,
+        text: &'t str,
+        next: Option<&Self>,
+        found: &mut ParsedFields,
+    ) -> Option<&'t str> {
         match self {
             Self::Text(expected) => skip(text, expected),
             Self::LongMonth => {
@@ -376,7 +381,7 @@ impl Part {
         &self,
         text: &'t str,
         next: Option<&Self>,
-        found: &mut Found,
+        found: &mut ParsedFields,
     ) -> Option<&'t str> {
         let fixed = matches!(self, Self::ZeroHour12 | Self::ZeroMinute | Self::ZeroSecond);
         let (value, rest) = number(text, 1 + usize::from(fixed), 2)?;
@@ -443,7 +448,7 @@ fn number(text: &str, least: usize, most: usize) -> Option<(i64, &str)> {
 }
 
 /// Parses an optional fraction.
-fn fraction<'t>(text: &'t str, found: &mut Found) -> &'t str {
+fn fraction<'t>(text: &'t str, found: &mut ParsedFields) -> &'t str {
     let Some(rest) = text.strip_prefix(['.', ',']) else {
         return text;
     };
@@ -464,7 +469,7 @@ fn scaled(fraction: i64, digits: usize) -> i64 {
 }
 
 /// Parses a zone abbreviation of three to five letters, `GMT+3` or `+03`.
-fn zone_name<'t>(text: &'t str, found: &mut Found) -> Option<&'t str> {
+fn zone_name<'t>(text: &'t str, found: &mut ParsedFields) -> Option<&'t str> {
     if let Some(rest) = text.strip_prefix("UTC") {
         found.offset_seconds = Some(0);
         return Some(rest);
@@ -497,7 +502,7 @@ fn read_offset<'t>(
     colon: bool,
     minutes: bool,
     seconds: bool,
-    found: &mut Found,
+    found: &mut ParsedFields,
 ) -> Option<&'t str> {
     if zulu && let Some(rest) = text.strip_prefix('Z') {
         found.offset_seconds = Some(0);
@@ -524,7 +529,7 @@ fn read_offset<'t>(
     Some(rest)
 }
 
-impl Found {
+impl ParsedFields {
     fn time(&self, zone: &TimeZone) -> Result<jiff::Timestamp, String> {
         let out_of_range = |what: &str| format!("{what} is out of range");
         let hour = match (self.afternoon, self.hour) {

@@ -9,6 +9,8 @@ use engine::net::{
 };
 use syntax::Secret;
 
+use crate::ArgumentError;
+
 /// TLS settings of the server, including client certificate verification.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
@@ -86,7 +88,7 @@ pub struct Tpm {
 }
 
 impl Tpm {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.enabled {
             let reason = "must be false: keys in a trusted platform module are not supported; set \
                  key_file or key_pem in the tls block";
@@ -132,7 +134,7 @@ impl ServerTlsBlock {
         ServerTls::new(settings, clients, protocols)
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         check([
             ("ca_pem", pair(&self.ca_file, self.ca_pem.as_deref())),
@@ -161,7 +163,7 @@ fn pair<'a>(file: &'a Option<String>, text: Option<&'a str>) -> Pair<'a> {
 }
 
 /// Checks that no `*_pem` argument is set together with its `*_file` counterpart.
-pub fn check(pairs: [(&'static str, Pair<'_>); 3]) -> Result<(), (&'static str, String)> {
+pub fn check(pairs: [(&'static str, Pair<'_>); 3]) -> Result<(), ArgumentError> {
     for (name, (file, text)) in pairs {
         if !file.is_empty() && !text.is_empty() {
             let file = name.replace("_pem", "_file");

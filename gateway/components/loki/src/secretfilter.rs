@@ -28,7 +28,7 @@ mod rules;
 
 use std::{sync::Arc, time::Duration};
 
-use common::meters::counter;
+use common::{ArgumentError, meters::counter};
 use detector::{Detector, Finding};
 use engine::{
     batch::{Batch, Consumer, Effects, Entry, Loki, Payload, Refusal, Stream, offload},
@@ -84,7 +84,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match (0.0..=1.0).contains(&self.rate) {
             true => Ok(()),
             false => Err(("rate", "must be between 0 and 1".to_owned())),

@@ -65,9 +65,9 @@ pub fn attribute_key(attribute: &str) -> String {
 
 /// A handler, as a configuration value.
 #[derive(Clone)]
-pub struct Handler(Arc<Sides>);
+pub struct Handler(Arc<Capabilities>);
 
-struct Sides {
+struct Capabilities {
     component: Arc<str>,
     client: Option<Arc<dyn ClientAuth>>,
     server: Option<Arc<dyn ServerAuth>>,
@@ -83,7 +83,7 @@ impl Handler {
         client: Option<Arc<dyn ClientAuth>>,
         server: Option<Arc<dyn ServerAuth>>,
     ) -> Self {
-        Self(Arc::new(Sides {
+        Self(Arc::new(Capabilities {
             component: component.clone(),
             client,
             server,
@@ -94,7 +94,7 @@ impl Handler {
     /// Creates a storage handler for a directory.
     pub fn of_storage(component: &Arc<str>, folder: Option<PathBuf>) -> Self {
         let component = component.clone();
-        Self(Arc::new(Sides {
+        Self(Arc::new(Capabilities {
             component,
             client: None,
             server: None,

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use common::{
+    ArgumentError,
     kafka::{Access, with_password},
     sigv4::Signer,
 };
@@ -135,10 +136,8 @@ pub struct MetadataRetry {
     pub max_retries: i64,
 }
 
-type Wrong = (&'static str, String);
-
 impl Authentication {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.kerberos.is_some() {
             let why = "is not supported; use sasl with \"SCRAM-SHA-512\", or client certificates";
             return Err(("kerberos", why.to_owned()));

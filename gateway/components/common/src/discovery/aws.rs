@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use syntax::Secret;
 
 use crate::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     sigv4::{Scope, Signer, Sigv4, endpoint},
 };
@@ -62,7 +63,7 @@ pub struct Account {
 impl Account {
     /// # Errors
     /// Fails if an argument is invalid.
-    pub fn check(&self) -> Result<(), (&'static str, String)> {
+    pub fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
             return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }

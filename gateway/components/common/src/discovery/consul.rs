@@ -19,10 +19,13 @@ use super::{
     json::{Labels, ask, below, joined, list, text},
     source::{Looking, TargetSource},
 };
-use crate::blocks::http_client::{BasicAuth, HttpClient, HttpClientArguments};
+use crate::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClient, HttpClientArguments},
+};
 
 /// Maximum number of services queried concurrently.
-const QUESTIONS_AT_ONCE: usize = 16;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// The header that carries the ACL token.
 const TOKEN: &str = "X-Consul-Token";
@@ -83,7 +86,7 @@ pub struct Arguments {
 impl Arguments {
     /// # Errors
     /// Fails if an argument is invalid.
-    pub fn check(&self) -> Result<(), (&'static str, String)> {
+    pub fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
             return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
@@ -152,7 +155,7 @@ impl TargetSource for Consul {
         };
         let found = stream::iter(self.services().await?)
             .map(|name| self.instances(name, &datacenter))
-            .buffer_unordered(QUESTIONS_AT_ONCE);
+            .buffer_unordered(CONCURRENT_REQUESTS_MAX);
         let found: Vec<Vec<Target>> = found.try_collect().await?;
         Ok(found.into_iter().flatten().collect())
     }

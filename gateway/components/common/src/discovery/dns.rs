@@ -24,15 +24,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{Finder, Taker, every},
+    finder::{DiscoveryState, Taker, every},
 };
-use crate::meters::counter;
+use crate::{ArgumentError, meters::counter};
 
 /// Maximum number of names per component. Each is queried on every refresh.
 const NAMES_MAX: usize = 10_000;
 
 /// Maximum number of concurrent lookups, to avoid flooding the resolver.
-const LOOKUPS_AT_ONCE: usize = 16;
+const CONCURRENT_LOOKUPS_MAX: usize = 16;
 
 /// Arguments of `discovery.dns`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -55,7 +55,7 @@ pub struct Arguments {
 impl Arguments {
     /// # Errors
     /// Fails if an argument is invalid.
-    pub fn check(&self) -> Result<(), (&'static str, String)> {
+    pub fn check(&self) -> Result<(), ArgumentError> {
         let Some(kind) = record_type(&self.kind) else {
             let why = format!("must be SRV, A, AAAA, MX or NS, not {:?}", self.kind);
             return Err(("type", why));
@@ -105,7 +105,7 @@ pub struct Meters {
 #[derive(Debug)]
 pub struct Component {
     search: Search,
-    finder: Finder,
+    finder: DiscoveryState,
 }
 
 impl graph::Component for Component {
@@ -123,7 +123,7 @@ impl graph::Component for Component {
         };
         Ok(Self {
             search: Search::new(arguments, meters),
-            finder: Finder::new(ctx),
+            finder: DiscoveryState::new(ctx),
         })
     }
 
@@ -150,13 +150,16 @@ impl Search {
 
     /// Reports all targets at every interval until cancelled.
     pub async fn follow(&self, taker: &impl Taker, stop: CancellationToken) {
-        every(self.arguments.refresh_interval, stop, || self.look(taker)).await;
+        every(self.arguments.refresh_interval, stop, || {
+            self.refresh(taker)
+        })
+        .await;
     }
 
-    async fn look(&self, taker: &impl Taker) {
+    async fn refresh(&self, taker: &impl Taker) {
         // Reload the resolver configuration, which may have changed.
         match Names::of_system() {
-            Ok(resolver) => self.look_with(&resolver, taker).await,
+            Ok(resolver) => self.refresh_with(&resolver, taker).await,
             Err(error) => {
                 let message =
                     format!("failed to read the system's resolver configuration: {error}");
@@ -165,9 +168,9 @@ impl Search {
         }
     }
 
-    async fn look_with(&self, resolver: &Names, taker: &impl Taker) {
+    async fn refresh_with(&self, resolver: &Names, taker: &impl Taker) {
         let mut problem = None;
-        for names in self.arguments.names.chunks(LOOKUPS_AT_ONCE) {
+        for names in self.arguments.names.chunks(CONCURRENT_LOOKUPS_MAX) {
             let asked = names.iter().map(|name| self.look_up(resolver, name));
             for (name, answer) in names.iter().zip(futures::future::join_all(asked).await) {
                 match answer {

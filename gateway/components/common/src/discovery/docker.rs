@@ -15,6 +15,7 @@ use engine::{discovery::Target, net::dial::sentence};
 
 use super::source::{Looking, TargetSource};
 use crate::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     docker::{Host, unused},
 };
@@ -59,7 +60,7 @@ pub struct Filter {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
             return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }

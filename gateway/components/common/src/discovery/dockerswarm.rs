@@ -23,6 +23,7 @@ use super::{
     source::{Looking, TargetSource},
 };
 use crate::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     docker::{Host, unused},
 };
@@ -67,7 +68,7 @@ pub enum Role {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
             return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
@@ -125,13 +126,13 @@ impl TargetSource for Swarm {
                     .collect())
             }
             Role::Tasks => {
-                let around = Around {
+                let context = TaskContext {
                     services: by_id(&self.ask("services", false).await?),
                     nodes: by_id(&self.ask("nodes", false).await?),
                     networks: self.networks().await?,
                 };
                 let tasks = list(&wanted).iter();
-                Ok(tasks.flat_map(|task| around.targets(task, port)).collect())
+                Ok(tasks.flat_map(|task| context.targets(task, port)).collect())
             }
         }
     }
@@ -309,13 +310,13 @@ fn service_targets(found: &Value, networks: &HashMap<String, Labels>, port: u16)
 // === tasks ===
 
 /// The objects that tasks refer to.
-struct Around {
+struct TaskContext {
     services: HashMap<String, Value>,
     nodes: HashMap<String, Value>,
     networks: HashMap<String, Labels>,
 }
 
-impl Around {
+impl TaskContext {
     fn targets(&self, task: &Value, port: u16) -> Vec<Target> {
         let status = &task["Status"];
         let mut common = labels();

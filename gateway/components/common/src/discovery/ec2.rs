@@ -32,6 +32,7 @@ use super::{
     json::{Labels, list, text},
     source::{Looking, TargetSource},
 };
+use crate::ArgumentError;
 
 /// The maximum page size. Without one, EC2 tries to return all instances at once and fails in large
 /// accounts.
@@ -71,7 +72,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.values.is_empty() {
             true => Err(("values", "must not be empty".to_owned())),
             false => Ok(()),

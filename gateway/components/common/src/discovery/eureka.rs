@@ -16,7 +16,10 @@ use super::{
     json::{Labels, ask, below, text},
     source::{Looking, TargetSource},
 };
-use crate::blocks::http_client::{HttpClient, HttpClientArguments};
+use crate::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 /// Arguments of `discovery.eureka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -33,7 +36,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
             return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }

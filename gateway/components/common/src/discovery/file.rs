@@ -28,9 +28,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{Finder, Taker},
+    finder::{DiscoveryState, Taker},
 };
 use crate::{
+    ArgumentError,
     local::glob::Glob,
     meters::counter,
     watch::{Detector, Watch},
@@ -67,7 +68,7 @@ impl Arguments {
         Ok(arguments)
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
             return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }
@@ -140,7 +141,7 @@ pub struct Search {
 #[derive(Debug)]
 pub struct Component {
     search: Arc<Search>,
-    finder: Finder,
+    finder: DiscoveryState,
 }
 
 impl graph::Component for Component {
@@ -155,7 +156,7 @@ impl graph::Component for Component {
         );
         Ok(Self {
             search: Arc::new(Search::new(arguments, ctx.id().clone(), errors)?),
-            finder: Finder::new(ctx),
+            finder: DiscoveryState::new(ctx),
         })
     }
 

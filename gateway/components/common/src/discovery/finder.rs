@@ -27,14 +27,14 @@ pub trait Taker: Send + Sync {
 /// Publishes a component's targets. They survive a reload, so scraping continues until the first
 /// refresh.
 #[derive(Debug)]
-pub(super) struct Finder {
+pub(super) struct DiscoveryState {
     refresh: Arc<Refresh>,
     /// The last logged error, so that a repeated one is logged only once.
     said: Mutex<Option<String>>,
     ctx: ComponentContext,
 }
 
-impl Finder {
+impl DiscoveryState {
     pub(super) fn new(ctx: ComponentContext) -> Self {
         Self {
             refresh: ctx.reload_state(),
@@ -51,7 +51,7 @@ impl Finder {
     }
 }
 
-impl Taker for Finder {
+impl Taker for DiscoveryState {
     fn take(&self, targets: Vec<Target>, problem: Option<String>) {
         let count = targets.len();
         if count > TARGETS_MAX {

@@ -13,7 +13,10 @@ use engine::discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 
 use super::source::{Looking, TargetSource};
-use crate::blocks::http_client::{HttpClient, HttpClientArguments};
+use crate::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
 
 /// The header with which Prometheus announces its refresh interval.
 const INTERVAL_HEADER: HeaderName =
@@ -53,7 +56,7 @@ impl Arguments {
         Ok(arguments)
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.refresh_interval.is_zero() {
             true => Err(("refresh_interval", "must be greater than 0".to_owned())),
             false => Ok(()),
@@ -70,7 +73,7 @@ impl Arguments {
         ))
     }
 
-    fn place(&self) -> Result<(Uri, HttpClientArguments), (&'static str, String)> {
+    fn place(&self) -> Result<(Uri, HttpClientArguments), ArgumentError> {
         self.client.at(&self.url).map_err(|why| ("url", why))
     }
 }

@@ -19,6 +19,7 @@ use super::{
     source::{Looking, TargetSource},
 };
 use crate::{
+    ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     kubernetes::{pod::Pod, pod_object::PodObject, watch::Kept},
 };
@@ -41,7 +42,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.refresh_interval.is_zero() {
             return Err(("refresh_interval", "must be greater than 0".to_owned()));
         }

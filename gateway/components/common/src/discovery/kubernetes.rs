@@ -27,8 +27,9 @@ use prometheus_client::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Exports, finder::Finder};
+use super::{Exports, finder::DiscoveryState};
 use crate::{
+    ArgumentError,
     kubernetes::{
         ServerArguments,
         watch::{Events, Selector},
@@ -108,7 +109,7 @@ impl Arguments {
     ///
     /// # Errors
     /// Fails if there are too many namespaces.
-    pub fn check(&self) -> Result<(), (&'static str, String)> {
+    pub fn check(&self) -> Result<(), ArgumentError> {
         if self.namespaces.names.len() > NAMESPACES_MAX {
             let why = format!(
                 "has more than {NAMESPACES_MAX} names; leave it empty to watch all namespaces"
@@ -137,7 +138,7 @@ impl Arguments {
             let mut later = self.selectors[at + 1..].iter();
             let why = if later.any(|later| later.role == role) {
                 "which is overridden by a later block; merge them"
-            } else if self.looks_at(role) {
+            } else if self.watches_role(role) {
                 return None;
             } else if role == Role::Node && self.role.has_nodes() {
                 "which has no effect without attach_metadata { node = true }"
@@ -153,7 +154,7 @@ impl Arguments {
     }
 
     /// Whether objects of this kind are watched.
-    fn looks_at(&self, kind: Role) -> bool {
+    fn watches_role(&self, kind: Role) -> bool {
         self.role.needs().contains(&kind) || (kind == Role::Node && self.attach_metadata.node)
     }
 
@@ -171,7 +172,7 @@ impl Arguments {
 #[derive(Debug)]
 pub struct Component {
     search: Search,
-    finder: Finder,
+    finder: DiscoveryState,
     failures: Counter,
     ctx: ComponentContext,
 }
@@ -188,7 +189,7 @@ impl graph::Component for Component {
                 "prometheus_sd_kubernetes_failures",
                 "Kubernetes list and watch requests that failed",
             ),
-            finder: Finder::new(ctx.clone()),
+            finder: DiscoveryState::new(ctx.clone()),
             ctx,
         })
     }

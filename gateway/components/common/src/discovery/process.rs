@@ -21,6 +21,7 @@ use engine::discovery::Target;
 use regex::Regex;
 
 use super::source::{Looking, TargetSource};
+use crate::ArgumentError;
 
 /// The procfs mount point.
 const PROCESSES: &str = "/proc";
@@ -79,7 +80,7 @@ pub struct DiscoverConfig {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.refresh_interval.is_zero() {
             true => Err(("refresh_interval", "must be greater than 0".to_owned())),
             false => Ok(()),

@@ -61,10 +61,10 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let rules = rule::compile(&arguments.rules)?;
-        let memory = ctx.reload_state::<Mutex<Memory>>();
+        let memory = ctx.reload_state::<Mutex<Cache>>();
         let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
         if memory.rules != arguments.rules {
-            *memory = Memory {
+            *memory = Cache {
                 rules: arguments.rules,
                 known: HashMap::new(),
             };
@@ -85,16 +85,16 @@ impl graph::Component for Component {
 
 /// Caches results across rebuilds, because most targets do not change.
 #[derive(Debug, Default)]
-struct Memory {
+struct Cache {
     rules: Vec<RuleBlock>,
-    known: Known,
+    known: CachedResults,
 }
 
 /// Each input target and its result, keyed by the target's allocation.
-type Known = HashMap<usize, (Target, Option<Target>)>;
+type CachedResults = HashMap<usize, (Target, Option<Target>)>;
 
 /// Relabels the targets and returns those that are kept.
-fn apply(rules: &Rules, targets: &[Target], known: &mut Known) -> Vec<Target> {
+fn apply(rules: &Rules, targets: &[Target], known: &mut CachedResults) -> Vec<Target> {
     if rules.is_empty() {
         return targets.to_vec();
     }
@@ -145,7 +145,7 @@ mod tests {
         ]);
         let targets = [target("a", "shop"), target("b", "other")];
         let expected = Target::new([("__address__", "a"), ("app", "shop"), ("cluster", "eu")]);
-        let mut known = Known::new();
+        let mut known = CachedResults::new();
         let first = apply(&rules, &targets, &mut known);
         assert_eq!(first, [expected]);
         // An unchanged target comes from the cache.

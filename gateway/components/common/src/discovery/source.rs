@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{Finder, Taker, every},
+    finder::{DiscoveryState, Taker, every},
 };
 use crate::meters::counter;
 
 /// Minimum timeout of a refresh. The next refresh waits for the previous one.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A source of targets that is polled. If a refresh fails, the previous targets remain.
 pub trait TargetSource: Sized + Send + Sync + 'static {
@@ -47,7 +47,7 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
     /// # Errors
     /// See [`TargetSource::targets`]. Also fails on a timeout.
     fn ask(&self) -> impl Future<Output = Result<Vec<Target>, String>> + Send {
-        let limit = self.refresh_interval().max(LOOK_TIMEOUT);
+        let limit = self.refresh_interval().max(REFRESH_TIMEOUT);
         let late = move |_| Err(format!("refresh timed out after {limit:?}"));
         async move {
             let asked = timeout(limit, self.targets()).await;
@@ -60,7 +60,7 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
 #[derive(Debug)]
 pub struct Looking<S> {
     source: S,
-    finder: Finder,
+    finder: DiscoveryState,
     failures: Counter,
 }
 
@@ -72,7 +72,7 @@ impl<S: TargetSource> graph::Component for Looking<S> {
         Ok(Self {
             source: S::new(arguments)?,
             failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
-            finder: Finder::new(ctx),
+            finder: DiscoveryState::new(ctx),
         })
     }
 
@@ -81,13 +81,13 @@ impl<S: TargetSource> graph::Component for Looking<S> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        every(self.source.refresh_interval(), stop, || self.look()).await;
+        every(self.source.refresh_interval(), stop, || self.refresh()).await;
         Ok(())
     }
 }
 
 impl<S: TargetSource> Looking<S> {
-    async fn look(&self) {
+    async fn refresh(&self) {
         match self.source.ask().await {
             Ok(targets) => self.finder.take(targets, None),
             Err(message) => {

@@ -29,7 +29,7 @@ use crate::clock;
 const LOGS_MAX: usize = 100_000;
 
 /// Polling idle files may use one CPU divided by this number.
-const LOOKING_SHARE: u32 = 100;
+const POLLING_TIME_SHARE: u32 = 100;
 
 /// Maximum polling interval for idle files.
 const QUIET_PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -201,7 +201,7 @@ impl<S: Source> Logs<S> {
             for tail in &mut tails {
                 tail.prepare();
                 tail.look(clock::nanoseconds());
-                tail.keep_place(&source.work().places);
+                tail.save_position(&source.work().places);
             }
             tails
         };
@@ -284,7 +284,7 @@ impl<S: Source> Logs<S> {
         let ended = Instant::now();
         self.next_look = ended + shortest;
         if is_quiet_turn {
-            let pause = (ended - started) * LOOKING_SHARE;
+            let pause = (ended - started) * POLLING_TIME_SHARE;
             self.next_quiet_look = ended + longest.max(pause.min(QUIET_PAUSE_MAX));
         }
 
@@ -303,7 +303,7 @@ impl<S: Source> Logs<S> {
                 }
                 (tail.key.clone(), Some(tail))
             });
-        } else if tail.is_lively() {
+        } else if tail.is_active() {
             self.lively.push(tail);
         } else {
             self.quiet.push(tail);

@@ -12,7 +12,7 @@ use super::{
 use crate::clock;
 
 /// How long after its last new data a file is still polled at the highest frequency.
-const LIVELY: Duration = Duration::from_secs(10);
+const ACTIVE_PERIOD: Duration = Duration::from_secs(10);
 
 /// A tailed file and its buffered lines.
 pub(super) struct Tail<L> {
@@ -45,7 +45,7 @@ impl<L: Lines> Tail<L> {
     pub(super) fn look(&mut self, now: u64) {
         let has_news = self.log.as_mut().is_some_and(|log| {
             let has_news = log.look(now);
-            complain(log);
+            log_error(log);
             has_news
         });
         if has_news {
@@ -55,15 +55,15 @@ impl<L: Lines> Tail<L> {
     }
 
     /// Whether the file should be polled at the highest frequency.
-    pub(super) fn is_lively(&self) -> bool {
-        self.news.elapsed() < LIVELY || !self.lines.is_empty()
+    pub(super) fn is_active(&self) -> bool {
+        self.news.elapsed() < ACTIVE_PERIOD || !self.lines.is_empty()
     }
 
     /// Reads and forwards the available lines.
     pub(super) async fn work(&mut self, work: &Work) {
         self.read_all(work).await;
         self.lines.forward(false).await;
-        self.keep_place(&work.places);
+        self.save_position(&work.places);
         let log = self.log.as_ref().filter(|_| self.lines.is_empty());
         if let Some((place, bytes)) = log.and_then(|log| Some((log.place()?, log.size()))) {
             self.lines.reached_end(&place, bytes);
@@ -80,7 +80,7 @@ impl<L: Lines> Tail<L> {
         let rest = self.log.as_mut().map(|log| log.leave(is_over));
         self.lines.add(rest.unwrap_or_default());
         self.lines.forward(is_over).await;
-        self.keep_place(&work.places);
+        self.save_position(&work.places);
     }
 
     async fn read_all(&mut self, work: &Work) {
@@ -92,7 +92,7 @@ impl<L: Lines> Tail<L> {
             self.lines.add(lines);
             // Save progress as we go, because catching up may span many rotated files.
             if self.lines.forward_full().await {
-                self.keep_place(&work.places);
+                self.save_position(&work.places);
             }
         }
     }
@@ -103,7 +103,7 @@ impl<L: Lines> Tail<L> {
         };
         let read = tokio::task::spawn_blocking(move || {
             let lines = log.read(clock::nanoseconds());
-            complain(&mut log);
+            log_error(&mut log);
             (log, lines)
         });
         match read.await {
@@ -121,7 +121,7 @@ impl<L: Lines> Tail<L> {
 
     /// Saves positions that no line carries: the start of a new file, the end of skipped content,
     /// and the offsets of rotated files.
-    pub(super) fn keep_place(&mut self, places: &Places) {
+    pub(super) fn save_position(&mut self, places: &Places) {
         let Some(log) = self.log.as_mut().filter(|_| self.lines.is_empty()) else {
             return;
         };
@@ -132,7 +132,7 @@ impl<L: Lines> Tail<L> {
     }
 }
 
-fn complain(log: &mut Log<System>) {
+fn log_error(log: &mut Log<System>) {
     for notice in log.take_notices() {
         tracing::warn!("{notice}");
     }

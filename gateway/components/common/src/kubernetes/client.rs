@@ -79,8 +79,8 @@ impl Access {
 
     /// Creates a client. `opened` is notified whenever a watch is established.
     #[boxed]
-    pub async fn connect(&self, opened: Arc<dyn Opened>) -> Result<Client, String> {
-        let layer = Noticing(opened);
+    pub async fn connect(&self, opened: Arc<dyn OpenListener>) -> Result<Client, String> {
+        let layer = WatchOpenedLayer(opened);
         let server = match self {
             Self::Server(..) => self.clone(),
             Self::File(path) => {
@@ -129,7 +129,7 @@ pub fn explain(error: &kube::Error) -> String {
 }
 
 /// Creates a client for a kubeconfig file that uses a credential plugin or impersonation.
-async fn plugged_in(path: &str, layer: &Noticing) -> Result<Client, String> {
+async fn plugged_in(path: &str, layer: &WatchOpenedLayer) -> Result<Client, String> {
     let file = Kubeconfig::read_from(Path::new(path)).map_err(|error| error.to_string())?;
     let options = KubeConfigOptions::default();
     let config = Config::from_custom_kubeconfig(file, &options).await;
@@ -199,24 +199,24 @@ impl Service<Request<Body>> for Transport {
 }
 
 /// Is notified when a watch is established.
-pub trait Opened: Send + Sync {
+pub trait OpenListener: Send + Sync {
     /// The watch on `path` is established.
     fn opened(&self, path: &str);
 }
 
-impl Opened for () {
+impl OpenListener for () {
     fn opened(&self, _: &str) {}
 }
 
 /// Detects when the server accepts a watch, because the watcher is silent until something changes.
 #[derive(Clone)]
-struct Noticing(Arc<dyn Opened>);
+struct WatchOpenedLayer(Arc<dyn OpenListener>);
 
-impl<S> Layer<S> for Noticing {
-    type Service = Noticed<S>;
+impl<S> Layer<S> for WatchOpenedLayer {
+    type Service = WatchOpenedService<S>;
 
-    fn layer(&self, inner: S) -> Noticed<S> {
-        Noticed {
+    fn layer(&self, inner: S) -> WatchOpenedService<S> {
+        WatchOpenedService {
             inner,
             opened: self.0.clone(),
         }
@@ -224,12 +224,12 @@ impl<S> Layer<S> for Noticing {
 }
 
 #[derive(Clone)]
-struct Noticed<S> {
+struct WatchOpenedService<S> {
     inner: S,
-    opened: Arc<dyn Opened>,
+    opened: Arc<dyn OpenListener>,
 }
 
-impl<S, B> Service<Request<Body>> for Noticed<S>
+impl<S, B> Service<Request<Body>> for WatchOpenedService<S>
 where
     S: Service<Request<Body>, Response = Response<B>>,
     S::Future: Send + 'static,

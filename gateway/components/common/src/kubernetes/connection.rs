@@ -11,7 +11,7 @@ use kube::Client;
 use prometheus_client::metrics::counter::Counter;
 
 use super::{
-    client::{Access, Opened, Origin},
+    client::{Access, OpenListener, Origin},
     feed::Feed,
     watch::{Events, Selector, StatusListener, Watch, WatchStatus, Watched},
 };
@@ -23,27 +23,27 @@ static CONNECTIONS: Mutex<Vec<Weak<Connection>>> = Mutex::new(Vec::new());
 pub struct Connection {
     origin: Origin,
     client: Client,
-    places: Arc<Places>,
+    places: Arc<WatchRegistry>,
 }
 
 /// The watches on a connection.
 #[derive(Default)]
-struct Places(Mutex<Vec<Place>>);
+struct WatchRegistry(Mutex<Vec<RegisteredWatch>>);
 
-struct Place {
+struct RegisteredWatch {
     path: String,
     selector: Selector,
-    hears: Weak<dyn StatusListener>,
+    status_listener: Weak<dyn StatusListener>,
     /// A [`Feed`] of any object kind.
     feed: Weak<dyn Any + Send + Sync>,
 }
 
 /// The listeners for the status and event counts of a watch.
 #[derive(Default)]
-pub(super) struct Audience(Mutex<Known>);
+pub(super) struct Listeners(Mutex<ListenerState>);
 
 #[derive(Default)]
-struct Known {
+struct ListenerState {
     listeners: Vec<Weak<Listener>>,
     /// The current watch error.
     problem: Option<String>,
@@ -73,7 +73,7 @@ impl Connection {
         if let Some(known) = find(&lock(&CONNECTIONS)) {
             return Ok(known);
         }
-        let places: Arc<Places> = Arc::default();
+        let places: Arc<WatchRegistry> = Arc::default();
         let client = access.connect(places.clone()).await?;
         let mut connections = lock(&CONNECTIONS);
         connections.retain(|connection| connection.strong_count() > 0);
@@ -113,23 +113,26 @@ impl Connection {
         }
         let feed = Arc::new(Feed::new(path.clone(), self, watch));
         let weak: Weak<Feed<O>> = Arc::downgrade(&feed);
-        places.push(Place {
+        places.push(RegisteredWatch {
             path,
             selector: selector.clone(),
-            hears: feed.hears(),
+            status_listener: feed.status_listener(),
             feed: weak,
         });
         feed
     }
 }
 
-impl Opened for Places {
+impl OpenListener for WatchRegistry {
     fn opened(&self, path: &str) {
         let places = lock(&self.0);
         let there = places.iter().filter(|place| place.path == path);
-        let told: Vec<_> = there.filter_map(|place| place.hears.upgrade()).collect();
+        let told: Vec<_> = there
+            .filter_map(|place| place.status_listener.upgrade())
+            .collect();
         drop(places);
-        told.iter().for_each(|hears| hears.is_well(path));
+        told.iter()
+            .for_each(|status_listener| status_listener.is_well(path));
     }
 }
 
@@ -147,7 +150,7 @@ impl Listener {
     }
 }
 
-impl Audience {
+impl Listeners {
     pub(super) fn admit(&self, path: &str, listener: &Arc<Listener>) {
         let mut known = lock(&self.0);
         known.listeners.push(Arc::downgrade(listener));
@@ -158,21 +161,21 @@ impl Audience {
 
     /// Notifies the listeners of a change.
     pub(super) fn notice(&self) {
-        self.tell(|listener| listener.board.notice());
+        self.notify_listeners(|listener| listener.board.notice());
     }
 
     /// Increments an event counter of every listener.
     pub(super) fn count(&self, counter: fn(&Events) -> &Counter, by: usize) {
-        self.tell(|listener| {
+        self.notify_listeners(|listener| {
             counter(&listener.events).inc_by(by as u64);
         });
     }
 
-    fn tell(&self, tell: impl Fn(&Listener)) {
+    fn notify_listeners(&self, notify_listeners: impl Fn(&Listener)) {
         let mut known = lock(&self.0);
         known.listeners.retain(|listener| match listener.upgrade() {
             Some(listener) => {
-                tell(&listener);
+                notify_listeners(&listener);
                 true
             }
             None => false,
@@ -180,14 +183,14 @@ impl Audience {
     }
 }
 
-impl StatusListener for Audience {
+impl StatusListener for Listeners {
     fn failed(&self, path: &str, message: String) {
         lock(&self.0).problem = Some(message.clone());
-        self.tell(|listener| listener.board.failed(path, message.clone()));
+        self.notify_listeners(|listener| listener.board.failed(path, message.clone()));
     }
 
     fn is_well(&self, path: &str) {
         lock(&self.0).problem = None;
-        self.tell(|listener| listener.board.is_well(path));
+        self.notify_listeners(|listener| listener.board.is_well(path));
     }
 }

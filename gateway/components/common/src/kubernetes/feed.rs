@@ -10,15 +10,15 @@ use tokio::{sync::Notify, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    connection::{Audience, Connection, Listener, lock},
-    store::{Keeper, Kept, Store},
+    connection::{Connection, Listener, Listeners, lock},
+    store::{Kept, Reflector, Store},
     watch::{StatusListener, Taker, Watch, Watched},
 };
 
 /// A shared watch. It stops when the last reference is dropped.
 pub(super) struct Feed<O> {
     path: String,
-    seats: Arc<Seats<O>>,
+    subscribers: Arc<Subscribers<O>>,
     /// Caches shared by subscribers that need the same fields.
     shared: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
     ended: CancellationToken,
@@ -29,14 +29,14 @@ pub(super) struct Feed<O> {
 }
 
 /// The subscribers of a feed.
-struct Seats<O> {
-    known: Mutex<Known<O>>,
+struct Subscribers<O> {
+    known: Mutex<FeedState<O>>,
     /// Requests a relist for a new subscriber.
     anew: Notify,
 }
 
-struct Known<O> {
-    seats: Vec<Weak<Seat<O>>>,
+struct FeedState<O> {
+    subscribers: Vec<Weak<Subscription<O>>>,
     /// Whether any objects have been delivered since the last list started.
     has_begun: bool,
     /// The current watch error.
@@ -44,28 +44,28 @@ struct Known<O> {
 }
 
 /// A subscription, which is active while it is referenced.
-struct Seat<O> {
-    audience: Arc<Audience>,
-    told: Mutex<Told<O>>,
+struct Subscription<O> {
+    listeners: Arc<Listeners>,
+    told: Mutex<Subscriber<O>>,
 }
 
-struct Told<O> {
+struct Subscriber<O> {
     taker: Box<dyn Taker<O>>,
     /// Whether it joined mid-stream and waits for the next list.
     waits: bool,
 }
 
 /// An object cache shared by all subscribers with the same cached type.
-struct Shared<K: Kept> {
+struct SharedStore<K: Kept> {
     store: Arc<Store<K>>,
-    audience: Arc<Audience>,
-    _seat: Arc<Seat<K::Object>>,
+    listeners: Arc<Listeners>,
+    _seat: Arc<Subscription<K::Object>>,
     feed: Arc<Feed<K::Object>>,
 }
 
 /// A handle to a shared cache.
-pub(super) struct Look<K: Kept> {
-    shared: Arc<Shared<K>>,
+pub(super) struct StoreHandle<K: Kept> {
+    shared: Arc<SharedStore<K>>,
     /// Dropping it stops the notifications.
     _listener: Arc<Listener>,
 }
@@ -76,23 +76,23 @@ impl<O: Watched> Feed<O> {
         connection: &Arc<Connection>,
         watch: impl FnOnce(Arc<dyn StatusListener>) -> Watch<O>,
     ) -> Self {
-        let seats: Arc<Seats<O>> = Arc::default();
-        let (watch, mut told) = (watch(seats.clone()), seats.clone());
+        let subscribers: Arc<Subscribers<O>> = Arc::default();
+        let (watch, mut told) = (watch(subscribers.clone()), subscribers.clone());
         let (mut task, ended) = (JoinSet::new(), CancellationToken::new());
         let guard = ended.clone().drop_guard();
         task.spawn(async move {
             let _guard = guard;
-            let seats = told.clone();
+            let subscribers = told.clone();
             loop {
                 tokio::select! {
                     never = watch.follow(&mut told) => match never {},
-                    () = seats.anew.notified() => {}
+                    () = subscribers.anew.notified() => {}
                 }
             }
         });
         Self {
             path,
-            seats,
+            subscribers,
             shared: Mutex::default(),
             ended,
             _task: task,
@@ -101,9 +101,9 @@ impl<O: Watched> Feed<O> {
     }
 
     /// The receiver of the watch's status updates.
-    pub(super) fn hears(&self) -> Weak<dyn StatusListener> {
-        let seats: Weak<Seats<O>> = Arc::downgrade(&self.seats);
-        seats
+    pub(super) fn status_listener(&self) -> Weak<dyn StatusListener> {
+        let subscribers: Weak<Subscribers<O>> = Arc::downgrade(&self.subscribers);
+        subscribers
     }
 
     /// Whether the watch has stopped.
@@ -112,71 +112,74 @@ impl<O: Watched> Feed<O> {
     }
 
     /// Returns a handle to the cache of `K`. Creating a new cache triggers a relist.
-    pub(super) fn look<K: Kept<Object = O>>(self: Arc<Self>, listener: Listener) -> Look<K> {
+    pub(super) fn store_handle<K: Kept<Object = O>>(
+        self: Arc<Self>,
+        listener: Listener,
+    ) -> StoreHandle<K> {
         let listener = Arc::new(listener);
         let mut shared = lock(&self.shared);
         shared.retain(|shared| shared.strong_count() > 0);
         let mut known = shared.iter().filter_map(Weak::upgrade);
-        let known = known.find_map(|shared| shared.downcast::<Shared<K>>().ok());
+        let known = known.find_map(|shared| shared.downcast::<SharedStore<K>>().ok());
         if let Some(known) = known {
             listener.has(known.store.len());
-            known.audience.admit(&self.path, &listener);
-            return Look {
+            known.listeners.admit(&self.path, &listener);
+            return StoreHandle {
                 shared: known,
                 _listener: listener,
             };
         }
-        let (store, audience): (Arc<Store<K>>, Arc<Audience>) = Default::default();
-        audience.admit(&self.path, &listener);
-        let keeper = Keeper::new(&store, &audience);
-        let new = Arc::new(Shared {
+        let (store, listeners): (Arc<Store<K>>, Arc<Listeners>) = Default::default();
+        listeners.admit(&self.path, &listener);
+        let reflector = Reflector::new(&store, &listeners);
+        let new = Arc::new(SharedStore {
             store,
-            _seat: self.admit(keeper, audience.clone()),
-            audience,
+            _seat: self.admit(reflector, listeners.clone()),
+            listeners,
             feed: self.clone(),
         });
-        let weak: Weak<Shared<K>> = Arc::downgrade(&new);
+        let weak: Weak<SharedStore<K>> = Arc::downgrade(&new);
         shared.push(weak);
-        Look {
+        StoreHandle {
             shared: new,
             _listener: listener,
         }
     }
 
     /// Delivers events to a handler until the watch ends or the future is dropped.
-    pub(super) async fn tell(self: Arc<Self>, taker: impl Taker<O>, listener: Listener) {
-        let (audience, listener) = (Arc::<Audience>::default(), Arc::new(listener));
-        audience.admit(&self.path, &listener);
-        let _seat = self.admit(taker, audience);
+    pub(super) async fn subscribe(self: Arc<Self>, taker: impl Taker<O>, listener: Listener) {
+        let (listeners, listener) = (Arc::<Listeners>::default(), Arc::new(listener));
+        listeners.admit(&self.path, &listener);
+        let _seat = self.admit(taker, listeners);
         self.ended.cancelled().await;
     }
 
-    fn admit(&self, taker: impl Taker<O>, audience: Arc<Audience>) -> Arc<Seat<O>> {
-        let mut known = lock(&self.seats.known);
+    fn admit(&self, taker: impl Taker<O>, listeners: Arc<Listeners>) -> Arc<Subscription<O>> {
+        let mut known = lock(&self.subscribers.known);
         if let Some(problem) = &known.problem {
-            audience.failed(&self.path, problem.clone());
+            listeners.failed(&self.path, problem.clone());
         }
         // A new subscriber also skips the backoff after a failure.
         if known.has_begun || known.problem.is_some() {
-            self.seats.anew.notify_one();
+            self.subscribers.anew.notify_one();
         }
-        let seat = Arc::new(Seat {
-            audience,
-            told: Mutex::new(Told {
+        let subscription = Arc::new(Subscription {
+            listeners,
+            told: Mutex::new(Subscriber {
                 taker: Box::new(taker),
                 waits: known.has_begun,
             }),
         });
-        known.seats.push(Arc::downgrade(&seat));
-        seat
+        known.subscribers.push(Arc::downgrade(&subscription));
+        subscription
     }
 }
 
-impl<O> Default for Seats<O> {
+impl<O> Default for Subscribers<O> {
     fn default() -> Self {
         Self {
-            known: Mutex::new(Known {
-                seats: Vec::new(),
+            known: Mutex::new(FeedState {
+                subscribers: Vec::new(),
                 has_begun: false,
                 problem: None,
             }),
@@ -185,36 +188,39 @@ impl<O> Default for Seats<O> {
     }
 }
 
-impl<O> Known<O> {
+impl<O> FeedState<O> {
     /// Returns the live subscriptions.
-    fn seats(&mut self) -> Vec<Arc<Seat<O>>> {
-        self.seats.retain(|seat| seat.strong_count() > 0);
-        self.seats.iter().filter_map(Weak::upgrade).collect()
+    fn subscribers(&mut self) -> Vec<Arc<Subscription<O>>> {
+        self.subscribers
+            .retain(|subscription| subscription.strong_count() > 0);
+        self.subscribers.iter().filter_map(Weak::upgrade).collect()
     }
 }
 
-impl<O: Watched> Taker<O> for Arc<Seats<O>> {
+impl<O: Watched> Taker<O> for Arc<Subscribers<O>> {
     fn take(&mut self, event: Event<O>) {
         let begins = matches!(event, Event::Init);
         let mut known = lock(&self.known);
         known.has_begun = !begins;
-        let seats = known.seats();
+        let subscribers = known.subscribers();
         drop(known);
-        if let Some((last, others)) = seats.split_last() {
-            others.iter().for_each(|seat| seat.take(event.clone()));
+        if let Some((last, others)) = subscribers.split_last() {
+            others
+                .iter()
+                .for_each(|subscription| subscription.take(event.clone()));
             last.take(event);
         }
     }
 
     fn failed(&mut self, error: &Error) {
-        let seats = lock(&self.known).seats();
-        for seat in seats {
-            lock(&seat.told).taker.failed(error);
+        let subscribers = lock(&self.known).subscribers();
+        for subscription in subscribers {
+            lock(&subscription.told).taker.failed(error);
         }
     }
 }
 
-impl<O: Watched> Seat<O> {
+impl<O: Watched> Subscription<O> {
     fn take(&self, event: Event<O>) {
         let mut told = lock(&self.told);
         told.waits &= !matches!(event, Event::Init);
@@ -224,27 +230,29 @@ impl<O: Watched> Seat<O> {
     }
 }
 
-impl<O: Watched> StatusListener for Seats<O> {
+impl<O: Watched> StatusListener for Subscribers<O> {
     fn failed(&self, path: &str, message: String) {
         let mut known = lock(&self.known);
         known.problem = Some(message.clone());
-        let seats = known.seats();
+        let subscribers = known.subscribers();
         drop(known);
-        for seat in seats {
-            seat.audience.failed(path, message.clone());
+        for subscription in subscribers {
+            subscription.listeners.failed(path, message.clone());
         }
     }
 
     fn is_well(&self, path: &str) {
         let mut known = lock(&self.known);
         known.problem = None;
-        let seats = known.seats();
+        let subscribers = known.subscribers();
         drop(known);
-        seats.iter().for_each(|seat| seat.audience.is_well(path));
+        subscribers
+            .iter()
+            .for_each(|subscription| subscription.listeners.is_well(path));
     }
 }
 
-impl<K: Kept> Look<K> {
+impl<K: Kept> StoreHandle<K> {
     pub(super) fn store(&self) -> &Store<K> {
         &self.shared.store
     }

@@ -32,13 +32,13 @@ impl Labels {
     }
 
     /// Sets an object's name, labels and annotations.
-    pub fn set_object(&mut self, kind: &str, object: &impl Marked) {
+    pub fn set_object(&mut self, kind: &str, object: &impl HasMetadata) {
         self.set(&format!("{kind}_name"), object.name());
         self.set_marks(kind, object);
     }
 
     /// Sets an object's labels and annotations.
-    pub fn set_marks(&mut self, kind: &str, object: &impl Marked) {
+    pub fn set_marks(&mut self, kind: &str, object: &impl HasMetadata) {
         for (name, value) in object.labels() {
             self.set_mark(kind, "label", name, value);
         }
@@ -67,13 +67,13 @@ impl Labels {
 }
 
 /// An object with a name, labels and annotations.
-pub trait Marked {
+pub trait HasMetadata {
     fn name(&self) -> &str;
     fn labels(&self) -> impl Iterator<Item = (&str, &str)>;
     fn annotations(&self) -> impl Iterator<Item = (&str, &str)>;
 }
 
-impl Marked for ObjectMeta {
+impl HasMetadata for ObjectMeta {
     fn name(&self) -> &str {
         name(self)
     }

@@ -3,7 +3,7 @@
 use engine::discovery::TextMap;
 
 use super::{
-    labels::{Labels, Marked, name, namespace, text},
+    labels::{HasMetadata, Labels, name, namespace, text},
     pod_object::{ContainerPort, ContainerSpec, PodObject, PodStatus},
     watch::Kept,
 };
@@ -113,7 +113,7 @@ impl Port {
     }
 }
 
-impl Marked for Pod {
+impl HasMetadata for Pod {
     fn name(&self) -> &str {
         &self.name
     }

@@ -22,7 +22,7 @@ use tokio::{task::JoinSet, time::timeout};
 use super::{client::explain, watch::WatchStatus};
 
 /// Timeout for reading an object.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay before rereading a changed object, because changes often come in bursts.
 const AFTER_CHANGE: Duration = Duration::from_millis(200);
@@ -152,19 +152,19 @@ fn without_end_of_line(text: &Secret) -> Secret {
 pub struct References {
     client: Client,
     board: Arc<WatchStatus>,
-    followed: Mutex<HashMap<Reference, Followed>>,
+    followed: Mutex<HashMap<Reference, WatchedReference>>,
 }
 
 /// The last result of reading an object.
 #[derive(Default)]
-struct Last {
+struct LastRead {
     known: Known,
     /// Whether every request for the object has failed with a server error or a timeout.
     is_unanswered: bool,
 }
 
-struct Followed {
-    known: Arc<Mutex<Last>>,
+struct WatchedReference {
+    known: Arc<Mutex<LastRead>>,
     /// Aborted on drop.
     _task: JoinSet<()>,
 }
@@ -208,8 +208,8 @@ impl References {
         followed.retain(|reference, _| is_wanted(reference));
     }
 
-    fn follow(&self, reference: &Reference) -> Followed {
-        let known: Arc<Mutex<Last>> = Arc::default();
+    fn follow(&self, reference: &Reference) -> WatchedReference {
+        let known: Arc<Mutex<LastRead>> = Arc::default();
         let (client, board) = (self.client.clone(), self.board.clone());
         let (reference, kept) = (reference.clone(), known.clone());
         let mut task = JoinSet::new();
@@ -217,7 +217,7 @@ impl References {
             Kind::ConfigMap => task.spawn(follow::<ConfigMap>(client, board, reference, kept)),
             Kind::Secret => task.spawn(follow::<SecretObject>(client, board, reference, kept)),
         };
-        Followed { known, _task: task }
+        WatchedReference { known, _task: task }
     }
 }
 
@@ -256,13 +256,13 @@ async fn follow<K: HasData>(
     client: Client,
     board: Arc<WatchStatus>,
     reference: Reference,
-    last: Arc<Mutex<Last>>,
+    last: Arc<Mutex<LastRead>>,
 ) {
     let objects: Api<K> = Api::namespaced(client, &reference.namespace);
     loop {
         let failed = |why: String| format!("failed to read {reference}: {why}");
         let (mut version, mut is_gone) = (None, false);
-        let answer = timeout(ANSWER_LIMIT, objects.get(&reference.name)).await;
+        let answer = timeout(REQUEST_TIMEOUT, objects.get(&reference.name)).await;
         let is_answered = match &answer {
             Ok(Ok(_)) => true,
             Ok(Err(kube::Error::Api(status))) => !matches!(status.code, 401 | 429 | 500..),
@@ -278,7 +278,9 @@ async fn follow<K: HasData>(
                 Err(format!("{reference} does not exist"))
             }
             Ok(Err(error)) => Err(failed(explain(&error))),
-            Err(_) => Err(failed(format!("request timed out after {ANSWER_LIMIT:?}"))),
+            Err(_) => Err(failed(format!(
+                "request timed out after {REQUEST_TIMEOUT:?}"
+            ))),
         };
         {
             let last = &mut *last.lock().unwrap_or_else(PoisonError::into_inner);

@@ -38,7 +38,7 @@ const CONTROLLER: &str = "corten";
 const REASON: &str = "InvalidConfiguration";
 
 /// Interval between repeats of an event. Clusters delete events after an hour.
-const SILENCE: Duration = Duration::from_secs(30 * 60);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 /// Delay before retrying after a server error.
 const RETRY: Duration = Duration::from_secs(10);
@@ -112,37 +112,40 @@ impl Refusal {
     /// The event name, which is stable across nodes and restarts.
     fn name(&self) -> String {
         let name: String = text(&self.resource.name).chars().take(NAME_MAX).collect();
-        let said = [text(&self.resource.uid), self.action, &self.why].join("\0");
+        let written_event = [text(&self.resource.uid), self.action, &self.why].join("\0");
         // A name segment must not end with a dot or a dash.
         let name = name.trim_end_matches(['.', '-']);
-        format!("{name}.{:016x}", xxh64(said.as_bytes(), 0))
+        format!("{name}.{:016x}", xxh64(written_event.as_bytes(), 0))
     }
 }
 
 /// Reports rejections in the background until it is dropped.
 pub struct Refusals {
-    said: watch::Sender<Vec<Refusal>>,
+    written_event: watch::Sender<Vec<Refusal>>,
     _task: JoinSet<()>,
 }
 
 impl Refusals {
     /// `component` is the component ID used in log messages.
     pub fn new(client: &Client, component: &str) -> Self {
-        let (said, all) = watch::channel(Vec::new());
-        let writer = Writer {
+        let (written_event, all) = watch::channel(Vec::new());
+        let writer = EventWriter {
             client: client.clone(),
             component: component.to_owned(),
             written: HashMap::new(),
-            has_complained: false,
+            has_logged_failure: false,
         };
         let mut task = JoinSet::new();
         task.spawn(writer.follow(all));
-        Self { said, _task: task }
+        Self {
+            written_event,
+            _task: task,
+        }
     }
 
     /// Replaces the set of rejected resources.
     pub fn are(&self, all: Vec<Refusal>) {
-        self.said.send_if_modified(|last| {
+        self.written_event.send_if_modified(|last| {
             let has_changed = *last != all;
             *last = all;
             has_changed
@@ -151,23 +154,23 @@ impl Refusals {
 }
 
 /// Writes events.
-struct Writer {
+struct EventWriter {
     client: Client,
     component: String,
     /// When each event was last written, by name.
     written: HashMap<String, Instant>,
     /// Whether the failure to write events has been logged.
-    has_complained: bool,
+    has_logged_failure: bool,
 }
 
-impl Writer {
+impl EventWriter {
     async fn follow(mut self, mut all: watch::Receiver<Vec<Refusal>>) {
         loop {
             let refusals = all.borrow_and_update().clone();
             let pause = match self.write(&refusals).await {
-                Ok(()) => SILENCE,
+                Ok(()) => REPEAT_INTERVAL,
                 Err(why) => {
-                    self.complain(&why);
+                    self.log_failure(&why);
                     RETRY
                 }
             };
@@ -179,7 +182,7 @@ impl Writer {
 
     /// Writes the events that were not written recently.
     async fn write(&mut self, refusals: &[Refusal]) -> Result<(), String> {
-        self.written.retain(|_, at| at.elapsed() < SILENCE);
+        self.written.retain(|_, at| at.elapsed() < REPEAT_INTERVAL);
         let mut may_write = HashMap::new();
         for refusal in refusals {
             let name = refusal.name();
@@ -196,15 +199,15 @@ impl Writer {
                 }
             };
             if allowed {
-                match self.say(refusal).await {
+                match self.write_event(refusal).await {
                     // For example, the namespace is terminating.
                     Err(kube::Error::Api(status)) if is_final(status.code) => {
-                        self.complain(&status.message);
+                        self.log_failure(&status.message);
                     }
-                    said => said.map_err(|error| explain(&error))?,
+                    written_event => written_event.map_err(|error| explain(&error))?,
                 }
             } else {
-                self.complain("the service account is not allowed to create and patch events");
+                self.log_failure("the service account is not allowed to create and patch events");
             }
             self.written.insert(name, Instant::now());
         }
@@ -243,7 +246,7 @@ impl Writer {
         Ok(true)
     }
 
-    async fn say(&self, refusal: &Refusal) -> Result<(), kube::Error> {
+    async fn write_event(&self, refusal: &Refusal) -> Result<(), kube::Error> {
         let events: Api<Event> = Api::namespaced(self.client.clone(), refusal.namespace());
         let event = refusal.event();
         match events.create(&PostParams::default(), &event).await {
@@ -261,8 +264,8 @@ impl Writer {
     }
 
     /// Logs only once, since rejections are also logged and shown in the component's health.
-    fn complain(&mut self, why: &str) {
-        if !std::mem::replace(&mut self.has_complained, true) {
+    fn log_failure(&mut self, why: &str) {
+        if !std::mem::replace(&mut self.has_logged_failure, true) {
             tracing::info!(
                 component = %self.component,
                 "failed to write events for rejected resources: {why}"
@@ -294,7 +297,7 @@ mod tests {
     struct Server {
         may_write: bool,
         events: Mutex<BTreeMap<String, Value>>,
-        asked: watch::Sender<Vec<String>>,
+        requests: watch::Sender<Vec<String>>,
     }
 
     impl Server {
@@ -302,7 +305,7 @@ mod tests {
             Arc::new(Self {
                 may_write,
                 events: Mutex::default(),
-                asked: watch::Sender::default(),
+                requests: watch::Sender::default(),
             })
         }
 
@@ -310,18 +313,18 @@ mod tests {
             let server = self.clone();
             let service = tower::service_fn(move |request: Request<Body>| {
                 let server = server.clone();
-                async move { Ok::<_, Infallible>(server.answer(request).await) }
+                async move { Ok::<_, Infallible>(server.respond(request).await) }
             });
             Client::new(service, "default")
         }
 
-        async fn answer(&self, request: Request<Body>) -> Response<Body> {
+        async fn respond(&self, request: Request<Body>) -> Response<Body> {
             let (head, body) = request.into_parts();
             let body = body.collect_bytes().await.unwrap();
             let mut body: Value = serde_json::from_slice(&body).unwrap();
             let path = head.uri.path().to_owned();
             let mut events = self.events.lock().unwrap();
-            let (code, answer): (u16, Value) = if path.ends_with("/selfsubjectaccessreviews") {
+            let (code, respond): (u16, Value) = if path.ends_with("/selfsubjectaccessreviews") {
                 let attributes = &body["spec"]["resourceAttributes"];
                 assert_eq!(attributes["group"], "events.k8s.io");
                 assert_eq!(attributes["namespace"], "shop");
@@ -345,18 +348,19 @@ mod tests {
                 (200, event.clone())
             };
             drop(events);
-            let asked = format!("{} {code}", head.method);
-            self.asked.send_modify(|all| all.push(asked));
+            let requests = format!("{} {code}", head.method);
+            self.requests.send_modify(|all| all.push(requests));
             let response = Response::builder().status(code);
-            let body = answer.to_string().into_bytes();
+            let body = respond.to_string().into_bytes();
             response.body(Body::from(body)).unwrap()
         }
 
         /// Waits until the request has been seen `times` times.
-        async fn was_asked(&self, what: &str, times: usize) {
-            let mut asked = self.asked.subscribe();
-            let asked = asked.wait_for(|all| all.iter().filter(|it| *it == what).count() >= times);
-            drop(asked.await.unwrap());
+        async fn wait_for_requests(&self, what: &str, times: usize) {
+            let mut requests = self.requests.subscribe();
+            let requests =
+                requests.wait_for(|all| all.iter().filter(|it| *it == what).count() >= times);
+            drop(requests.await.unwrap());
         }
     }
 
@@ -379,7 +383,7 @@ mod tests {
         let server = Server::new(true);
         let refusals = Refusals::new(&server.client(), "a");
         refusals.are(vec![refusal("no port")]);
-        server.was_asked("POST 201", 3).await;
+        server.wait_for_requests("POST 201", 3).await;
         let event = || {
             let events = server.events.lock().unwrap();
             assert_eq!(events.len(), 1);
@@ -403,14 +407,14 @@ mod tests {
         // A second node reports the same problem, then the first repeats it before it expires.
         let others = Refusals::new(&server.client(), "b");
         others.are(vec![refusal("no port")]);
-        server.was_asked("PATCH 200", 2).await;
+        server.wait_for_requests("PATCH 200", 2).await;
         assert_eq!(event().1["series"]["count"], 2);
         drop(others);
-        server.was_asked("PATCH 200", 4).await;
+        server.wait_for_requests("PATCH 200", 4).await;
         assert_eq!(event().1["series"]["count"], 3);
         // A different problem is a new event.
         refusals.are(vec![refusal(&"long".repeat(1000))]);
-        server.was_asked("POST 201", 4 + 2 * 3).await;
+        server.wait_for_requests("POST 201", 4 + 2 * 3).await;
         let events = server.events.lock().unwrap();
         let mut notes = events.values().map(|event| event["note"].as_str().unwrap());
         assert!(events.len() == 2 && notes.any(|note| note.len() == NOTE_MAX));
@@ -421,9 +425,9 @@ mod tests {
         let server = Server::new(false);
         let refusals = Refusals::new(&server.client(), "a");
         refusals.are(vec![refusal("no port"), refusal("no path")]);
-        server.was_asked("POST 201", 1).await;
+        server.wait_for_requests("POST 201", 1).await;
         refusals.are(vec![refusal("no name")]);
-        server.was_asked("POST 201", 2).await;
+        server.wait_for_requests("POST 201", 2).await;
         assert!(server.events.lock().unwrap().is_empty());
     }
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use kube::core::Selector;
 
+use crate::ArgumentError;
+
 /// A Kubernetes label selector. An empty selector matches all objects.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -32,7 +34,7 @@ pub(super) struct MatchExpression {
 }
 
 impl SelectorBlock {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         for MatchExpression {
             operator, values, ..
         } in &self.match_expressions

@@ -1,7 +1,7 @@
 //! Arguments for connecting to a Kubernetes API server.
 
 use super::client::Access;
-use crate::blocks::http_client::HttpClientArguments;
+use crate::{ArgumentError, blocks::http_client::HttpClientArguments};
 
 /// How to connect to the Kubernetes API server. Without `api_server` and `kubeconfig_file`, the
 /// in-cluster configuration is used. `kubeconfig_file` takes precedence over all other settings.
@@ -34,7 +34,7 @@ impl ServerArguments {
         Ok(arguments)
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.api_server.as_str() {
             "" => Ok(()),
             text => match self.client.at(text) {

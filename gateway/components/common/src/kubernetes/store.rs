@@ -17,7 +17,7 @@ use kube::{
 use tokio::sync::watch;
 
 use super::{
-    connection::Audience,
+    connection::Listeners,
     watch::{Objects, Taker, Watched, is_refused, key},
 };
 
@@ -113,18 +113,18 @@ impl<K> Store<K> {
 }
 
 /// Applies watch events to a store.
-pub(super) struct Keeper<K> {
+pub(super) struct Reflector<K> {
     store: Arc<Store<K>>,
-    audience: Arc<Audience>,
+    listeners: Arc<Listeners>,
     /// The keys seen by the list in progress.
     listed: HashSet<String>,
 }
 
-impl<K: Kept> Keeper<K> {
-    pub(super) fn new(store: &Arc<Store<K>>, audience: &Arc<Audience>) -> Self {
+impl<K: Kept> Reflector<K> {
+    pub(super) fn new(store: &Arc<Store<K>>, listeners: &Arc<Listeners>) -> Self {
         Self {
             store: store.clone(),
-            audience: audience.clone(),
+            listeners: listeners.clone(),
             listed: HashSet::new(),
         }
     }
@@ -136,11 +136,11 @@ impl<K: Kept> Keeper<K> {
             Entry::Occupied(known) if known.get().is_same(&object) => return false,
             Entry::Occupied(mut known) => {
                 known.insert(object);
-                self.audience.count(|events| &events.updated, 1);
+                self.listeners.count(|events| &events.updated, 1);
             }
             Entry::Vacant(place) => {
                 place.insert(object);
-                self.audience.count(|events| &events.added, 1);
+                self.listeners.count(|events| &events.added, 1);
             }
         }
         true
@@ -153,11 +153,11 @@ impl<K: Kept> Keeper<K> {
         let before = objects.len();
         objects.retain(|key, _| listed.contains(key));
         let gone = before - objects.len();
-        self.audience.count(|events| &events.deleted, gone);
+        self.listeners.count(|events| &events.deleted, gone);
     }
 }
 
-impl<K: Kept> Taker<K::Object> for Keeper<K> {
+impl<K: Kept> Taker<K::Object> for Reflector<K> {
     fn take(&mut self, event: Event<K::Object>) {
         let has_changed = match event {
             Event::Init => {
@@ -178,13 +178,13 @@ impl<K: Kept> Taker<K::Object> for Keeper<K> {
             Event::Apply(object) => self.put(object),
             Event::Delete(object) => {
                 let gone = self.store.objects().remove(&key(object.meta()));
-                self.audience
+                self.listeners
                     .count(|events| &events.deleted, gone.iter().count());
                 true
             }
         };
         if has_changed {
-            self.audience.notice();
+            self.listeners.notice();
         }
     }
 

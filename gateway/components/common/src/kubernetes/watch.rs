@@ -20,9 +20,9 @@ use tokio::{sync::Notify, task::JoinSet};
 use super::store::Store;
 pub use super::store::{Kept, keyed};
 use super::{
-    client::{Opened, explain},
+    client::{OpenListener, explain},
     connection::{Connection, Listener},
-    feed::{Feed, Look},
+    feed::{Feed, StoreHandle},
     labels::{name, namespace},
 };
 
@@ -118,7 +118,7 @@ impl StatusListener for WatchStatus {
     }
 }
 
-impl Opened for WatchStatus {
+impl OpenListener for WatchStatus {
     fn opened(&self, path: &str) {
         self.is_well(path);
     }
@@ -169,7 +169,7 @@ pub struct Watches<'a> {
 }
 
 /// The cached objects of one kind across the watched namespaces.
-pub struct Seen<K: Kept>(Vec<Look<K>>);
+pub struct Seen<K: Kept>(Vec<StoreHandle<K>>);
 
 impl Watches<'_> {
     /// Watches a kind in `namespaces`, or in all namespaces if the list is empty.
@@ -186,19 +186,19 @@ impl Watches<'_> {
         if namespaces.is_empty() {
             return self.everywhere(selector, events);
         }
-        let looks = namespaces.iter().map(|name| {
+        let handles = namespaces.iter().map(|name| {
             let feed = self.within::<K::Object>(name, selector);
-            feed.look::<K>(Listener::new(self.board, events))
+            feed.store_handle::<K>(Listener::new(self.board, events))
         });
-        let looks = looks.collect();
-        self.seen(looks)
+        let handles = handles.collect();
+        self.seen(handles)
     }
 
     /// Watches a kind in the whole cluster.
     pub fn everywhere<K: Kept>(&mut self, selector: &Selector, events: &Events) -> Seen<K> {
         let feed = self.in_cluster::<K::Object>(selector);
-        let look = feed.look::<K>(Listener::new(self.board, events));
-        self.seen(vec![look])
+        let store_handle = feed.store_handle::<K>(Listener::new(self.board, events));
+        self.seen(vec![store_handle])
     }
 
     /// Sends a kind's events in one namespace, or in all, to a handler while the tasks run.
@@ -214,18 +214,18 @@ impl Watches<'_> {
             Some(namespace) => self.within(namespace, selector),
             None => self.in_cluster(selector),
         };
-        self.tell(feed, taker);
+        self.subscribe(feed, taker);
     }
 
     /// Sends a kind's events in the whole cluster to a handler while the tasks run.
     pub fn tell_everywhere<O: Watched>(&mut self, selector: &Selector, taker: impl Taker<O>) {
         let feed = self.in_cluster(selector);
-        self.tell(feed, taker);
+        self.subscribe(feed, taker);
     }
 
-    fn tell<O: Watched>(&mut self, feed: Arc<Feed<O>>, taker: impl Taker<O>) {
+    fn subscribe<O: Watched>(&mut self, feed: Arc<Feed<O>>, taker: impl Taker<O>) {
         let listener = Listener::new(self.board, &Events::default());
-        self.tasks.spawn(feed.tell(taker, listener));
+        self.tasks.spawn(feed.subscribe(taker, listener));
     }
 
     fn within<O>(&self, namespace: &str, selector: &Selector) -> Arc<Feed<O>>
@@ -234,22 +234,22 @@ impl Watches<'_> {
     {
         let path = O::url_path(&(), Some(namespace));
         let client = self.connection.client();
-        let watch = |hears| Watch::within(client, namespace, selector, hears);
+        let watch = |status_listener| Watch::within(client, namespace, selector, status_listener);
         self.connection.feed(path, selector, watch)
     }
 
     fn in_cluster<O: Watched>(&self, selector: &Selector) -> Arc<Feed<O>> {
         let client = self.connection.client();
-        let watch = |hears| Watch::everywhere(client, selector, hears);
+        let watch = |status_listener| Watch::everywhere(client, selector, status_listener);
         let path = O::url_path(&(), None);
         self.connection.feed(path, selector, watch)
     }
 
-    fn seen<K: Kept>(&mut self, looks: Vec<Look<K>>) -> Seen<K> {
-        for look in &looks {
-            self.tasks.spawn(look.ended().cancelled_owned());
+    fn seen<K: Kept>(&mut self, handles: Vec<StoreHandle<K>>) -> Seen<K> {
+        for store_handle in &handles {
+            self.tasks.spawn(store_handle.ended().cancelled_owned());
         }
-        Seen(looks)
+        Seen(handles)
     }
 }
 
@@ -266,7 +266,7 @@ impl<K> Watched for K where
 
 impl<K: Kept> Seen<K> {
     fn stores(&self) -> impl Iterator<Item = &Store<K>> {
-        self.0.iter().map(Look::store)
+        self.0.iter().map(StoreHandle::store)
     }
 
     /// Waits for the initial lists and returns the objects. Forbidden namespaces count as empty,
@@ -313,7 +313,7 @@ pub(super) struct Watch<K> {
     api: Api<K>,
     path: String,
     config: Config,
-    hears: Arc<dyn StatusListener>,
+    status_listener: Arc<dyn StatusListener>,
 }
 
 impl<K: Watched> Watch<K> {
@@ -322,38 +322,42 @@ impl<K: Watched> Watch<K> {
         client: &Client,
         namespace: &str,
         selector: &Selector,
-        hears: Arc<dyn StatusListener>,
+        status_listener: Arc<dyn StatusListener>,
     ) -> Self
     where
         K: Resource<Scope = NamespaceResourceScope>,
     {
         let api = Api::namespaced(client.clone(), namespace);
-        Self::new(api, Some(namespace), selector, hears)
+        Self::new(api, Some(namespace), selector, status_listener)
     }
 
     /// Watches the whole cluster.
-    fn everywhere(client: &Client, selector: &Selector, hears: Arc<dyn StatusListener>) -> Self {
-        Self::new(Api::all(client.clone()), None, selector, hears)
+    fn everywhere(
+        client: &Client,
+        selector: &Selector,
+        status_listener: Arc<dyn StatusListener>,
+    ) -> Self {
+        Self::new(Api::all(client.clone()), None, selector, status_listener)
     }
 
     fn new(
         api: Api<K>,
         namespace: Option<&str>,
         selector: &Selector,
-        hears: Arc<dyn StatusListener>,
+        status_listener: Arc<dyn StatusListener>,
     ) -> Self {
         Self {
             api,
             path: K::url_path(&(), namespace),
             config: selector.config(),
-            hears,
+            status_listener,
         }
     }
 
     /// Lists all objects, then streams changes forever.
     pub(super) async fn follow(&self, taker: &mut impl Taker<K>) -> Infallible {
         // Set while relisting after the resource version expired.
-        let mut is_anew = false;
+        let mut is_relisting = false;
         loop {
             let stream = watcher::watcher(self.api.clone(), self.config.clone());
             let mut stream = std::pin::pin!(stream);
@@ -363,26 +367,27 @@ impl<K: Watched> Watch<K> {
                     Ok(event) => {
                         // `Init` is emitted before the list request is sent, so it proves nothing.
                         if !matches!(event, Event::Init) {
-                            self.hears.is_well(&self.path);
+                            self.status_listener.is_well(&self.path);
                             backoff = DefaultBackoff::default();
-                            is_anew = false;
+                            is_relisting = false;
                         }
                         taker.take(event);
                     }
                     // Servers keep a few minutes of history and lose it on restart. Relist without
                     // reporting an error.
-                    Err(error) if is_gone(&error) && !is_anew => {
-                        is_anew = true;
+                    Err(error) if is_gone(&error) && !is_relisting => {
+                        is_relisting = true;
                         tokio::time::sleep(backoff.next().unwrap_or_default()).await;
-                        if is_not_begun(&error) {
+                        if is_start_failure(&error) {
                             break;
                         }
                     }
                     Err(error) => {
                         taker.failed(&error);
-                        self.hears.failed(&self.path, self.describe(&error));
+                        self.status_listener
+                            .failed(&self.path, self.describe(&error));
                         tokio::time::sleep(backoff.next().unwrap_or_default()).await;
-                        if is_gone(&error) && is_not_begun(&error) {
+                        if is_gone(&error) && is_start_failure(&error) {
                             break;
                         }
                     }
@@ -436,7 +441,7 @@ fn is_gone(error: &watcher::Error) -> bool {
 
 /// Whether the watch request itself was rejected. The watcher does not relist on its own after
 /// that.
-fn is_not_begun(error: &watcher::Error) -> bool {
+fn is_start_failure(error: &watcher::Error) -> bool {
     matches!(error, watcher::Error::WatchStartFailed(_))
 }
 

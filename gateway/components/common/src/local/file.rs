@@ -22,7 +22,10 @@ use prometheus_client::{
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 
-use crate::watch::{Detector, Watch};
+use crate::{
+    ArgumentError,
+    watch::{Detector, Watch},
+};
 
 /// Maximum file size. Every change is evaluated in memory, and secrets, target lists and
 /// configurations are far smaller.
@@ -49,7 +52,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.poll_frequency.is_zero() {
             return Err(("poll_frequency", "must be greater than 0".to_owned()));
         }

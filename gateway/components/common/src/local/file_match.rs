@@ -19,6 +19,7 @@ use engine::{
 use tokio_util::sync::CancellationToken;
 
 use super::glob::Glob;
+use crate::ArgumentError;
 
 /// Arguments of `local.file_match`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -37,7 +38,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.sync_period.is_zero() {
             return Err(("sync_period", "must be greater than 0".to_owned()));
         }

@@ -25,14 +25,14 @@ pub struct Glob {
     /// Matches a whole path.
     regex: Regex,
     /// The root directory and path segments of each brace expansion.
-    ways: Arc<[(&'static str, Vec<Step>)]>,
+    expansions: Arc<[(&'static str, Vec<Segment>)]>,
     /// Whether the pattern is a literal path.
     is_path: bool,
 }
 
 /// One path segment of a pattern.
 #[derive(Clone, Debug)]
-enum Step {
+enum Segment {
     /// A literal name, which needs no directory listing.
     Name(String),
     Match(Regex),
@@ -79,23 +79,23 @@ impl Glob {
             Regex::new(&format!("^{source}$")).map_err(|_| bad())
         };
         let regex = compile(pattern)?;
-        let mut ways = Vec::new();
-        for way in alternatives(pattern).ok_or_else(bad)? {
-            let steps = way.split('/').filter(|step| !step.is_empty()).map(
-                |step| -> Result<Step, String> {
+        let mut expansions = Vec::new();
+        for expansion in alternatives(pattern).ok_or_else(bad)? {
+            let steps = expansion.split('/').filter(|step| !step.is_empty()).map(
+                |step| -> Result<Segment, String> {
                     Ok(match step {
-                        "**" => Step::Folders,
-                        _ if step.contains(is_special) => Step::Match(compile(step)?),
-                        _ => Step::Name(step.to_owned()),
+                        "**" => Segment::Folders,
+                        _ if step.contains(is_special) => Segment::Match(compile(step)?),
+                        _ => Segment::Name(step.to_owned()),
                     })
                 },
             );
-            let root = if way.starts_with('/') { "/" } else { "." };
-            ways.push((root, steps.collect::<Result<Vec<Step>, String>>()?));
+            let root = if expansion.starts_with('/') { "/" } else { "." };
+            expansions.push((root, steps.collect::<Result<Vec<Segment>, String>>()?));
         }
         Ok(Self {
             regex,
-            ways: ways.into(),
+            expansions: expansions.into(),
             is_path: !pattern.contains(is_special),
         })
     }
@@ -110,8 +110,8 @@ impl Glob {
     pub fn files(&self) -> Vec<PathBuf> {
         let mut walk = Walk::default();
         if !self.is_path {
-            let ways = self.ways.iter();
-            ways.for_each(|(root, steps)| walk.go(root.as_ref(), steps));
+            let expansions = self.expansions.iter();
+            expansions.for_each(|(root, steps)| walk.visit(root.as_ref(), steps));
         }
         walk.found.into_iter().collect()
     }
@@ -123,12 +123,12 @@ fn is_special(letter: char) -> bool {
 
 impl Walk {
     /// Collects the files under a directory that match `steps`.
-    fn go(&mut self, folder: &Path, steps: &[Step]) {
+    fn visit(&mut self, folder: &Path, steps: &[Segment]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
         };
         match step {
-            Step::Name(name) => {
+            Segment::Name(name) => {
                 let path = folder.join(name);
                 // Only check the last segment: a `stat` per directory would double the cost of the
                 // walk.
@@ -139,24 +139,24 @@ impl Walk {
                 };
                 self.enter(path, kind, rest);
             }
-            Step::Match(regex) => {
+            Segment::Match(regex) => {
                 for entry in self.entries(folder) {
                     if regex.is_match(&entry.name) {
                         self.enter(entry.path, entry.kind, rest);
                     }
                 }
             }
-            Step::Folders => {
+            Segment::Folders => {
                 let id = fs::metadata(folder).map(|about| (about.dev(), about.ino()));
                 let Ok(id) = id else { return };
                 if self.above.len() >= DEPTH_MAX || self.above.contains(&id) {
                     return;
                 }
                 self.above.push(id);
-                self.go(folder, rest);
+                self.visit(folder, rest);
                 for entry in self.entries(folder) {
                     if entry.kind == Kind::Folder {
-                        self.go(&entry.path, steps);
+                        self.visit(&entry.path, steps);
                     } else if rest.is_empty() {
                         self.enter(entry.path, entry.kind, rest);
                     }
@@ -167,9 +167,9 @@ impl Walk {
     }
 
     /// Records a file at the last segment, or descends into a directory before it.
-    fn enter(&mut self, path: PathBuf, kind: Kind, rest: &[Step]) {
+    fn enter(&mut self, path: PathBuf, kind: Kind, rest: &[Segment]) {
         match kind {
-            Kind::Folder if !rest.is_empty() => self.go(&path, rest),
+            Kind::Folder if !rest.is_empty() => self.visit(&path, rest),
             Kind::File if rest.is_empty() => {
                 self.found.insert(path);
             }

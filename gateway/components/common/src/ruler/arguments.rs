@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{blocks::http_client::HttpClientArguments, kubernetes::SelectorBlock};
+use crate::{ArgumentError, blocks::http_client::HttpClientArguments, kubernetes::SelectorBlock};
 
 /// The ruler to sync to, and the resources to sync.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -61,7 +61,7 @@ pub(super) struct MatcherBlock {
 }
 
 impl MatcherBlock {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if !matches!(self.match_type.as_str(), "=" | "!=" | "=~" | "!~") {
             return Err(("match_type", "must be =, !=, =~ or !~".to_owned()));
         }
@@ -76,7 +76,7 @@ impl MatcherBlock {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let place = self.client.at(&self.address);
         place.map(drop).map_err(|why| ("address", why))
     }
@@ -101,7 +101,7 @@ impl Arguments {
 pub fn check(
     sync_interval: std::time::Duration,
     names: [(&'static str, &String); 2],
-) -> Result<(), (&'static str, String)> {
+) -> Result<(), ArgumentError> {
     if sync_interval.is_zero() {
         return Err(("sync_interval", "must be greater than 0".to_owned()));
     }

@@ -11,13 +11,13 @@ use super::groups::{Group, Groups, read};
 use crate::blocks::http_client::HttpClient;
 
 /// Request timeout.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum response size, enough for more than 10,000 rule groups.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of characters of an error response to quote.
-const WORDS_MAX: usize = 200;
+const ERROR_CHARS_MAX: usize = 200;
 
 /// Characters to percent-encode in a path segment, including `/`.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
@@ -41,14 +41,14 @@ impl Client {
     /// # Errors
     /// Fails if the request fails or the response is invalid.
     pub(super) async fn list(&self) -> Result<Groups, String> {
-        let answer = self.ask(Method::GET, &[], Bytes::new()).await?;
-        let text = String::from_utf8_lossy(answer.body());
+        let response = self.send(Method::GET, &[], Bytes::new()).await?;
+        let text = String::from_utf8_lossy(response.body());
         // Some rulers return 404 instead of an empty list.
-        if answer.status() == StatusCode::NOT_FOUND && text.contains("no rule groups found") {
+        if response.status() == StatusCode::NOT_FOUND && text.contains("no rule groups found") {
             return Ok(Groups::new());
         }
-        let answer = self.check("failed to list rules", answer)?;
-        let text = String::from_utf8_lossy(answer.body());
+        let response = self.check("failed to list rules", response)?;
+        let text = String::from_utf8_lossy(response.body());
         read(&text).map_err(|why| format!("invalid response from {}: {why}", self.url))
     }
 
@@ -69,8 +69,8 @@ impl Client {
     /// Fails with `what` followed by the server's message.
     #[boxed]
     pub async fn write(&self, what: &str, path: &[&str], body: Bytes) -> Result<(), String> {
-        let answer = self.ask(Method::POST, path, body).await?;
-        self.check(what, answer).map(drop)
+        let response = self.send(Method::POST, path, body).await?;
+        self.check(what, response).map(drop)
     }
 
     /// Deletes a rule group.
@@ -79,15 +79,15 @@ impl Client {
     /// Fails if the request fails. A missing group is not an error.
     pub(super) async fn remove(&self, namespace: &str, group: &str) -> Result<(), String> {
         let path = [namespace, group];
-        let answer = self.ask(Method::DELETE, &path, Bytes::new()).await?;
-        if answer.status() == StatusCode::NOT_FOUND {
+        let response = self.send(Method::DELETE, &path, Bytes::new()).await?;
+        if response.status() == StatusCode::NOT_FOUND {
             return Ok(());
         }
         let what = format!("failed to delete rule group {namespace} {group:?}");
-        self.check(&what, answer).map(drop)
+        self.check(&what, response).map(drop)
     }
 
-    async fn ask(
+    async fn send(
         &self,
         method: Method,
         path: &[&str],
@@ -109,20 +109,20 @@ impl Client {
             request = request.header(header::CONTENT_TYPE, "application/yaml");
         }
         let request = request.body(body).map_err(|error| error.to_string())?;
-        let answer = self
+        let response = self
             .client
-            .send_whole(request, ANSWER_LIMIT, ANSWER_BYTES_MAX);
-        answer.await
+            .send_whole(request, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX);
+        response.await
     }
 
-    fn check(&self, what: &str, answer: Response<Bytes>) -> Result<Response<Bytes>, String> {
-        if answer.status().is_success() {
-            return Ok(answer);
+    fn check(&self, what: &str, response: Response<Bytes>) -> Result<Response<Bytes>, String> {
+        if response.status().is_success() {
+            return Ok(response);
         }
-        let words = String::from_utf8_lossy(answer.body());
-        let words = words.trim().chars().take(WORDS_MAX);
+        let words = String::from_utf8_lossy(response.body());
+        let words = words.trim().chars().take(ERROR_CHARS_MAX);
         let words: String = words.filter(|letter| !letter.is_control()).collect();
-        let (url, status) = (&self.url, answer.status());
+        let (url, status) = (&self.url, response.status());
         Err(format!("{what}: {url} returned {status}: {words}"))
     }
 }

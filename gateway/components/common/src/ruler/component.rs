@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use super::{
     arguments::Arguments,
     client::Client,
+    desired::{Change, DesiredState, Naming, WrittenGroups},
     groups::PrometheusRule,
     queries::Language,
-    wanted::{Change, Naming, Wanted, Written},
 };
 use crate::{
     blocks::http_client::HttpClient,
@@ -71,9 +71,9 @@ pub struct Exports {}
 pub struct Ruler<D: Database> {
     arguments: D::Arguments,
     client: Client,
-    written: tokio::sync::Mutex<Written>,
+    written: tokio::sync::Mutex<WrittenGroups>,
     /// The most recent desired state, for debug info.
-    last: Mutex<Wanted>,
+    last: Mutex<DesiredState>,
     updates: Counter,
     failures: Counter,
     ctx: ComponentContext,
@@ -172,23 +172,23 @@ impl<D: Database> Ruler<D> {
                 }
                 _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
             };
-            let wanted = Wanted::new(
+            let desired = DesiredState::new(
                 &resources,
                 namespaces.as_ref(),
                 common,
                 D::naming(&self.arguments),
                 D::LANGUAGE,
             );
-            let refused = wanted.problems.iter().filter_map(|(place, why)| {
+            let refused = desired.problems.iter().filter_map(|(place, why)| {
                 let resource = resources.get(place)?;
                 Some(Refusal::new(&**resource, ACTION, why))
             });
             refusals.are(refused.collect());
-            let synced = self.sync(&wanted).await;
+            let synced = self.sync(&desired).await;
             self.updates.inc();
             self.failures.inc_by(u64::from(synced.is_err()));
             let problem = match &synced {
-                Ok(is_undone) => is_undone.then(|| {
+                Ok(is_contested) => is_contested.then(|| {
                     format!(
                         "another writer keeps deleting these rule groups; give each component \
                          and cluster a unique namespace prefix instead of {:?}",
@@ -198,7 +198,7 @@ impl<D: Database> Ruler<D> {
                 Err(why) => Some(why.clone()),
             };
             let problem = problem.or_else(|| board.problem());
-            self.report(wanted, problem);
+            self.report(desired, problem);
             let pause = match synced {
                 Ok(_) => {
                     retry = RETRIES.0;
@@ -220,13 +220,13 @@ impl<D: Database> Ruler<D> {
 
     /// Applies the desired state, continuing past failed changes. Returns whether another writer
     /// keeps deleting this component's groups.
-    async fn sync(&self, wanted: &Wanted) -> Result<bool, String> {
+    async fn sync(&self, desired: &DesiredState) -> Result<bool, String> {
         let known = self.client.list().await?;
         let naming = D::naming(&self.arguments);
         let mut written = self.written.lock().await;
         let (mut set, mut failed) = (Vec::new(), None);
-        let changes = wanted.changes(&known, &written, naming);
-        let is_undone = written.is_undone(&changes, &known);
+        let changes = desired.changes(&known, &written, naming);
+        let is_contested = written.is_contested(&changes, &known);
         for change in changes {
             let made = match change {
                 Change::Set(namespace, group) => {
@@ -243,24 +243,24 @@ impl<D: Database> Ruler<D> {
         if !set.is_empty() {
             written.note(set, &self.client.list().await?);
         }
-        failed.map_or(Ok(is_undone), Err)
+        failed.map_or(Ok(is_contested), Err)
     }
 
-    fn report(&self, wanted: Wanted, problem: Option<String>) {
+    fn report(&self, desired: DesiredState, problem: Option<String>) {
         let last = self.last.lock();
         let mut last = last.unwrap_or_else(PoisonError::into_inner);
-        for (resource, why) in &wanted.problems {
+        for (resource, why) in &desired.problems {
             if last.problems.get(resource) != Some(why) {
                 tracing::warn!(component = %self.ctx.id(), "PrometheusRule {resource}: {why}");
             }
         }
-        let broken = wanted.problems.iter().next();
+        let broken = desired.problems.iter().next();
         let broken = broken.map(|(resource, why)| format!("PrometheusRule {resource}: {why}"));
         self.ctx.report(match problem.or(broken) {
             Some(problem) => Health::unhealthy(problem),
-            None => Health::healthy(format!("synced {} resources", wanted.groups.len())),
+            None => Health::healthy(format!("synced {} resources", desired.groups.len())),
         });
-        *last = wanted;
+        *last = desired;
     }
 }
 
@@ -277,18 +277,18 @@ impl Watched {
 }
 
 /// Returns a debug block for each ruler namespace and each invalid resource.
-fn show(wanted: &Wanted) -> Vec<(&'static str, Object)> {
+fn show(desired: &DesiredState) -> Vec<(&'static str, Object)> {
     let block = |name: &str, member: &str, value: Value| {
         let mut block = Object::default();
         block.insert("name", Value::from(name));
         block.insert(member, value);
         block
     };
-    let written = wanted.groups.iter().map(|(namespace, groups)| {
+    let written = desired.groups.iter().map(|(namespace, groups)| {
         let count = Value::from(groups.len() as i64);
         ("rule_namespace", block(namespace, "num_rule_groups", count))
     });
-    let broken = wanted.problems.iter().map(|(resource, why)| {
+    let broken = desired.problems.iter().map(|(resource, why)| {
         let why = Value::from(&**why);
         ("prometheus_rule", block(resource, "error", why))
     });

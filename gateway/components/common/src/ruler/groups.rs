@@ -133,8 +133,8 @@ impl PrometheusRule {
 ///
 /// # Errors
 /// Fails if the response has another format.
-pub(super) fn read(answer: &str) -> Result<Groups, String> {
-    let value = json(&parse_yaml_texts(answer)?);
+pub(super) fn read(response: &str) -> Result<Groups, String> {
+    let value = json(&parse_yaml_texts(response)?);
     match value.is_null() || value == "" {
         true => Ok(Groups::new()),
         false => Groups::deserialize(value).map_err(|error| error.to_string()),
@@ -218,11 +218,11 @@ mod tests {
             ],
         }] }))
         .unwrap();
-        let answer = "alloy/shop/web/1:\n    - name: g\n      interval: 1m\n      limit: 5\n      rules:\n        \
+        let response = "alloy/shop/web/1:\n    - name: g\n      interval: 1m\n      limit: 5\n      rules:\n        \
                       - record: a:b\n          expr: \"1\"\n          labels:\n            x: \"y\"\n        \
                       - alert: Down\n          expr: up == 0\n          annotations:\n            text: |\n              \
                       gone\nempty: []\n";
-        let known = read(answer).unwrap();
+        let known = read(response).unwrap();
         assert_eq!(known["alloy/shop/web/1"], resource);
         assert_eq!(known.len(), 2);
         let posted = serde_json::to_string(&resource[0]).unwrap();

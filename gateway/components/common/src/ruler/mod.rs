@@ -4,13 +4,13 @@
 mod arguments;
 mod client;
 mod component;
+mod desired;
 mod groups;
 mod queries;
-mod wanted;
 
 pub use arguments::{Arguments, check};
 pub use client::Client;
 pub use component::{Database, Ruler};
+pub use desired::Naming;
 pub use groups::json;
 pub use queries::Language;
-pub use wanted::Naming;

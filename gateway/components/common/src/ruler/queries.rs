@@ -50,7 +50,7 @@ const GROUPINGS: [&str; 6] = [
 ///
 /// # Errors
 /// Fails on an unclosed quote, brace, bracket or parenthesis.
-pub(super) fn narrow(
+pub(super) fn add_matchers(
     query: &str,
     matchers: &[Matcher],
     language: Language,
@@ -190,7 +190,7 @@ mod tests {
             operator: "=~".to_owned(),
             value: "a\"|b".to_owned(),
         };
-        let made = narrow(query, &[matcher], language)?;
+        let made = add_matchers(query, &[matcher], language)?;
         Ok(made.replace("c=~\"a\\\"|b\"", "+"))
     }
 

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
 
 use super::{
-    status::{Last, Statuses},
+    status::{LastScrape, Statuses},
     target::Resolved,
 };
 use crate::{
@@ -158,7 +158,7 @@ pub async fn follow<W: Work>(
     stop: CancellationToken,
 ) {
     let share = Share::new(ctx, clustering);
-    let mut loops = Loops {
+    let mut loops = ScrapeLoops {
         ctx: ctx.clone(),
         seed: xxh64(&share.seed(), 0),
         common,
@@ -180,12 +180,12 @@ pub async fn follow<W: Work>(
         let gone = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            () = loops.share.changed() => loops.settle().await,
+            () = loops.share.changed() => loops.reconcile().await,
             Ok(()) = plans.changed() => {
                 let plan = plans.borrow_and_update().clone();
                 loops.take(plan).await
             }
-            Some(ended) = loops.tasks.join_next() => loops.begin_again(ended),
+            Some(ended) = loops.tasks.join_next() => loops.restart(ended),
             Some(_) = loops.leaving.join_next() => continue,
         };
         loops.common.end(gone, &stop).await;
@@ -200,7 +200,7 @@ pub async fn follow<W: Work>(
 }
 
 /// The scrape loops of the targets that this node owns.
-struct Loops<W: Work> {
+struct ScrapeLoops<W: Work> {
     ctx: ComponentContext,
     common: Arc<W>,
     workload: Workload,
@@ -210,14 +210,14 @@ struct Loops<W: Work> {
     stop: CancellationToken,
     seed: u64,
     /// All configured targets, by hash.
-    wanted: HashMap<u64, Wanted<W>>,
+    wanted: HashMap<u64, PlannedTarget<W>>,
     running: HashMap<u64, Running<W>>,
     tasks: JoinSet<(u64, W::Memory)>,
     /// Handovers in progress.
     leaving: JoinSet<()>,
 }
 
-struct Wanted<W> {
+struct PlannedTarget<W> {
     target: Resolved,
     work: Arc<W>,
     key: RingKey,
@@ -228,23 +228,23 @@ struct Wanted<W> {
 struct Running<W> {
     target: Resolved,
     work: Arc<W>,
-    given_up: CancellationToken,
+    released: CancellationToken,
 }
 
 impl<W> Running<W> {
     /// Whether the running loop matches the desired target.
-    fn is(&self, wanted: &Wanted<W>) -> bool {
+    fn is(&self, wanted: &PlannedTarget<W>) -> bool {
         wanted.is_owned && Arc::ptr_eq(&self.work, &wanted.work) && self.target == wanted.target
     }
 }
 
-impl<W: Work> Loops<W> {
+impl<W: Work> ScrapeLoops<W> {
     /// Applies a new plan. Returns the state that is no longer needed.
     async fn take(&mut self, plan: Plan<W>) -> Vec<W::Memory> {
         let targets = plan.iter().map(|(target, _)| target.clone());
         self.statuses.set(targets.collect());
         let wanted = plan.into_iter().map(|(target, work)| {
-            let wanted = Wanted {
+            let wanted = PlannedTarget {
                 key: target.key(self.ctx.id()),
                 is_owned: false,
                 target,
@@ -253,12 +253,12 @@ impl<W: Work> Loops<W> {
             (wanted.target.hash(), wanted)
         });
         self.wanted = wanted.collect();
-        self.settle().await
+        self.reconcile().await
     }
 
     /// Starts loops for owned targets and cancels the rest. Returns the state that is no longer
     /// needed.
-    async fn settle(&mut self) -> Vec<W::Memory> {
+    async fn reconcile(&mut self) -> Vec<W::Memory> {
         let keys: Vec<RingKey> = self.wanted.values().map(|wanted| wanted.key).collect();
         let owned = self.share.take(&keys).await;
         for (wanted, is_owned) in self.wanted.values_mut().zip(owned) {
@@ -270,7 +270,7 @@ impl<W: Work> Loops<W> {
         for (hash, running) in &self.running {
             let wanted = self.wanted.get(hash);
             if !wanted.is_some_and(|wanted| running.is(wanted)) {
-                running.given_up.cancel();
+                running.released.cancel();
             }
         }
         let due = self.wanted.iter().filter(|(_, wanted)| wanted.is_owned);
@@ -286,7 +286,7 @@ impl<W: Work> Loops<W> {
 
     /// Handles a finished loop. It is restarted if its target was re-added during the last scrape
     /// or its settings changed.
-    fn begin_again(&mut self, ended: Result<(u64, W::Memory), JoinError>) -> Vec<W::Memory> {
+    fn restart(&mut self, ended: Result<(u64, W::Memory), JoinError>) -> Vec<W::Memory> {
         let gone = match self.ended(ended) {
             Some((hash, memory)) if self.wanted.contains_key(&hash) => {
                 self.keep(hash, memory);
@@ -300,10 +300,10 @@ impl<W: Work> Loops<W> {
     }
 
     fn start(&mut self, hash: u64) -> Option<W::Memory> {
-        let Wanted { target, work, .. } = self.wanted.get(&hash)?;
+        let PlannedTarget { target, work, .. } = self.wanted.get(&hash)?;
         let left = self.pool.with(|memories| memories.remove(&hash));
         let (memory, gone) = work.begin(target, left);
-        let watched = Watched {
+        let watched = ScrapeLoop {
             ctx: self.ctx.clone(),
             work: work.clone(),
             toll: self.workload.toll(target.key(self.ctx.id())),
@@ -312,15 +312,15 @@ impl<W: Work> Loops<W> {
             hash,
             place: hash ^ self.seed,
         };
-        let (stop, given_up) = (self.stop.clone(), CancellationToken::new());
+        let (stop, released) = (self.stop.clone(), CancellationToken::new());
         let running = Running {
             target: target.clone(),
             work: work.clone(),
-            given_up: given_up.clone(),
+            released: released.clone(),
         };
         self.running.insert(hash, running);
         self.tasks.spawn(async move {
-            let memory = watched.follow(memory, &stop, &given_up).await;
+            let memory = watched.follow(memory, &stop, &released).await;
             (hash, memory)
         });
         gone
@@ -349,9 +349,9 @@ impl<W: Work> Loops<W> {
                 return None;
             }
         };
-        let given_up = self.running.remove(&hash).map(|running| running.given_up);
+        let released = self.running.remove(&hash).map(|running| running.released);
         let wanted = self.wanted.get(&hash).filter(|wanted| !wanted.is_owned);
-        let (Some(wanted), Some(true)) = (wanted, given_up.map(|it| it.is_cancelled())) else {
+        let (Some(wanted), Some(true)) = (wanted, released.map(|it| it.is_cancelled())) else {
             return Some((hash, memory));
         };
         let work = wanted.work.clone();
@@ -372,7 +372,7 @@ impl<W: Work> Loops<W> {
 }
 
 /// The scrape loop of one target.
-struct Watched<W> {
+struct ScrapeLoop<W> {
     ctx: ComponentContext,
     work: Arc<W>,
     /// Measures the target's load.
@@ -384,14 +384,14 @@ struct Watched<W> {
     place: u64,
 }
 
-impl<W: Work> Watched<W> {
+impl<W: Work> ScrapeLoop<W> {
     /// Scrapes until stopped or until the target is released. On release, a scrape in progress
     /// completes first, because no other node repeats it.
     async fn follow(
         &self,
         mut memory: W::Memory,
         stop: &CancellationToken,
-        given_up: &CancellationToken,
+        released: &CancellationToken,
     ) -> W::Memory {
         let interval = self.target.interval;
         let offset = self.offset();
@@ -403,7 +403,7 @@ impl<W: Work> Watched<W> {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return memory,
-                () = given_up.cancelled() => {
+                () = released.cancelled() => {
                     // Pass any pending handover state on to the next owner.
                     self.work.inherit(self.hash, &mut memory).await;
                     return memory;
@@ -431,7 +431,8 @@ impl<W: Work> Watched<W> {
             }
             was_up = result.is_ok();
             let (took, error) = (started.elapsed(), result.err());
-            self.statuses.note(self.hash, Last { at, took, error });
+            self.statuses
+                .note(self.hash, LastScrape { at, took, error });
             if interval >= SLICE * SLICES_MIN {
                 tokio::select! {
                     () = stop.cancelled() => {}

@@ -16,19 +16,19 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// A component's targets, in order, with their status.
 #[derive(Debug, Default)]
-pub struct Statuses(Mutex<Known>);
+pub struct Statuses(Mutex<StatusTable>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct StatusTable {
     targets: Arc<[Resolved]>,
-    last: HashMap<u64, Last>,
+    last: HashMap<u64, LastScrape>,
     /// The owning node of each target that this node does not scrape.
     elsewhere: HashMap<u64, String>,
 }
 
 /// The last scrape of a target.
 #[derive(Clone, Debug)]
-pub(super) struct Last {
+pub(super) struct LastScrape {
     pub(super) at: SystemTime,
     pub(super) took: Duration,
     /// The error, if the scrape failed.
@@ -39,9 +39,9 @@ impl Statuses {
     /// Creates statuses for targets that have not been scraped yet.
     pub fn new(targets: Vec<Resolved>) -> Self {
         let targets = targets.into();
-        Self(Mutex::new(Known {
+        Self(Mutex::new(StatusTable {
             targets,
-            ..Known::default()
+            ..StatusTable::default()
         }))
     }
 
@@ -64,7 +64,7 @@ impl Statuses {
     }
 
     /// Records a scrape result.
-    pub(super) fn note(&self, hash: u64, last: Last) {
+    pub(super) fn note(&self, hash: u64, last: LastScrape) {
         self.lock().last.insert(hash, last);
     }
 
@@ -104,7 +104,7 @@ impl Statuses {
         shown.map(|target| ("target", target)).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, StatusTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -115,12 +115,12 @@ pub fn moment(at: Option<SystemTime>) -> String {
     at.unwrap_or_else(|| NEVER.to_owned())
 }
 
-fn describe(target: &Resolved, job: &str, last: Option<&Last>) -> Object {
+fn describe(target: &Resolved, job: &str, last: Option<&LastScrape>) -> Object {
     let labels = target.labels.iter();
     let labels = labels.map(|(name, value)| (name.clone(), Value::from(&**value)));
     let health = match last {
         None => "unknown",
-        Some(Last { error: None, .. }) => "up",
+        Some(LastScrape { error: None, .. }) => "up",
         Some(_) => "down",
     };
     let mut shown = Object::default();

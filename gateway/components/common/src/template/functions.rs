@@ -16,7 +16,7 @@ use super::value::Datum;
 
 /// A template function.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Function(&'static Row);
+pub(super) struct Function(&'static FunctionEntry);
 
 impl PartialEq for Function {
     fn eq(&self, other: &Self) -> bool {
@@ -24,20 +24,20 @@ impl PartialEq for Function {
     }
 }
 
-type Given<'d> = &'d [Datum];
-type Made = Result<Datum, String>;
+type Args<'d> = &'d [Datum];
+type CallResult = Result<Datum, String>;
 
 /// Name, minimum and maximum argument count, and implementation.
-type Row = (&'static str, usize, usize, fn(Given<'_>) -> Made);
+type FunctionEntry = (&'static str, usize, usize, fn(Args<'_>) -> CallResult);
 
 /// An unlimited argument count.
 const ANY: usize = usize::MAX;
 
 /// Maximum output size of functions that expand their input, since templates run for every line.
-const MADE_BYTES_MAX: usize = 1 << 20;
+const RESULT_BYTES_MAX: usize = 1 << 20;
 
 /// The function tables in lookup order.
-const TABLES: [&[Row]; 8] = [
+const TABLES: [&[FunctionEntry]; 8] = [
     text::ALLOY,
     BUILT_IN,
     text::TABLE,
@@ -49,7 +49,7 @@ const TABLES: [&[Row]; 8] = [
 ];
 
 /// Sprig functions that are unsupported because they are too slow to run per line.
-const REFUSED: [&str; 14] = [
+const UNSUPPORTED: [&str; 14] = [
     "bcrypt",
     "buildCustomCert",
     "decryptAES",
@@ -75,7 +75,7 @@ pub(super) fn function(name: &str) -> Result<Function, String> {
     if let Some(row) = rows.find(|(known, ..)| *known == name) {
         return Ok(Function(row));
     }
-    Err(match REFUSED.contains(&name) {
+    Err(match UNSUPPORTED.contains(&name) {
         true => format!(
             "function {name:?} is not supported: cryptographic and network functions are too \
              slow to run for every line"
@@ -98,29 +98,29 @@ impl Function {
     ///
     /// # Errors
     /// Fails on invalid arguments.
-    pub(super) fn call(self, given: Given<'_>) -> Made {
+    pub(super) fn call(self, args: Args<'_>) -> CallResult {
         let (name, least, most, call) = *self.0;
-        if given.len() < least || given.len() > most {
-            let count = given.len();
+        if args.len() < least || args.len() > most {
+            let count = args.len();
             return Err(format!("wrong number of args for {name}: got {count}"));
         }
-        call(given).map_err(|error| format!("{name}: {error}"))
+        call(args).map_err(|error| format!("{name}: {error}"))
     }
 }
 
-fn text(text: impl Into<String>) -> Made {
+fn text(text: impl Into<String>) -> CallResult {
     Ok(Datum::Text(text.into()))
 }
 
 /// Applies a string transformation to the first argument.
-fn letters(given: Given<'_>, change: impl FnOnce(&str) -> String) -> Made {
-    text(change(given[0].text()?))
+fn letters(args: Args<'_>, change: impl FnOnce(&str) -> String) -> CallResult {
+    text(change(args[0].text()?))
 }
 
 /// Checks an output size against the limit.
-fn within(bytes: usize) -> Result<(), String> {
-    match bytes > MADE_BYTES_MAX {
-        true => Err(format!("the result would exceed {MADE_BYTES_MAX} bytes")),
+fn check_size(bytes: usize) -> Result<(), String> {
+    match bytes > RESULT_BYTES_MAX {
+        true => Err(format!("the result would exceed {RESULT_BYTES_MAX} bytes")),
         false => Ok(()),
     }
 }
@@ -130,14 +130,14 @@ fn count(datum: &Datum) -> Result<usize, String> {
     datum.int().map(|count| usize::try_from(count).unwrap_or(0))
 }
 
-fn compare(given: Given<'_>, wanted: fn(Ordering) -> bool) -> Made {
-    let order = given[0].compare(&given[1])?;
+fn compare(args: Args<'_>, wanted: fn(Ordering) -> bool) -> CallResult {
+    let order = args[0].compare(&args[1])?;
     Ok(Datum::Bool(wanted(order)))
 }
 
-fn equal(given: Given<'_>) -> Made {
-    let one = &given[0];
-    for other in &given[1..] {
+fn equal(args: Args<'_>) -> CallResult {
+    let one = &args[0];
+    for other in &args[1..] {
         let is_nothing = |value: &Datum| matches!(value, Datum::Missing);
         let is_same = match is_nothing(one) || is_nothing(other) {
             true => one == other,
@@ -150,9 +150,9 @@ fn equal(given: Given<'_>) -> Made {
     Ok(Datum::Bool(false))
 }
 
-fn index(given: Given<'_>) -> Made {
-    let mut value = given[0].clone();
-    for place in &given[1..] {
+fn index(args: Args<'_>) -> CallResult {
+    let mut value = args[0].clone();
+    for place in &args[1..] {
         let out = || format!("index out of range: {place}");
         let at = || usize::try_from(place.int()?).map_err(|_| out());
         value = match &value {
@@ -169,8 +169,8 @@ fn index(given: Given<'_>) -> Made {
     Ok(value)
 }
 
-fn length(given: Given<'_>) -> Made {
-    let length = match &given[0] {
+fn length(args: Args<'_>) -> CallResult {
+    let length = match &args[0] {
         Datum::Text(text) => text.len(),
         Datum::Map(members) => members.len(),
         other => match other.items() {
@@ -182,11 +182,11 @@ fn length(given: Given<'_>) -> Made {
 }
 
 /// Concatenates values like `fmt.Sprint`, with a space between two non-strings.
-fn print(given: Given<'_>) -> String {
+fn print(args: Args<'_>) -> String {
     let mut out = String::new();
-    for (at, value) in given.iter().enumerate() {
+    for (at, value) in args.iter().enumerate() {
         let is_text = |value: &Datum| matches!(value, Datum::Text(_));
-        if at > 0 && !is_text(value) && !is_text(&given[at - 1]) {
+        if at > 0 && !is_text(value) && !is_text(&args[at - 1]) {
             out.push(' ');
         }
         out.push_str(&value.shown());
@@ -194,14 +194,14 @@ fn print(given: Given<'_>) -> String {
     out
 }
 
-fn println(given: Given<'_>) -> Made {
-    let shown: Vec<String> = given.iter().map(Datum::shown).collect();
+fn println(args: Args<'_>) -> CallResult {
+    let shown: Vec<String> = args.iter().map(Datum::shown).collect();
     text(shown.join(" ") + "\n")
 }
 
-fn printf(given: Given<'_>) -> Made {
-    let arguments = given[1..].iter().map(Datum::argument).collect();
-    text(go::sprintf(given[0].text()?, arguments, MADE_BYTES_MAX)?)
+fn printf(args: Args<'_>) -> CallResult {
+    let arguments = args[1..].iter().map(Datum::argument).collect();
+    text(go::sprintf(args[0].text()?, arguments, RESULT_BYTES_MAX)?)
 }
 
 fn escape(from: &str, signs: &[(char, &str)]) -> String {
@@ -245,23 +245,23 @@ fn javascript(from: &str) -> String {
 }
 
 #[rustfmt::skip]
-const BUILT_IN: &[Row] = &[
-    ("and", 1, ANY, |given| Ok(given[given.len() - 1].clone())),
-    ("or", 1, ANY, |given| Ok(given[given.len() - 1].clone())),
-    ("not", 1, 1, |given| Ok(Datum::Bool(!given[0].is_true()))),
+const BUILT_IN: &[FunctionEntry] = &[
+    ("and", 1, ANY, |args| Ok(args[args.len() - 1].clone())),
+    ("or", 1, ANY, |args| Ok(args[args.len() - 1].clone())),
+    ("not", 1, 1, |args| Ok(Datum::Bool(!args[0].is_true()))),
     ("eq", 2, ANY, equal),
-    ("ne", 2, 2, |given| equal(given).map(|same| Datum::Bool(!same.is_true()))),
-    ("lt", 2, 2, |given| compare(given, Ordering::is_lt)),
-    ("le", 2, 2, |given| compare(given, Ordering::is_le)),
-    ("gt", 2, 2, |given| compare(given, Ordering::is_gt)),
-    ("ge", 2, 2, |given| compare(given, Ordering::is_ge)),
+    ("ne", 2, 2, |args| equal(args).map(|same| Datum::Bool(!same.is_true()))),
+    ("lt", 2, 2, |args| compare(args, Ordering::is_lt)),
+    ("le", 2, 2, |args| compare(args, Ordering::is_le)),
+    ("gt", 2, 2, |args| compare(args, Ordering::is_gt)),
+    ("ge", 2, 2, |args| compare(args, Ordering::is_ge)),
     ("index", 1, ANY, index),
     ("len", 1, 1, length),
-    ("print", 0, ANY, |given| text(print(given))),
+    ("print", 0, ANY, |args| text(print(args))),
     ("println", 0, ANY, println),
     ("printf", 1, ANY, printf),
-    ("html", 0, ANY, |given| text(escape(&print(given), &HTML))),
-    ("js", 0, ANY, |given| text(javascript(&print(given)))),
-    ("urlquery", 0, ANY, |given| text(encodings::query(&print(given)))),
+    ("html", 0, ANY, |args| text(escape(&print(args), &HTML))),
+    ("js", 0, ANY, |args| text(javascript(&print(args)))),
+    ("urlquery", 0, ANY, |args| text(encodings::query(&print(args)))),
     ("call", 1, ANY, |_| Err("function values are not supported".to_owned())),
 ];

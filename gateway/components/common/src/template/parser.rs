@@ -122,33 +122,33 @@ struct Parser {
 }
 
 /// A cursor over the tokens of an action.
-struct Words {
+struct Tokens {
     tokens: std::iter::Peekable<std::vec::IntoIter<Token>>,
 }
 
-impl Words {
+impl Tokens {
     fn new(tokens: Vec<Token>) -> Self {
         Self {
             tokens: tokens.into_iter().peekable(),
         }
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_spaces(&mut self) {
         while self.tokens.next_if_eq(&Token::Space).is_some() {}
     }
 
     fn peek(&mut self) -> Option<&Token> {
-        self.skip_blanks();
+        self.skip_spaces();
         self.tokens.peek()
     }
 
     fn next(&mut self) -> Option<Token> {
-        self.skip_blanks();
+        self.skip_spaces();
         self.tokens.next()
     }
 
     fn take(&mut self, sign: &'static str) -> bool {
-        self.skip_blanks();
+        self.skip_spaces();
         self.tokens.next_if_eq(&Token::Sign(sign)).is_some()
     }
 
@@ -174,7 +174,7 @@ impl Parser {
                 }
                 Piece::Action(tokens) => tokens,
             };
-            let mut words = Words::new(tokens);
+            let mut words = Tokens::new(tokens);
             let keyword = match words.peek() {
                 Some(Token::Name(name)) => name.clone(),
                 _ => String::new(),
@@ -183,7 +183,7 @@ impl Parser {
                 "end" => return Ok((nodes, End::Block)),
                 "else" => {
                     words.next();
-                    words.skip_blanks();
+                    words.skip_spaces();
                     return Ok((nodes, End::Else(words.tokens.collect())));
                 }
                 "if" | "with" | "range" => {
@@ -205,7 +205,7 @@ impl Parser {
         Ok((nodes, End::Text))
     }
 
-    fn block(&mut self, keyword: &str, words: Words) -> Result<Node, String> {
+    fn block(&mut self, keyword: &str, words: Tokens) -> Result<Node, String> {
         self.deeper()?;
         let known = self.variables.len();
         let node = self.open(keyword, words);
@@ -215,7 +215,7 @@ impl Parser {
     }
 
     /// Parses `define`, which yields no node, `template`, or `block`, which is both.
-    fn nested(&mut self, keyword: &str, mut words: Words) -> Result<Option<Node>, String> {
+    fn nested(&mut self, keyword: &str, mut words: Tokens) -> Result<Option<Node>, String> {
         let Some(Token::Text(name)) = words.next() else {
             return Err(format!("{{{{{keyword}}}}} needs a name in quotes"));
         };
@@ -252,7 +252,7 @@ impl Parser {
         }
     }
 
-    fn open(&mut self, keyword: &str, mut words: Words) -> Result<Node, String> {
+    fn open(&mut self, keyword: &str, mut words: Tokens) -> Result<Node, String> {
         let (variables, pipeline) = self.declared(&mut words, keyword == "range")?;
         let (body, end) = self.nodes()?;
         let otherwise = match end {
@@ -263,7 +263,7 @@ impl Parser {
                 _ => return Err(format!("{{{{{keyword}}}}} has no {{{{end}}}}")),
             },
             End::Else(tokens) => {
-                let mut words = Words::new(tokens);
+                let mut words = Tokens::new(tokens);
                 match words.next() {
                     Some(Token::Name(next)) if matches!(next.as_str(), "if" | "with") => {
                         vec![self.block(&next, words)?]
@@ -286,10 +286,10 @@ impl Parser {
     /// Parses a pipeline with optional variable declarations.
     fn declared(
         &mut self,
-        words: &mut Words,
+        words: &mut Tokens,
         several: bool,
     ) -> Result<(Vec<String>, Pipeline), String> {
-        words.skip_blanks();
+        words.skip_spaces();
         let tokens: Vec<Token> = words.tokens.clone().collect();
         let declares = tokens.contains(&Token::Sign(":="));
         let mut variables = Vec::new();
@@ -311,11 +311,11 @@ impl Parser {
         }
     }
 
-    fn action(&mut self, mut words: Words) -> Result<Node, String> {
+    fn action(&mut self, mut words: Tokens) -> Result<Node, String> {
         if words.peek().is_none() {
             return Err("empty action".to_owned());
         }
-        let mut ahead = Words {
+        let mut ahead = Tokens {
             tokens: words.tokens.clone(),
         };
         if let Some(Token::Variable(name)) = ahead.next() {
@@ -338,7 +338,7 @@ impl Parser {
         }
     }
 
-    fn pipeline(&mut self, words: &mut Words) -> Result<Pipeline, String> {
+    fn pipeline(&mut self, words: &mut Tokens) -> Result<Pipeline, String> {
         let mut commands = vec![self.command(words)?];
         while words.take("|") {
             let command = self.command(words)?;
@@ -353,7 +353,7 @@ impl Parser {
         })
     }
 
-    fn command(&mut self, words: &mut Words) -> Result<Command, String> {
+    fn command(&mut self, words: &mut Tokens) -> Result<Command, String> {
         let Some(first) = self.operand(words)? else {
             return Err("missing command in pipeline".to_owned());
         };
@@ -369,7 +369,7 @@ impl Parser {
         }
     }
 
-    fn operand(&mut self, words: &mut Words) -> Result<Option<Operand>, String> {
+    fn operand(&mut self, words: &mut Tokens) -> Result<Option<Operand>, String> {
         let ends = |token: &Token| matches!(token, Token::Sign("|" | ")" | "," | ":=" | "="));
         if words.peek().is_none_or(ends) {
             return Ok(None);

@@ -17,7 +17,7 @@ const OUTPUT_BYTES: usize = 256;
 const TEMPLATES_MAX: usize = 50;
 
 /// Maximum total of `range` iterations, since templates run for every line.
-const ROUNDS_MAX: usize = 1 << 20;
+const ITERATIONS_MAX: usize = 1 << 20;
 
 /// Executes a template.
 ///
@@ -55,7 +55,7 @@ struct Run<'d> {
 }
 
 /// The value of dot. `None` is the top-level data.
-type Point<'p> = Option<&'p Datum>;
+type Dot<'p> = Option<&'p Datum>;
 
 /// How a list of nodes ended.
 #[derive(Clone, Copy, PartialEq)]
@@ -80,7 +80,7 @@ impl<'d> Run<'d> {
 }
 
 impl Run<'_> {
-    fn nodes(&mut self, nodes: &[Node], point: Point<'_>) -> Result<Flow, String> {
+    fn nodes(&mut self, nodes: &[Node], point: Dot<'_>) -> Result<Flow, String> {
         let known = self.variables.len();
         for node in nodes {
             let flow = self.node(node, point)?;
@@ -93,7 +93,7 @@ impl Run<'_> {
         Ok(Flow::Next)
     }
 
-    fn node(&mut self, node: &Node, point: Point<'_>) -> Result<Flow, String> {
+    fn node(&mut self, node: &Node, point: Dot<'_>) -> Result<Flow, String> {
         match node {
             Node::Text(text) => self.print(text)?,
             Node::Print(pipeline) => match self.pipeline(pipeline, point)? {
@@ -195,8 +195,8 @@ impl Run<'_> {
     /// Counts `range` iterations against the limit.
     fn spend(&mut self, rounds: usize) -> Result<(), String> {
         self.rounds = self.rounds.saturating_add(rounds);
-        match self.rounds > ROUNDS_MAX {
-            true => Err(format!("range exceeds {ROUNDS_MAX} iterations")),
+        match self.rounds > ITERATIONS_MAX {
+            true => Err(format!("range exceeds {ITERATIONS_MAX} iterations")),
             false => Ok(()),
         }
     }
@@ -230,7 +230,7 @@ impl Run<'_> {
         }
     }
 
-    fn condition(&mut self, pipeline: &Pipeline, point: Point<'_>) -> Result<Datum, String> {
+    fn condition(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<Datum, String> {
         let value = self.pipeline(pipeline, point)?;
         if let Some(name) = &pipeline.variable {
             self.variables.push((name.clone(), value.clone()));
@@ -238,7 +238,7 @@ impl Run<'_> {
         Ok(value)
     }
 
-    fn pipeline(&mut self, pipeline: &Pipeline, point: Point<'_>) -> Result<Datum, String> {
+    fn pipeline(&mut self, pipeline: &Pipeline, point: Dot<'_>) -> Result<Datum, String> {
         let mut last = None;
         for command in &pipeline.commands {
             last = Some(self.command(command, last, point)?);
@@ -251,7 +251,7 @@ impl Run<'_> {
         &mut self,
         Command { first, arguments }: &Command,
         piped: Option<Datum>,
-        point: Point<'_>,
+        point: Dot<'_>,
     ) -> Result<Datum, String> {
         if arguments.is_empty() && piped.is_none() {
             return self.operand(first, point);
@@ -298,7 +298,7 @@ impl Run<'_> {
         value.field(method, &values)
     }
 
-    fn operand(&mut self, operand: &Operand, point: Point<'_>) -> Result<Datum, String> {
+    fn operand(&mut self, operand: &Operand, point: Dot<'_>) -> Result<Datum, String> {
         match operand {
             Operand::Literal(literal) => Ok(literal.datum()),
             Operand::Point(names) => self.point(names, point),
@@ -308,7 +308,7 @@ impl Run<'_> {
         }
     }
 
-    fn point(&self, names: &[String], point: Point<'_>) -> Result<Datum, String> {
+    fn point(&self, names: &[String], point: Dot<'_>) -> Result<Datum, String> {
         match point {
             Some(value) => fields_of(value.clone(), names),
             None => self.data(names),

@@ -34,7 +34,7 @@ impl Version {
     /// Fails if the version is invalid.
     pub(super) fn new(text: &str) -> Result<Self, String> {
         match read(text) {
-            Some((Written { is_exact: true, .. }, version)) => Ok(version),
+            Some((Precision { is_exact: true, .. }, version)) => Ok(version),
             _ => Err(format!("{text:?} is not a valid semantic version")),
         }
     }
@@ -77,14 +77,14 @@ fn order_parts(one: &str, two: &str) -> Ordering {
 }
 
 /// The precision of a parsed version.
-struct Written {
+struct Precision {
     /// Count of numbers before the first missing or wildcard one.
     numbers: usize,
     /// Whether the version has no `x` or `*` wildcard.
     is_exact: bool,
 }
 
-fn read(text: &str) -> Option<(Written, Version)> {
+fn read(text: &str) -> Option<(Precision, Version)> {
     let plain = text.strip_prefix('v').unwrap_or(text);
     let (plain, metadata) = plain.split_once('+').unwrap_or((plain, ""));
     let (plain, before) = plain.split_once('-').unwrap_or((plain, ""));
@@ -97,7 +97,7 @@ fn read(text: &str) -> Option<(Written, Version)> {
         return None;
     }
     let mut numbers = [0; 3];
-    let mut written = Written {
+    let mut written = Precision {
         numbers: 0,
         is_exact: true,
     };
@@ -125,7 +125,7 @@ fn read(text: &str) -> Option<(Written, Version)> {
 const OPERATORS: [&str; 11] = ["!=", ">=", "=>", "<=", "=<", "~>", "=", ">", "<", "~", "^"];
 
 /// A constraint: an operator, a version and its precision.
-struct Demand {
+struct Constraint {
     operator: &'static str,
     version: Version,
     written: usize,
@@ -138,7 +138,7 @@ struct Demand {
 pub(super) fn satisfies(demands: &str, version: &Version) -> Result<bool, String> {
     let mut is_met = false;
     for all in demands.split("||") {
-        let all = demands_of(all).ok_or_else(|| format!("improper constraint: {all:?}"))?;
+        let all = parse_constraints(all).ok_or_else(|| format!("improper constraint: {all:?}"))?;
         // A pre-release only matches constraints that mention a pre-release.
         let is_released =
             version.before.is_empty() || all.iter().any(|demand| !demand.version.before.is_empty());
@@ -148,7 +148,7 @@ pub(super) fn satisfies(demands: &str, version: &Version) -> Result<bool, String
 }
 
 /// Parses constraints that must all hold, separated by commas or spaces. `1.2 - 2` is a range.
-fn demands_of(text: &str) -> Option<Vec<Demand>> {
+fn parse_constraints(text: &str) -> Option<Vec<Constraint>> {
     let spaced = text.replace(',', " ");
     let mut words: Vec<&str> = spaced.split_whitespace().collect();
     if words.is_empty() {
@@ -163,16 +163,16 @@ fn demands_of(text: &str) -> Option<Vec<Demand>> {
         let rest = &word[operator.map_or(0, str::len)..];
         let version = if rest.is_empty() { words.next()? } else { rest };
         if operator.is_none() && words.next_if_eq(&"-").is_some() {
-            demands.push(Demand::new(">=", version)?);
-            demands.push(Demand::new("<=", words.next()?)?);
+            demands.push(Constraint::new(">=", version)?);
+            demands.push(Constraint::new("<=", words.next()?)?);
         } else {
-            demands.push(Demand::new(operator.unwrap_or("="), version)?);
+            demands.push(Constraint::new(operator.unwrap_or("="), version)?);
         }
     }
     Some(demands)
 }
 
-impl Demand {
+impl Constraint {
     fn new(operator: &'static str, version: &str) -> Option<Self> {
         let (written, version) = read(version)?;
         Some(Self {

@@ -307,11 +307,11 @@ impl Datum {
     ///
     /// # Errors
     /// Fails if the type has neither.
-    pub(super) fn field(&self, name: &str, given: &[Self]) -> Result<Self, String> {
-        let found = match (self, given) {
+    pub(super) fn field(&self, name: &str, args: &[Self]) -> Result<Self, String> {
+        let found = match (self, args) {
             (Self::Missing, []) => Some(Self::Missing),
             (Self::Map(map), []) => Some(map.get(name).unwrap_or(Self::Missing)),
-            (Self::Time(time), given) => of_time(time, name, given)?,
+            (Self::Time(time), args) => of_time(time, name, args)?,
             (Self::Version(version), []) => version.field(name),
             _ => None,
         };
@@ -406,9 +406,9 @@ fn shown_time(time: &Zoned) -> String {
 }
 
 /// Calls a `time.Time` method. Returns `None` for an unknown method.
-fn of_time(time: &Zoned, name: &str, given: &[Datum]) -> Result<Option<Datum>, String> {
+fn of_time(time: &Zoned, name: &str, args: &[Datum]) -> Result<Option<Datum>, String> {
     let in_zone = |zone| Datum::Time(Box::new(time.with_time_zone(zone)));
-    Ok(Some(match (name, given) {
+    Ok(Some(match (name, args) {
         ("Format", [layout]) => Datum::Text(Layout::new(layout.text()?).format(time)),
         ("Unix", []) => Datum::Long(time.timestamp().as_second()),
         ("UnixMilli", []) => Datum::Long(time.timestamp().as_millisecond()),

@@ -15,7 +15,10 @@
 
 use std::time::Duration;
 
-use common::ruler::{self, Database, Language, Naming, Ruler};
+use common::{
+    ArgumentError,
+    ruler::{self, Database, Language, Naming, Ruler},
+};
 
 /// The `loki.rules.kubernetes` component.
 pub type Component = Ruler<Loki>;
@@ -39,7 +42,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         ruler::check(
             self.sync_interval,
             [

@@ -42,7 +42,7 @@ impl Detector {
 
     /// Returns the secrets in a line, longest first, and whether the deadline cut the scan short.
     pub(super) fn find(&self, line: &str, deadline: Option<Instant>) -> (Vec<Finding>, bool) {
-        let mut is_wanted: Vec<bool> = self.rules.rules.iter().map(Rule::wants_any).collect();
+        let mut is_wanted: Vec<bool> = self.rules.rules.iter().map(Rule::has_no_keywords).collect();
         for word in self.keywords.matches(line) {
             is_wanted[self.owners[word]] = true;
         }
@@ -123,7 +123,7 @@ fn sort(findings: Vec<Finding>) -> Vec<Finding> {
 
 impl Rule {
     /// Whether the rule has no keywords and so applies to every line.
-    fn wants_any(&self) -> bool {
+    fn has_no_keywords(&self) -> bool {
         self.keywords.is_empty()
     }
 }

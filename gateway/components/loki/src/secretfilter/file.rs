@@ -5,10 +5,10 @@ use std::{path::Path, sync::Arc};
 use serde::Deserialize;
 use toml::{Table, Value};
 
-use super::rules::{Exception, Lazy, Rule, Rules, Target, built_in};
+use super::rules::{Exception, LazyRegex, Rule, Rules, Target, built_in};
 
 /// Maximum depth of `extend.path`, as in Gitleaks.
-const DEPTH_MAX: usize = 2;
+const EXTEND_DEPTH_MAX: usize = 2;
 
 // Keys are case-insensitive, so they are lowercased before deserializing.
 
@@ -81,7 +81,9 @@ fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
         format!("{name}: {}{}", line.unwrap_or_default(), error.message())
     };
     let table: Table = text.parse().map_err(failed)?;
-    let file: File = small(Value::Table(table)).try_into().map_err(failed)?;
+    let file: File = lowercase_keys(Value::Table(table))
+        .try_into()
+        .map_err(failed)?;
     if file.extend.usedefault && !file.extend.path.is_empty() {
         return Err(format!(
             "{name}: extend.path and extend.useDefault are mutually exclusive; set only one"
@@ -90,7 +92,7 @@ fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
     let base = match file.extend.path.as_str() {
         _ if file.extend.usedefault => built_in(),
         "" => Rules::default(),
-        _ if depth >= DEPTH_MAX => {
+        _ if depth >= EXTEND_DEPTH_MAX => {
             return Err(format!("{name}: extend.path is nested too deeply"));
         }
         other => read_at(Path::new(other), depth + 1)?,
@@ -99,14 +101,14 @@ fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
 }
 
 /// Lowercases all table keys.
-fn small(value: Value) -> Value {
+fn lowercase_keys(value: Value) -> Value {
     match value {
         Value::Table(table) => {
             let members = table.into_iter();
-            let members = members.map(|(name, value)| (name.to_lowercase(), small(value)));
+            let members = members.map(|(name, value)| (name.to_lowercase(), lowercase_keys(value)));
             Value::Table(members.collect())
         }
-        Value::Array(values) => Value::Array(values.into_iter().map(small).collect()),
+        Value::Array(values) => Value::Array(values.into_iter().map(lowercase_keys).collect()),
         other => other,
     }
 }
@@ -160,7 +162,7 @@ impl RuleTable {
             "" => None,
             // Log lines have no path, so a rule with a path never matches.
             _ if !self.path.is_empty() => None,
-            pattern => Some(Arc::new(Lazy::new(pattern)?)),
+            pattern => Some(Arc::new(LazyRegex::new(pattern)?)),
         };
         let groups = pattern.as_ref().and_then(|pattern| pattern.regex());
         let groups = groups.map_or(usize::MAX, |regex| regex.captures_len());
@@ -231,12 +233,12 @@ impl Allowlist {
         if !has_other || (needs_all && speaks_of_files) {
             return Ok(None);
         }
-        let patterns = self.regexes.iter().map(|pattern| Lazy::new(pattern));
+        let patterns = self.regexes.iter().map(|pattern| LazyRegex::new(pattern));
         let words = self.stopwords.iter().map(String::as_str);
         Ok(Some(Exception {
             target,
             patterns: patterns.collect::<Result<_, _>>()?,
-            words: (!self.stopwords.is_empty()).then(|| Lazy::words(words)),
+            words: (!self.stopwords.is_empty()).then(|| LazyRegex::words(words)),
             needs_all,
         }))
     }

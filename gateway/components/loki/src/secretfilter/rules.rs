@@ -20,7 +20,7 @@ pub(super) struct Rules {
 pub(super) struct Rule {
     pub(super) name: String,
     /// `None` for rules that only match by file path.
-    pub(super) pattern: Option<Arc<Lazy>>,
+    pub(super) pattern: Option<Arc<LazyRegex>>,
     /// The capture group of the secret. 0 selects the first non-empty group.
     pub(super) group: usize,
     /// Minimum entropy in bits per byte. 0 disables the check.
@@ -38,8 +38,8 @@ pub(super) struct Rule {
 #[derive(Debug, Default)]
 pub(super) struct Exception {
     pub(super) target: Target,
-    pub(super) patterns: Vec<Lazy>,
-    pub(super) words: Option<Lazy>,
+    pub(super) patterns: Vec<LazyRegex>,
+    pub(super) words: Option<LazyRegex>,
     /// Whether both a pattern and a stop word must match.
     pub(super) needs_all: bool,
 }
@@ -57,7 +57,7 @@ pub(super) enum Target {
 }
 
 /// A lazily compiled regex. Most logs trigger only a few of the 200 or so rules.
-pub(super) struct Lazy {
+pub(super) struct LazyRegex {
     source: String,
     regex: OnceLock<Option<Regex>>,
 }
@@ -77,7 +77,7 @@ const ASSIGNMENT: [&str; 2] = [
 /// The regex for the delimiter after a value.
 const END: &str = r#"(?:[\x60'"\s;]|\\[nr]|$)"#;
 
-impl Lazy {
+impl LazyRegex {
     /// Wraps a pattern that is known to be valid.
     fn known(source: String) -> Self {
         Self {
@@ -116,7 +116,7 @@ impl Lazy {
     }
 }
 
-impl fmt::Debug for Lazy {
+impl fmt::Debug for LazyRegex {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?}", self.source)
     }
@@ -145,7 +145,7 @@ fn parse(table: &str) -> Rules {
             }
             [name, entropy, keywords, pattern] => rules.rules.push(Rule {
                 name: name.to_owned(),
-                pattern: Some(Arc::new(Lazy::known(written_out(pattern)))),
+                pattern: Some(Arc::new(LazyRegex::known(written_out(pattern)))),
                 entropy: entropy.parse().unwrap_or_default(),
                 keywords: keywords.split(',').map(str::to_owned).collect(),
                 ..Rule::default()
@@ -159,7 +159,7 @@ fn parse(table: &str) -> Rules {
 fn exception(target: &str, pattern: &str) -> Exception {
     if target == "word" {
         return Exception {
-            words: Some(Lazy::words(WORDS.split_whitespace())),
+            words: Some(LazyRegex::words(WORDS.split_whitespace())),
             ..Exception::default()
         };
     }
@@ -169,7 +169,7 @@ fn exception(target: &str, pattern: &str) -> Exception {
             "line" => Target::Line,
             _ => Target::Secret,
         },
-        patterns: vec![Lazy::known(pattern.to_owned())],
+        patterns: vec![LazyRegex::known(pattern.to_owned())],
         ..Exception::default()
     }
 }

@@ -23,6 +23,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use common::ArgumentError;
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Otlp, Refusal, Staged},
     graph::{self, ComponentContext, ConsumerHandle, Health},
@@ -179,7 +180,7 @@ impl Arguments {
         }
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.use_internal_logger && !self.output_paths.is_empty() {
             let reason = "can only be set with use_internal_logger = false";
             return Err(("output_paths", reason.to_owned()));

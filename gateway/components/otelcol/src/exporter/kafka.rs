@@ -19,7 +19,10 @@ mod messages;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use common::kafka::{IDLE_TIMEOUT, check_brokers};
+use common::{
+    ArgumentError,
+    kafka::{IDLE_TIMEOUT, check_brokers},
+};
 use engine::{
     batch::{Codec, Consumer, offload},
     delivery::{Destination, Request, SendFuture, Sender, Settings, Verdict, admit},
@@ -31,7 +34,7 @@ use kafka::{
     compression::{Codec as Packing, Method},
     producer::{Acks, Hasher, Message, Options, Partitioner, Producer as Writer},
 };
-use messages::{Encoding, Recorder, Route};
+use messages::{Encoding, RecordEncoder, Route};
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
@@ -227,10 +230,8 @@ pub enum HasherName {
     Murmur2,
 }
 
-type Wrong = (&'static str, String);
-
 impl RecordPartitioner {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let given = [
             self.least_backup,
             self.round_robin,
@@ -257,7 +258,7 @@ impl RecordPartitioner {
 }
 
 impl Producer {
-    fn method(&self) -> Result<Method, Wrong> {
+    fn method(&self) -> Result<Method, ArgumentError> {
         let codec = match self.compression.as_str() {
             "" | "none" => Packing::None,
             "gzip" => Packing::Gzip,
@@ -289,7 +290,7 @@ impl Producer {
         Ok(Method { codec, level })
     }
 
-    fn acks(&self) -> Result<Acks, Wrong> {
+    fn acks(&self) -> Result<Acks, ArgumentError> {
         match self.required_acks {
             0 => Ok(Acks::None),
             1 => Ok(Acks::Leader),
@@ -300,7 +301,7 @@ impl Producer {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
         let exclusive = |one: bool, other: bool, name, why: &str| match one && other {
             true => Err((name, why.to_owned())),
@@ -322,12 +323,12 @@ impl Arguments {
                  partition_* argument",
             )?;
         }
-        let producer = |(argument, why): Wrong| ("producer", format!("{argument} {why}"));
+        let producer = |(argument, why): ArgumentError| ("producer", format!("{argument} {why}"));
         self.producer.method().map_err(producer)?;
         self.producer.acks().map(drop).map_err(producer)
     }
 
-    fn warnings(&self) -> Vec<Wrong> {
+    fn warnings(&self) -> Vec<ArgumentError> {
         let mut found = Vec::new();
         if self.producer.required_acks == 0 {
             let why =
@@ -339,7 +340,7 @@ impl Arguments {
 
     /// Returns the routing settings for a signal.
     fn route(&self, signal: Signal) -> Result<Route, String> {
-        let (block, usual) = match signal {
+        let (block, default_topic) = match signal {
             Signal::Logs => (&self.logs, "otlp_logs"),
             Signal::Metrics => (&self.metrics, "otlp_metrics"),
             Signal::Traces => (&self.traces, "otlp_spans"),
@@ -365,7 +366,7 @@ impl Arguments {
         Ok(Route {
             encoding: Encoding::named(signal, &block.encoding)?,
             topic: match block.topic.as_str() {
-                "" => usual.to_owned(),
+                "" => default_topic.to_owned(),
                 topic => topic.to_owned(),
             },
             topic_from_metadata: block.topic_from_metadata_key.clone(),
@@ -378,7 +379,7 @@ impl Arguments {
 
     /// Creates the producer and returns it with its TLS configuration.
     fn writer(&self) -> Result<(Writer, Option<Arc<ClientTls>>), String> {
-        let wrong = |(argument, why): Wrong| format!("producer.{argument} {why}");
+        let wrong = |(argument, why): ArgumentError| format!("producer.{argument} {why}");
         let access = access(
             &self.brokers,
             &self.client_id,
@@ -453,7 +454,7 @@ impl graph::Component for Component {
         let cluster = Cluster {
             writer,
             tls,
-            recorder: Arc::new(Recorder {
+            encoder: Arc::new(RecordEncoder {
                 routes,
                 bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
             }),
@@ -499,14 +500,14 @@ impl graph::Component for Component {
 struct Cluster {
     writer: Writer,
     tls: Option<Arc<ClientTls>>,
-    recorder: Arc<Recorder>,
+    encoder: Arc<RecordEncoder>,
     timeout: Duration,
 }
 
 impl Cluster {
     async fn attempt(&self, request: Request) -> Verdict {
-        let recorder = self.recorder.clone();
-        let records = offload(request.frame.bytes.len(), move || recorder.record(request)).await;
+        let encoder = self.encoder.clone();
+        let records = offload(request.frame.bytes.len(), move || encoder.record(request)).await;
         let records = match records {
             Ok(Ok(records)) => records,
             Ok(Err(verdict)) => return verdict,

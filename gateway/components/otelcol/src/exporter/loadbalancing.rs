@@ -68,16 +68,16 @@ use super::{
 
 /// How often to check for queues of removed backends. A batch may have been in flight to one when
 /// it was removed.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const REROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Held while a queue is being removed. The removal continues even if its caller is cancelled.
 type Removal = Arc<tokio::sync::Mutex<()>>;
 
 /// Number of records rerouted concurrently, so that their commits share a sync.
-const MOVED_AT_ONCE: usize = 32;
+const REROUTE_CONCURRENCY: usize = 32;
 
 /// Delay before restarting a sender after a WAL error.
-const RUN_AGAIN: Duration = Duration::from_secs(5);
+const RESTART_DELAY: Duration = Duration::from_secs(5);
 
 /// Timeout for reading the next record, which may be corrupt.
 const READ_WAIT: Duration = Duration::from_secs(1);
@@ -114,12 +114,12 @@ pub struct Arguments {
 pub struct Protocol {
     /// Settings as in `otelcol.exporter.otlp`.
     #[block(default)]
-    otlp: OverGrpc,
+    otlp: OtlpSettings,
 }
 
 /// Exporter settings that apply to each backend.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub struct OverGrpc {
+pub struct OtlpSettings {
     /// Timeout of one attempt. `"0s"` means no timeout.
     #[attr(default = "5s")]
     timeout: Duration,
@@ -134,7 +134,7 @@ pub struct OverGrpc {
     retry: RetryOnFailure,
 }
 
-impl OverGrpc {
+impl OtlpSettings {
     /// Returns the OTLP exporter arguments for one backend.
     fn to(&self, backend: &str, debug_metrics: &DebugMetrics) -> otlp::Arguments {
         otlp::Arguments {
@@ -166,7 +166,7 @@ struct Pool {
 }
 
 /// The last resolved backends, which are used until the resolver responds after a reload.
-type Known = Mutex<BTreeSet<String>>;
+type LastBackends = Mutex<BTreeSet<String>>;
 
 /// A running sender.
 struct Running {
@@ -259,8 +259,8 @@ impl graph::Component for Component {
 impl Component {
     /// Creates the sender for a backend.
     fn sender(&self, backend: &str) -> Result<Sender, String> {
-        let over_grpc = &self.arguments.protocol.otlp;
-        let exporter = over_grpc.to(backend, &self.arguments.debug_metrics);
+        let otlp_settings = &self.arguments.protocol.otlp;
+        let exporter = otlp_settings.to(backend, &self.arguments.debug_metrics);
         let (settings, destination) = exporter.delivery()?;
         let (name, ctx) = (self.queue_name(backend), self.ctx.clone());
         let destination = Arc::new(destination);
@@ -269,13 +269,13 @@ impl Component {
     }
 
     fn known(&self) -> BTreeSet<String> {
-        let known = self.ctx.reload_state::<Known>();
+        let known = self.ctx.reload_state::<LastBackends>();
         let known = known.lock().unwrap_or_else(PoisonError::into_inner);
         known.clone()
     }
 
     fn remember(&self, backends: &BTreeSet<String>) {
-        let known = self.ctx.reload_state::<Known>();
+        let known = self.ctx.reload_state::<LastBackends>();
         let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
         known.clone_from(backends);
     }
@@ -301,7 +301,7 @@ impl Component {
                 changed = backends.changed() => if changed.is_err() {
                     break;
                 },
-                ended = self.move_on(names.collect(), &removal) => return ended,
+                ended = self.reroute_orphaned_queues(names.collect(), &removal) => return ended,
             }
             // A backend that returns must not get the queue that is being removed.
             drop(removal.lock().await);
@@ -351,7 +351,11 @@ impl Component {
     }
 
     /// Keeps rerouting the queues of removed backends. Returns only on error.
-    async fn move_on(&self, present: Vec<Arc<str>>, removal: &Removal) -> Result<(), String> {
+    async fn reroute_orphaned_queues(
+        &self,
+        present: Vec<Arc<str>>,
+        removal: &Removal,
+    ) -> Result<(), String> {
         loop {
             let queues = match present.is_empty() {
                 true => Vec::new(),
@@ -368,7 +372,7 @@ impl Component {
                     self.empty(&stats.name, &key, removal).await?;
                 }
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(REROUTE_CHECK_INTERVAL).await;
         }
     }
 
@@ -385,13 +389,13 @@ impl Component {
                 continue;
             };
             let mut entries = vec![first.map_err(failed)?];
-            while entries.len() < MOVED_AT_ONCE
+            while entries.len() < REROUTE_CONCURRENCY
                 && let Some(entry) = reader.try_next().map_err(failed)?
             {
                 entries.push(entry);
             }
             let outcomes =
-                join_all(entries.iter().map(|entry| self.send_elsewhere(key, entry))).await;
+                join_all(entries.iter().map(|entry| self.reroute_record(key, entry))).await;
             for (entry, outcome) in entries.iter().zip(outcomes) {
                 queue.settle(entry.position, outcome?);
             }
@@ -421,7 +425,7 @@ impl Component {
     }
 
     /// Reroutes one record of a removed backend.
-    async fn send_elsewhere(
+    async fn reroute_record(
         &self,
         key: &QueueKey,
         entry: &wal::Entry,
@@ -445,7 +449,7 @@ impl Component {
     async fn take(&self, batch: Batch) -> Result<Staged, Refusal> {
         let otlp = batch.payload.otlp()?;
         let (signal, key) = (otlp.signal(), self.arguments.routing_key);
-        if !key.is_of(signal) {
+        if !key.applies_to(signal) {
             let (id, key) = (self.ctx.id(), key.as_str());
             let message = format!("{id} does not accept {signal} with routing_key {key}");
             return Err(Refusal::invalid("unsupported", message));
@@ -494,7 +498,7 @@ impl Running {
             async move {
                 while let Err(error) = sender.run(stop.clone()).await {
                     tracing::error!("failed to deliver to a backend: {error}");
-                    sleep(RUN_AGAIN).await;
+                    sleep(RESTART_DELAY).await;
                 }
             }
         });

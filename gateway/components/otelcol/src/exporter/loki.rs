@@ -152,7 +152,7 @@ impl Consumer for Component {
 
 /// The number of records that failed to convert, and the first error.
 #[derive(Debug, Default)]
-struct Failed {
+struct ConversionErrors {
     count: u64,
     reason: Option<String>,
 }
@@ -204,9 +204,9 @@ fn translate(
     request: &ExportLogsServiceRequest,
     now: i64,
     memory: &mut LineMemory,
-) -> Result<(Loki, Failed), Refusal> {
+) -> Result<(Loki, ConversionErrors), Refusal> {
     let mut lines = Vec::new();
-    let mut failed = Failed::default();
+    let mut failed = ConversionErrors::default();
     for resource in &request.resource_logs {
         let attributes = resource.resource.as_ref();
         let attributes = attributes.map_or(&[][..], |resource| &resource.attributes);
@@ -242,7 +242,7 @@ fn line(
     let labels = labels(&attributes, resource);
     let is_left =
         |pair: &&KeyValue| !HINTS.contains(&pair.key.as_str()) && !labels.contains_key(&pair.key);
-    let left = Left {
+    let left = LineFields {
         attributes: attributes.iter().filter(is_left).collect(),
         resource: resource.iter().filter(is_left).collect(),
         scope: scope.filter(|scope| !scope.name.is_empty()),
@@ -382,7 +382,7 @@ fn label_name(name: &str) -> String {
 }
 
 /// The attributes that did not become labels.
-struct Left<'a> {
+struct LineFields<'a> {
     attributes: Vec<&'a KeyValue>,
     resource: Vec<&'a KeyValue>,
     scope: Option<&'a InstrumentationScope>,
@@ -401,7 +401,7 @@ fn object<'a>(pairs: impl Iterator<Item = &'a KeyValue>) -> Json {
     Json::Object(members.collect())
 }
 
-impl Left<'_> {
+impl LineFields<'_> {
     fn json(&self, record: &LogRecord) -> String {
         let mut members: Vec<(&str, Json)> = Vec::new();
         if record
@@ -442,9 +442,9 @@ impl Left<'_> {
                 text.push_str(&go_json::write(&object(scope.attributes.iter())));
             }
             text.push('}');
-            return written(&members, Some(("instrumentation_scope", &text)));
+            return json_object(&members, Some(("instrumentation_scope", &text)));
         }
-        written(&members, None)
+        json_object(&members, None)
     }
 
     fn logfmt(&self, record: &LogRecord) -> String {
@@ -492,7 +492,7 @@ impl Left<'_> {
 }
 
 /// Encodes a JSON object, preserving member order.
-fn written(members: &[(&str, Json)], last: Option<(&str, &str)>) -> String {
+fn json_object(members: &[(&str, Json)], last: Option<(&str, &str)>) -> String {
     let members = members
         .iter()
         .map(|(name, value)| (*name, go_json::write(value)));
@@ -583,7 +583,7 @@ mod tests {
         }
     }
 
-    fn convert(request: &ExportLogsServiceRequest) -> (Loki, Failed) {
+    fn convert(request: &ExportLogsServiceRequest) -> (Loki, ConversionErrors) {
         let mut memory = LineMemory::new(&MemoryBudget::new(1 << 20), 0).unwrap();
         translate(request, 7, &mut memory).unwrap()
     }

@@ -24,7 +24,7 @@ use std::{
 };
 
 use common::{
-    clock, meters,
+    ArgumentError, clock, meters,
     receivers::prometheus::{MetricsReceiver, fanout},
 };
 use engine::{
@@ -88,7 +88,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.gc_frequency.is_zero() {
             true => Err(("gc_frequency", "must be greater than 0".to_owned())),
             false => Ok(()),

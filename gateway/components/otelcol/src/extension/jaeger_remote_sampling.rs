@@ -24,6 +24,7 @@ use std::{convert::Infallible, sync::Arc};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use common::ArgumentError;
 use engine::{
     batch::{MemoryBudget, Refusal},
     graph::{self, ComponentContext},
@@ -44,7 +45,7 @@ use http::{
 use http_body_util::Full;
 use hyper::body::Incoming;
 use prost::Message;
-use source::{Question, Remote, Source};
+use source::{Remote, Source, StrategyRequest};
 use strategy::{Document, Strategy};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -95,9 +96,7 @@ pub struct Grpc {
 }
 
 /// The warning for `include_metadata`.
-const NOTHING_KEPT: &str = "has no effect: this component forwards no data";
-
-type Wrong = (&'static str, String);
+const METADATA_UNUSED: &str = "has no effect: this component forwards no data";
 
 impl Arguments {
     fn check(&self) -> Result<(), String> {
@@ -109,26 +108,26 @@ impl Arguments {
 }
 
 impl Http {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let address = Address::new("tcp", &self.endpoint).map(drop);
         address.map_err(|error| ("endpoint", error))
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
         let keeps = self.settings.include_metadata;
-        keeps.then_some(("include_metadata", NOTHING_KEPT))
+        keeps.then_some(("include_metadata", METADATA_UNUSED))
     }
 }
 
 impl Grpc {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let address = self.settings.address(&self.endpoint).map(drop);
         address.map_err(|error| ("endpoint", error))
     }
 
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
         let keeps = self.settings.include_metadata;
-        keeps.then_some(("include_metadata", NOTHING_KEPT))
+        keeps.then_some(("include_metadata", METADATA_UNUSED))
     }
 }
 
@@ -151,7 +150,7 @@ impl graph::Component for Component {
         // Validate certificates and auth handlers now, so that a bad reload is rejected.
         arguments.source.remote()?;
         if let Some(http) = &arguments.http {
-            let tried = http.settings.server().and_then(|_| http.door());
+            let tried = http.settings.server().and_then(|_| http.handler());
             tried.map_err(|error| format!("http: {error}"))?;
         }
         if let Some(grpc) = &arguments.grpc {
@@ -167,21 +166,21 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let source = &self.arguments.source;
-        let teller = match source.remote()? {
-            Some(remote) => Teller::Remote(Box::new(remote)),
-            None => Teller::Document(ArcSwap::from_pointee(source.document().await?)),
+        let provider = match source.remote()? {
+            Some(remote) => StrategyProvider::Remote(Box::new(remote)),
+            None => StrategyProvider::Document(ArcSwap::from_pointee(source.document().await?)),
         };
-        let teller = Arc::new(teller);
+        let provider = Arc::new(provider);
         let follow = async {
-            match &*teller {
-                Teller::Document(current) => source.follow(current).await,
-                Teller::Remote(_) => std::future::pending().await,
+            match &*provider {
+                StrategyProvider::Document(current) => source.follow(current).await,
+                StrategyProvider::Remote(_) => std::future::pending().await,
             }
         };
         let serve = async {
             tokio::try_join!(
-                self.serve_http(teller.clone(), stop.clone()),
-                self.serve_grpc(teller.clone(), stop.clone()),
+                self.serve_http(provider.clone(), stop.clone()),
+                self.serve_grpc(provider.clone(), stop.clone()),
             )
         };
         tokio::select! {
@@ -192,12 +191,12 @@ impl graph::Component for Component {
 }
 
 /// A source of sampling strategies.
-enum Teller {
+enum StrategyProvider {
     Document(ArcSwap<Document>),
     Remote(Box<Remote>),
 }
 
-impl Teller {
+impl StrategyProvider {
     async fn strategy(&self, service: &str) -> Result<Strategy, String> {
         match self {
             Self::Document(current) => Ok(current.load().strategy(service)),
@@ -207,15 +206,19 @@ impl Teller {
 }
 
 impl Component {
-    async fn serve_http(&self, teller: Arc<Teller>, stop: CancellationToken) -> Result<(), String> {
+    async fn serve_http(
+        &self,
+        provider: Arc<StrategyProvider>,
+        stop: CancellationToken,
+    ) -> Result<(), String> {
         let Some(http) = &self.arguments.http else {
             return Ok(());
         };
-        let (server, door) = (http.settings.server()?, Arc::new(http.door()?));
+        let (server, handler) = (http.settings.server()?, Arc::new(http.handler()?));
         let service = tower::service_fn(move |request: Request<Incoming>| {
-            let (teller, door) = (teller.clone(), door.clone());
+            let (provider, handler) = (provider.clone(), handler.clone());
             let (head, _) = request.into_parts();
-            async move { Ok::<_, Infallible>(door.answer(&head, &teller).await) }
+            async move { Ok::<_, Infallible>(handler.answer(&head, &provider).await) }
         });
         let address = Address::new("tcp", &http.endpoint)?;
         let listener = self.ctx.services().listeners().open(&address).await?;
@@ -223,7 +226,11 @@ impl Component {
         Ok(())
     }
 
-    async fn serve_grpc(&self, teller: Arc<Teller>, stop: CancellationToken) -> Result<(), String> {
+    async fn serve_grpc(
+        &self,
+        provider: Arc<StrategyProvider>,
+        stop: CancellationToken,
+    ) -> Result<(), String> {
         let Some(grpc) = &self.arguments.grpc else {
             return Ok(());
         };
@@ -232,7 +239,7 @@ impl Component {
             identification: grpc.identification()?,
             message_max: grpc.settings.message_max(),
             memory: self.ctx.services().memory().clone(),
-            teller,
+            provider,
         };
         let address = grpc.settings.address(&grpc.endpoint)?;
         let listener = self.ctx.services().listeners().open(&address).await?;
@@ -242,9 +249,9 @@ impl Component {
 }
 
 impl Http {
-    fn door(&self) -> Result<PeerHandler, String> {
+    fn handler(&self) -> Result<HttpHandler, String> {
         let cors = self.settings.cors.as_ref().map(|cors| cors.rules());
-        Ok(PeerHandler {
+        Ok(HttpHandler {
             identification: Identification::new(self.settings.auth.as_ref(), false, None)?,
             cors: cors.transpose()?.unwrap_or_default(),
         })
@@ -258,13 +265,13 @@ impl Grpc {
 }
 
 /// Handles HTTP requests.
-struct PeerHandler {
+struct HttpHandler {
     identification: Identification,
     cors: Cors,
 }
 
-impl PeerHandler {
-    async fn answer(&self, head: &Parts, teller: &Teller) -> Answer {
+impl HttpHandler {
+    async fn answer(&self, head: &Parts, provider: &StrategyProvider) -> Answer {
         let headers = &head.headers;
         if let Some((status, headers)) = self.cors.preflight(&head.method, headers) {
             let mut answer = Response::new(Full::default());
@@ -273,7 +280,7 @@ impl PeerHandler {
             return answer;
         }
         let mut answer = match self.identification.name(headers) {
-            Ok(_) => tell(head, teller).await,
+            Ok(_) => serve_strategy(head, provider).await,
             Err(refusal) => refuse(&refusal),
         };
         self.cors.decorate(headers, answer.headers_mut());
@@ -281,7 +288,7 @@ impl PeerHandler {
     }
 }
 
-async fn tell(head: &Parts, teller: &Teller) -> Answer {
+async fn serve_strategy(head: &Parts, provider: &StrategyProvider) -> Answer {
     if head.uri.path() != "/sampling" {
         let text = "not found; strategies are served at /sampling?service=NAME\n";
         return plain(StatusCode::NOT_FOUND, text);
@@ -299,7 +306,7 @@ async fn tell(head: &Parts, teller: &Teller) -> Answer {
         let text = "'service' parameter must be provided\n";
         return plain(StatusCode::BAD_REQUEST, text);
     };
-    match teller.strategy(&service).await {
+    match provider.strategy(&service).await {
         Ok(strategy) => {
             let mut answer = plain(StatusCode::OK, strategy.to_json().to_string());
             let json = HeaderValue::from_static("application/json");
@@ -319,7 +326,7 @@ struct GrpcService {
     identification: Identification,
     message_max: u64,
     memory: MemoryBudget,
-    teller: Arc<Teller>,
+    provider: Arc<StrategyProvider>,
 }
 
 impl Service for GrpcService {
@@ -355,9 +362,9 @@ impl GrpcService {
             .map_err(told)?;
         let question = codec.decompress(&body, self.message_max);
         let question = question.map_err(|error| grpc::invalid(&error.to_string()))?;
-        let question = Question::decode(question);
+        let question = StrategyRequest::decode(question);
         let question = question.map_err(|error| grpc::invalid(&error.to_string()))?;
-        let strategy = self.teller.strategy(&question.service).await;
+        let strategy = self.provider.strategy(&question.service).await;
         strategy.map_err(|error| Status::unavailable(grpc::shorten(&error)))
     }
 }

@@ -57,7 +57,7 @@ impl Bucket {
         let metas = PAGE_BYTES.into_iter().flat_map(|bytes| [0, bytes]);
         let metas = metas.filter_map(|at| Meta::read(&file, at));
         let Some(meta) = metas.max_by_key(|meta| meta.transaction) else {
-            return Err(damaged("no valid meta page"));
+            return Err(corrupt("no valid meta page"));
         };
         let pages = Pages {
             file,
@@ -96,7 +96,7 @@ impl Pages {
         let more = u64::from(short(&header, 12)?);
         let bytes = (more + 1).saturating_mul(self.page_bytes);
         if bytes > self.file.metadata()?.len().saturating_sub(at) {
-            return Err(damaged("a page extends past the end of the file"));
+            return Err(corrupt("a page extends past the end of the file"));
         }
         let mut page = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut page, at)?;
@@ -114,7 +114,7 @@ impl Pages {
                 _ => page = self.read(long(&page.0, entry(place.saturating_sub(1)) + 8)?)?,
             }
         }
-        Err(damaged("the tree is too deep"))
+        Err(corrupt("the tree is too deep"))
     }
 }
 
@@ -123,7 +123,7 @@ impl Page {
         let bytes = self.0.get(8..10).and_then(|bytes| bytes.try_into().ok());
         match bytes.map(u16::from_le_bytes) {
             Some(kind @ (IS_BRANCH | IS_LEAF)) => Ok(kind),
-            _ => Err(damaged("unexpected page type")),
+            _ => Err(corrupt("unexpected page type")),
         }
     }
 
@@ -140,7 +140,7 @@ impl Page {
         let (begins, length) = (short(&self.0, numbers)?, short(&self.0, numbers + 4)?);
         let rest = self.0.get(at + begins as usize..);
         let found = rest.and_then(|rest| rest.split_at_checked(length as usize));
-        found.ok_or_else(|| damaged("a key extends past the end of its page"))
+        found.ok_or_else(|| corrupt("a key extends past the end of its page"))
     }
 
     /// Returns the number of entries with a key less than or equal to `key`.
@@ -166,7 +166,7 @@ impl Page {
         }
         let at = entry(place);
         let value = rest.get(..short(&self.0, at + 12)? as usize);
-        let value = value.ok_or_else(|| damaged("a value extends past the end of its page"))?;
+        let value = value.ok_or_else(|| corrupt("a value extends past the end of its page"))?;
         Ok(Some((short(&self.0, at)?, value.to_vec())))
     }
 }
@@ -202,7 +202,7 @@ fn short(bytes: &[u8], at: usize) -> io::Result<u32> {
         .get(at..at + 4)
         .and_then(|bytes| bytes.try_into().ok());
     let found = found.map(u32::from_le_bytes);
-    found.ok_or_else(|| damaged("a page is too short"))
+    found.ok_or_else(|| corrupt("a page is too short"))
 }
 
 fn long(bytes: &[u8], at: usize) -> io::Result<u64> {
@@ -210,10 +210,10 @@ fn long(bytes: &[u8], at: usize) -> io::Result<u64> {
         .get(at..at + 8)
         .and_then(|bytes| bytes.try_into().ok());
     let found = found.map(u64::from_le_bytes);
-    found.ok_or_else(|| damaged("a page is too short"))
+    found.ok_or_else(|| corrupt("a page is too short"))
 }
 
-fn damaged(how: &str) -> io::Error {
+fn corrupt(how: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("the file is corrupt: {how}"),

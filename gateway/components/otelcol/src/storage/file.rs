@@ -20,6 +20,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use common::ArgumentError;
 use engine::graph::{self, ComponentContext};
 
 use super::super::{
@@ -89,7 +90,7 @@ pub struct Compaction {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let permissions = u32::from_str_radix(&self.directory_permissions, 8).ok();
         match permissions.is_some_and(|bits| bits <= 0o777) {
             true => Ok(()),
@@ -102,7 +103,7 @@ impl Arguments {
 }
 
 impl Compaction {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if self.max_transaction_size < 0 {
             return Err(("max_transaction_size", "must not be negative".to_owned()));
         }

@@ -7,7 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use prost::Message;
 use serde_json::{Deserializer, Value};
 
-use super::{BUCKET, bolt::Bucket, left_by};
+use super::{BUCKET, bolt::Bucket, find_storage_files};
 
 const KEY: &str = "file_input.knownFiles";
 
@@ -67,7 +67,7 @@ impl KnownFiles {
             }
         };
         if let Some(folder) = folder {
-            match left_by(folder, "receiver", &kinds, id, "") {
+            match find_storage_files(folder, "receiver", &kinds, id, "") {
                 Ok(paths) => paths.iter().for_each(|path| add(path, Self::read(path))),
                 Err(error) => add(folder, Err(error)),
             }

@@ -18,7 +18,7 @@ const BUCKET: &str = "default";
 ///
 /// # Errors
 /// Fails if the directory is unreadable.
-fn left_by(
+fn find_storage_files(
     folder: &Path,
     what: &str,
     kinds: &[&str],
@@ -133,7 +133,7 @@ mod tests {
         fs::write(folder.path().join("exporter_otlphttp_to-me_traces"), "").unwrap();
         let left = |folder| {
             let id = "otelcol.exporter.otlphttp.default_to_me";
-            left_by(folder, "exporter", &["otlphttp", "otlp_http"], id, "_logs").unwrap()
+            find_storage_files(folder, "exporter", &["otlphttp", "otlp_http"], id, "_logs").unwrap()
         };
         assert_eq!(left(folder.path()), [path]);
         assert!(left(&folder.path().join("nowhere")).is_empty());

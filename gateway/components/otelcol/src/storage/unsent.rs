@@ -25,10 +25,10 @@ use rustix::fs::{FlockOperation, flock};
 use tokio::time::sleep;
 use xxhash_rust::xxh64::xxh64;
 
-use super::{BUCKET, bolt::Bucket, left_by};
+use super::{BUCKET, bolt::Bucket, find_storage_files};
 
 /// How often to check whether the other process has released the file.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The first byte of a request that was stored with its context.
 const WITH_CONTEXT: u8 = 0x0D;
@@ -59,7 +59,7 @@ struct Metadata {
     #[prost(fixed64, tag = "4")]
     written: u64,
     #[prost(fixed64, repeated, tag = "5")]
-    under_way: Vec<u64>,
+    in_flight: Vec<u64>,
 }
 
 /// A request stored with its context.
@@ -74,18 +74,18 @@ impl Unsent<'_> {
     pub(crate) async fn beside<T>(&self, delivery: impl Future<Output = T>) -> T {
         tokio::select! {
             ended = delivery => ended,
-            never = self.take_over() => match never {},
+            never = self.import() => match never {},
         }
     }
 
     /// Imports all queues, then waits forever.
-    async fn take_over(&self) -> Infallible {
+    async fn import(&self) -> Infallible {
         if let Some(folder) = self.folder {
             for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
                 let ending = format!("_{signal}");
-                match left_by(folder, "exporter", self.kinds, self.ctx.id(), &ending) {
+                match find_storage_files(folder, "exporter", self.kinds, self.ctx.id(), &ending) {
                     Ok(paths) => self.queues(signal, &paths).await,
-                    Err(error) => self.fails(folder, &error.to_string()),
+                    Err(error) => self.log_failure(folder, &error.to_string()),
                 }
             }
         }
@@ -95,12 +95,12 @@ impl Unsent<'_> {
     async fn queues(&self, signal: Signal, paths: &[PathBuf]) {
         for path in paths {
             if let Err(why) = self.queue(signal, path).await {
-                self.fails(path, &why);
+                self.log_failure(path, &why);
             }
         }
     }
 
-    fn fails(&self, path: &Path, why: &str) {
+    fn log_failure(&self, path: &Path, why: &str) {
         let (component, path) = (self.ctx.id(), path.display());
         tracing::error!(%component, "failed to import the queue in {path}: {why}");
     }
@@ -143,20 +143,20 @@ impl Unsent<'_> {
 
     /// Opens a queue, if it exists, waiting until no other process has it locked.
     async fn open(&self, path: &Path) -> io::Result<Option<Queue>> {
-        let mut has_complained = false;
+        let mut has_logged = false;
         loop {
             let at = path.to_owned();
             let opened = tokio::task::spawn_blocking(move || Queue::open(&at)).await;
             match opened.map_err(io::Error::other)? {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if !has_complained {
+                    if !has_logged {
                         let (component, path) = (self.ctx.id(), path.display());
                         tracing::warn!(%component, "{path} is in use by another process; it will be imported when \
                              that process exits");
                     }
-                    has_complained = true;
-                    sleep(LOOK_AGAIN).await;
+                    has_logged = true;
+                    sleep(LOCK_RETRY_INTERVAL).await;
                 }
                 opened => return opened.map(Some),
             }
@@ -205,7 +205,7 @@ impl Queue {
                 "the file is corrupt: it lists more requests than it has bytes",
             ));
         }
-        let mut requests = metadata.under_way;
+        let mut requests = metadata.in_flight;
         requests.sort_unstable();
         requests.extend(metadata.read..metadata.written);
         Ok(Self { bucket, requests })
@@ -245,7 +245,7 @@ impl Metadata {
             read: number("ri")?,
             written: number("wi")?,
             // The list starts with a 4-byte count.
-            under_way: numbers("di", 4)?,
+            in_flight: numbers("di", 4)?,
         })
     }
 }

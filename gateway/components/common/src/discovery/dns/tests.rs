@@ -93,7 +93,7 @@ async fn failed_lookup_keeps_previous_targets() {
     };
     component
         .search
-        .look_with(&resolver, &component.finder)
+        .refresh_with(&resolver, &component.finder)
         .await;
     assert_eq!(found(), ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"]);
     assert_eq!(meters.failures.get(), 0);
@@ -102,7 +102,7 @@ async fn failed_lookup_keeps_previous_targets() {
     set("b.test.", Ok(vec![address(4)]));
     component
         .search
-        .look_with(&resolver, &component.finder)
+        .refresh_with(&resolver, &component.finder)
         .await;
     assert_eq!(found(), ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.4:80"]);
     assert_eq!((meters.failures.get(), meters.lookups.get()), (1, 6));
@@ -110,7 +110,7 @@ async fn failed_lookup_keeps_previous_targets() {
     zone.lock().unwrap().remove("a.test.");
     component
         .search
-        .look_with(&resolver, &component.finder)
+        .refresh_with(&resolver, &component.finder)
         .await;
     assert_eq!(found(), ["10.0.0.4:80"]);
 }

@@ -8,13 +8,13 @@ use serde_json::{Map, Value};
 const DEPTH_MAX: usize = 64;
 
 /// An element whose end tag has not been read.
-struct Open<'a> {
+struct OpenElement<'a> {
     name: &'a str,
     fields: Map<String, Value>,
     items: Vec<Value>,
 }
 
-impl<'a> Open<'a> {
+impl<'a> OpenElement<'a> {
     fn new(name: &'a str) -> Self {
         Self {
             name,
@@ -48,7 +48,7 @@ impl<'a> Open<'a> {
 /// # Errors
 /// Fails on invalid XML.
 pub(super) fn read(text: &str) -> Result<Value, String> {
-    let mut open: Vec<Open<'_>> = Vec::new();
+    let mut open: Vec<OpenElement<'_>> = Vec::new();
     let mut rest = text;
     while let Some((before, found)) = rest.split_once('<') {
         let Some((tag, after)) = found.split_once('>') else {
@@ -75,7 +75,7 @@ pub(super) fn read(text: &str) -> Result<Value, String> {
                     "elements are nested more than {DEPTH_MAX} levels deep"
                 ));
             }
-            open.push(Open::new(name(tag)));
+            open.push(OpenElement::new(name(tag)));
         }
     }
     Err("unexpected end of document".to_owned())

@@ -42,11 +42,11 @@ pub struct Search {
 pub struct Meters<'a> {
     /// Lists and watches that failed.
     pub failures: Counter,
-    pub events: &'a Of<'a>,
+    pub events: &'a EventCounters<'a>,
 }
 
 /// Returns the event counters for a kind of object.
-type Of<'a> = dyn Fn(Role) -> Events + Send + Sync + 'a;
+type EventCounters<'a> = dyn Fn(Role) -> Events + Send + Sync + 'a;
 
 /// The watches that the role needs.
 struct Cluster {
@@ -102,7 +102,7 @@ impl Search {
             Err(why) => return why,
         };
         tokio::select! {
-            never = self.tell(&cluster, &board, taker) => match never {},
+            never = self.publish(&cluster, &board, taker) => match never {},
             Some(ended) = tasks.join_next() => match ended {
                 Ok(()) => "a Kubernetes watch ended unexpectedly".to_owned(),
                 Err(error) => format!("a Kubernetes watch failed: {error}"),
@@ -116,7 +116,7 @@ impl Search {
         &self,
         board: &Arc<WatchStatus>,
         tasks: &mut JoinSet<()>,
-        events: &Of<'_>,
+        events: &EventCounters<'_>,
     ) -> Result<Cluster, String> {
         let arguments = &self.arguments;
         let mut namespaces = arguments.namespaces.names.clone();
@@ -140,7 +140,7 @@ impl Search {
             tasks,
         };
         let kind = |kind: Role| {
-            let is_wanted = arguments.looks_at(kind);
+            let is_wanted = arguments.watches_role(kind);
             is_wanted.then(|| (arguments.selector(kind), events(kind)))
         };
         let is_attached = arguments.attach_metadata.namespace;
@@ -163,7 +163,12 @@ impl Search {
     }
 
     /// Rebuilds and reports the targets after every change.
-    async fn tell(&self, cluster: &Cluster, board: &WatchStatus, taker: &impl Taker) -> Infallible {
+    async fn publish(
+        &self,
+        cluster: &Cluster,
+        board: &WatchStatus,
+        taker: &impl Taker,
+    ) -> Infallible {
         let mut memory = Memory::default();
         loop {
             let world = tokio::select! {

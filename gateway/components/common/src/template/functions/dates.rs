@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp, Zoned, tz::TimeZone};
 use syntax::{format_duration, parse_duration};
 
-use super::{Given, Made, Row, text};
+use super::{Args, CallResult, FunctionEntry, text};
 use crate::{clock, template::value::Datum, time::Layout};
 
 /// Converts a value to a time, falling back to the current time.
@@ -20,7 +20,7 @@ fn time(value: &Datum) -> Zoned {
         .to_zoned(TimeZone::system())
 }
 
-fn shown(layout: &str, value: &Datum, zone: &str) -> Made {
+fn shown(layout: &str, value: &Datum, zone: &str) -> CallResult {
     let zone = match zone {
         "Local" => TimeZone::system(),
         zone => TimeZone::get(zone).unwrap_or(TimeZone::UTC),
@@ -43,23 +43,23 @@ fn signed(duration: &str) -> Result<SignedDuration, String> {
 
 /// Adds a duration to a time. An invalid duration is an error if `is_strict`, and is ignored
 /// otherwise.
-fn later(given: Given<'_>, is_strict: bool) -> Made {
-    let Datum::Time(time) = &given[1] else {
-        return Err(format!("expected time.Time; got {}", given[1].type_name()));
+fn later(args: Args<'_>, is_strict: bool) -> CallResult {
+    let Datum::Time(time) = &args[1] else {
+        return Err(format!("expected time.Time; got {}", args[1].type_name()));
     };
-    let moved = signed(given[0].text()?)
+    let moved = signed(args[0].text()?)
         .and_then(|by| time.checked_add(by).map_err(|error| error.to_string()));
     match moved {
         Ok(moved) => Ok(Datum::Time(Box::new(moved))),
         Err(error) if is_strict => Err(error),
-        Err(_) => Ok(given[1].clone()),
+        Err(_) => Ok(args[1].clone()),
     }
 }
 
-fn parsed(given: Given<'_>) -> Result<Zoned, String> {
+fn parsed(args: Args<'_>) -> Result<Zoned, String> {
     let zone = TimeZone::system();
-    let layout = Layout::new(given[0].text()?);
-    let nanoseconds = layout.parse(given[1].text()?, &zone, clock::timestamp())?;
+    let layout = Layout::new(args[0].text()?);
+    let nanoseconds = layout.parse(args[1].text()?, &zone, clock::timestamp())?;
     let time = Timestamp::from_nanosecond(nanoseconds.into()).map_err(|error| error.to_string())?;
     Ok(time.to_zoned(zone))
 }
@@ -92,8 +92,8 @@ const UNITS: [(u64, &str); 6] = [
     (1, "s"),
 ];
 
-fn rough(given: Given<'_>) -> Made {
-    let size = match &given[0] {
+fn rough(args: Args<'_>) -> CallResult {
+    let size = match &args[0] {
         Datum::Text(duration) => signed(duration).unwrap_or_default(),
         Datum::Long(nanoseconds) => SignedDuration::from_nanos(*nanoseconds),
         Datum::Time(time) => since(time),
@@ -108,8 +108,8 @@ fn rough(given: Given<'_>) -> Made {
     }))
 }
 
-fn of_seconds(given: Given<'_>) -> Made {
-    let count = match &given[0] {
+fn of_seconds(args: Args<'_>) -> CallResult {
+    let count = match &args[0] {
         Datum::Text(text) => text.parse().unwrap_or(0),
         Datum::Long(count) => *count,
         _ => 0,
@@ -118,25 +118,25 @@ fn of_seconds(given: Given<'_>) -> Made {
 }
 
 #[rustfmt::skip]
-pub(super) const TABLE: &[Row] = &[
+pub(super) const TABLE: &[FunctionEntry] = &[
     ("now", 0, 0, |_| Ok(Datum::Time(Box::new(time(&Datum::Missing))))),
-    ("date", 2, 2, |given| shown(given[0].text()?, &given[1], "Local")),
-    ("dateInZone", 3, 3, |given| shown(given[0].text()?, &given[1], given[2].text()?)),
-    ("date_in_zone", 3, 3, |given| shown(given[0].text()?, &given[1], given[2].text()?)),
-    ("htmlDate", 1, 1, |given| shown(HTML_DATE, &given[0], "Local")),
-    ("htmlDateInZone", 2, 2, |given| shown(HTML_DATE, &given[0], given[1].text()?)),
-    ("dateModify", 2, 2, |given| later(given, false)),
-    ("date_modify", 2, 2, |given| later(given, false)),
-    ("mustDateModify", 2, 2, |given| later(given, true)),
-    ("must_date_modify", 2, 2, |given| later(given, true)),
-    ("toDate", 2, 2, |given| Ok(Datum::Time(Box::new(parsed(given).unwrap_or_else(|_| zero()))))),
-    ("mustToDate", 2, 2, |given| Ok(Datum::Time(Box::new(parsed(given)?)))),
-    ("unixEpoch", 1, 1, |given| match &given[0] {
+    ("date", 2, 2, |args| shown(args[0].text()?, &args[1], "Local")),
+    ("dateInZone", 3, 3, |args| shown(args[0].text()?, &args[1], args[2].text()?)),
+    ("date_in_zone", 3, 3, |args| shown(args[0].text()?, &args[1], args[2].text()?)),
+    ("htmlDate", 1, 1, |args| shown(HTML_DATE, &args[0], "Local")),
+    ("htmlDateInZone", 2, 2, |args| shown(HTML_DATE, &args[0], args[1].text()?)),
+    ("dateModify", 2, 2, |args| later(args, false)),
+    ("date_modify", 2, 2, |args| later(args, false)),
+    ("mustDateModify", 2, 2, |args| later(args, true)),
+    ("must_date_modify", 2, 2, |args| later(args, true)),
+    ("toDate", 2, 2, |args| Ok(Datum::Time(Box::new(parsed(args).unwrap_or_else(|_| zero()))))),
+    ("mustToDate", 2, 2, |args| Ok(Datum::Time(Box::new(parsed(args)?)))),
+    ("unixEpoch", 1, 1, |args| match &args[0] {
         Datum::Time(time) => text(time.timestamp().as_second().to_string()),
         other => Err(format!("expected time.Time; got {}", other.type_name())),
     }),
-    ("ago", 1, 1, |given| {
-        text(seconds(since(&time(&given[0])).round(jiff::Unit::Second).unwrap_or_default()))
+    ("ago", 1, 1, |args| {
+        text(seconds(since(&time(&args[0])).round(jiff::Unit::Second).unwrap_or_default()))
     }),
     ("duration", 1, 1, of_seconds),
     ("durationRound", 1, 1, rough),

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use sha1::Sha1;
 use sha2::{Digest, Sha256, Sha512};
 
-use super::{Given, Made, Row, count, text, within};
+use super::{Args, CallResult, FunctionEntry, check_size, count, text};
 use crate::{
     go_json,
     template::value::{Datum, Map, hex},
@@ -40,20 +40,20 @@ pub(super) fn query(from: &str) -> String {
 }
 
 /// Converts decoded bytes to a string. As in Sprig, an error message becomes the result.
-fn decoded(bytes: Result<Vec<u8>, String>) -> Made {
+fn decoded(bytes: Result<Vec<u8>, String>) -> CallResult {
     text(bytes.map_or_else(
         |error| error,
         |bytes| String::from_utf8_lossy(&bytes).into_owned(),
     ))
 }
 
-fn digest<D: Digest>(given: Given<'_>) -> Made {
-    text(hex(&D::digest(given[0].text()?)))
+fn digest<D: Digest>(args: Args<'_>) -> CallResult {
+    text(hex(&D::digest(args[0].text()?)))
 }
 
-fn adler32(given: Given<'_>) -> Made {
+fn adler32(args: Args<'_>) -> CallResult {
     const BASE: u32 = 65521;
-    let bytes = given[0].text()?.bytes();
+    let bytes = args[0].text()?.bytes();
     let (one, two) = bytes.fold((1, 0), |(one, two), byte| {
         let one = (one + u32::from(byte)) % BASE;
         (one, (two + one) % BASE)
@@ -85,7 +85,7 @@ fn to_json(value: &Datum) -> Json {
     }
 }
 
-fn from_json(json: Json) -> Made {
+fn from_json(json: Json) -> CallResult {
     Ok(match json {
         Json::Null => Datum::Missing,
         Json::Bool(is_true) => Datum::Bool(is_true),
@@ -105,8 +105,8 @@ fn from_json(json: Json) -> Made {
     })
 }
 
-fn read_json(given: Given<'_>) -> Made {
-    let json = serde_json::from_str(given[0].text()?).map_err(|error| error.to_string())?;
+fn read_json(args: Args<'_>) -> CallResult {
+    let json = serde_json::from_str(args[0].text()?).map_err(|error| error.to_string())?;
     from_json(json)
 }
 
@@ -167,8 +167,8 @@ fn pretty(compact: &str) -> String {
 
 // === URLs ===
 
-fn url_parse(given: Given<'_>) -> Made {
-    let whole = given[0].text()?;
+fn url_parse(args: Args<'_>) -> CallResult {
+    let whole = args[0].text()?;
     let (rest, fragment) = whole.split_once('#').unwrap_or((whole, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let is_scheme = |text: &str| {
@@ -224,7 +224,7 @@ const IN_PATHS: AsciiSet = NON_ALPHANUMERIC
     .remove(b'=')
     .remove(b'@');
 
-fn url_join(given: Given<'_>) -> Made {
+fn url_join(args: Args<'_>) -> CallResult {
     fn part(map: &Map, name: &str) -> Result<String, String> {
         let found = map.get(name).unwrap_or(Datum::Text(String::new()));
         let text = found
@@ -232,7 +232,7 @@ fn url_join(given: Given<'_>) -> Made {
             .map_err(|why| format!("unable to parse {name} key: {why}"))?;
         Ok(text.to_owned())
     }
-    let map = given[0].members()?;
+    let map = args[0].members()?;
     let (scheme, host, user) = (
         part(map, "scheme")?,
         part(map, "host")?,
@@ -273,50 +273,50 @@ const DIGITS: &str = "0123456789";
 const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// Generates a random string from the characters of `from`.
-fn random(given: Given<'_>, from: &str) -> Made {
-    let count = count(&given[0])?;
-    within(count)?;
+fn random(args: Args<'_>, from: &str) -> CallResult {
+    let count = count(&args[0])?;
+    check_size(count)?;
     let mut chance = rand::rng();
     let letters =
         (0..count).map(|_| char::from(from.as_bytes()[chance.random_range(0..from.len())]));
     text(letters.collect::<String>())
 }
 
-fn random_bytes(given: Given<'_>) -> Made {
-    let count = count(&given[0])?;
-    within(count)?;
+fn random_bytes(args: Args<'_>) -> CallResult {
+    let count = count(&args[0])?;
+    check_size(count)?;
     let mut bytes = vec![0; count];
     rand::rng().fill(bytes.as_mut_slice());
     text(BASE64_STANDARD.encode(bytes))
 }
 
 #[rustfmt::skip]
-pub(super) const TABLE: &[Row] = &[
-    ("b64enc", 1, 1, |given| text(BASE64_STANDARD.encode(given[0].text()?))),
-    ("b64dec", 1, 1, |given| {
-        decoded(BASE64_STANDARD.decode(given[0].text()?).map_err(|error| error.to_string()))
+pub(super) const TABLE: &[FunctionEntry] = &[
+    ("b64enc", 1, 1, |args| text(BASE64_STANDARD.encode(args[0].text()?))),
+    ("b64dec", 1, 1, |args| {
+        decoded(BASE64_STANDARD.decode(args[0].text()?).map_err(|error| error.to_string()))
     }),
-    ("b32enc", 1, 1, |given| text(BASE32.encode(given[0].text()?.as_bytes()))),
-    ("b32dec", 1, 1, |given| {
-        decoded(BASE32.decode(given[0].text()?.as_bytes()).map_err(|error| error.to_string()))
+    ("b32enc", 1, 1, |args| text(BASE32.encode(args[0].text()?.as_bytes()))),
+    ("b32dec", 1, 1, |args| {
+        decoded(BASE32.decode(args[0].text()?.as_bytes()).map_err(|error| error.to_string()))
     }),
     ("sha1sum", 1, 1, digest::<Sha1>),
     ("sha256sum", 1, 1, digest::<Sha256>),
     ("sha512sum", 1, 1, digest::<Sha512>),
     ("adler32sum", 1, 1, adler32),
-    ("fromJson", 1, 1, |given| Ok(read_json(given).unwrap_or(Datum::Missing))),
+    ("fromJson", 1, 1, |args| Ok(read_json(args).unwrap_or(Datum::Missing))),
     ("mustFromJson", 1, 1, read_json),
-    ("toJson", 1, 1, |given| text(go_json::write(&to_json(&given[0])))),
-    ("mustToJson", 1, 1, |given| text(go_json::write(&to_json(&given[0])))),
-    ("toRawJson", 1, 1, |given| text(raw_json(&given[0]))),
-    ("mustToRawJson", 1, 1, |given| text(raw_json(&given[0]))),
-    ("toPrettyJson", 1, 1, |given| text(pretty(&go_json::write(&to_json(&given[0]))))),
-    ("mustToPrettyJson", 1, 1, |given| text(pretty(&go_json::write(&to_json(&given[0]))))),
+    ("toJson", 1, 1, |args| text(go_json::write(&to_json(&args[0])))),
+    ("mustToJson", 1, 1, |args| text(go_json::write(&to_json(&args[0])))),
+    ("toRawJson", 1, 1, |args| text(raw_json(&args[0]))),
+    ("mustToRawJson", 1, 1, |args| text(raw_json(&args[0]))),
+    ("toPrettyJson", 1, 1, |args| text(pretty(&go_json::write(&to_json(&args[0]))))),
+    ("mustToPrettyJson", 1, 1, |args| text(pretty(&go_json::write(&to_json(&args[0]))))),
     ("urlParse", 1, 1, url_parse),
     ("urlJoin", 1, 1, url_join),
-    ("randAlphaNum", 1, 1, |given| random(given, &format!("{LETTERS}{DIGITS}"))),
-    ("randAlpha", 1, 1, |given| random(given, LETTERS)),
-    ("randNumeric", 1, 1, |given| random(given, DIGITS)),
-    ("randAscii", 1, 1, |given| random(given, &(' '..='~').collect::<String>())),
+    ("randAlphaNum", 1, 1, |args| random(args, &format!("{LETTERS}{DIGITS}"))),
+    ("randAlpha", 1, 1, |args| random(args, LETTERS)),
+    ("randNumeric", 1, 1, |args| random(args, DIGITS)),
+    ("randAscii", 1, 1, |args| random(args, &(' '..='~').collect::<String>())),
     ("randBytes", 1, 1, random_bytes),
 ];

@@ -1,6 +1,6 @@
 //! List, map and default-value functions.
 
-use super::{ANY, Given, MADE_BYTES_MAX, Made, Row, count, text, within};
+use super::{ANY, Args, CallResult, FunctionEntry, RESULT_BYTES_MAX, check_size, count, text};
 use crate::template::value::{Datum, Map};
 
 fn is_empty(value: &Datum) -> bool {
@@ -8,12 +8,12 @@ fn is_empty(value: &Datum) -> bool {
     !value.is_true()
 }
 
-fn first_true(given: Given<'_>) -> Datum {
-    let found = given.iter().find(|value| !is_empty(value));
+fn first_true(args: Args<'_>) -> Datum {
+    let found = args.iter().find(|value| !is_empty(value));
     found.cloned().unwrap_or(Datum::Missing)
 }
 
-fn boolean(is_true: bool) -> Made {
+fn boolean(is_true: bool) -> CallResult {
     Ok(Datum::Bool(is_true))
 }
 
@@ -30,19 +30,19 @@ pub(super) fn texts(value: &Datum) -> Vec<String> {
     }
 }
 
-fn join(given: Given<'_>) -> Made {
-    text(texts(&given[1]).join(given[0].text()?))
+fn join(args: Args<'_>) -> CallResult {
+    text(texts(&args[1]).join(args[0].text()?))
 }
 
-fn sorted(given: Given<'_>) -> Made {
-    let mut texts = texts(&given[0]);
+fn sorted(args: Args<'_>) -> CallResult {
+    let mut texts = texts(&args[0]);
     texts.sort();
     Ok(Datum::texts(texts))
 }
 
 /// Builds a list from the items of the first argument.
-fn made(given: Given<'_>, of: impl FnOnce(&[Datum]) -> Vec<Datum>) -> Made {
-    Datum::list(of(given[0].items()?))
+fn made(args: Args<'_>, of: impl FnOnce(&[Datum]) -> Vec<Datum>) -> CallResult {
+    Datum::list(of(args[0].items()?))
 }
 
 fn unique(items: &[Datum]) -> Vec<Datum> {
@@ -55,8 +55,8 @@ fn unique(items: &[Datum]) -> Vec<Datum> {
     kept
 }
 
-fn slice(given: Given<'_>) -> Made {
-    let items = given[0].items()?;
+fn slice(args: Args<'_>) -> CallResult {
+    let items = args[0].items()?;
     if items.is_empty() {
         return Ok(Datum::Missing);
     }
@@ -64,83 +64,83 @@ fn slice(given: Given<'_>) -> Made {
         None => Some(missing),
         Some(place) => usize::try_from(place.to_int()).ok(),
     };
-    let range = at(given.get(1), 0).zip(at(given.get(2), items.len()));
+    let range = at(args.get(1), 0).zip(at(args.get(2), items.len()));
     let part = range.and_then(|(start, end)| items.get(start..end));
     Datum::list(part.ok_or("slice bounds out of range")?.to_vec())
 }
 
-fn chunk(given: Given<'_>) -> Made {
-    let size = count(&given[0])?;
+fn chunk(args: Args<'_>) -> CallResult {
+    let size = count(&args[0])?;
     if size == 0 {
         return Err("the size must be greater than 0".to_owned());
     }
-    let parts = given[1].items()?.chunks(size);
+    let parts = args[1].items()?.chunks(size);
     let parts: Result<Vec<_>, _> = parts.map(|part| Datum::list(part.to_vec())).collect();
     Datum::list(parts?)
 }
 
-fn concat(given: Given<'_>) -> Made {
+fn concat(args: Args<'_>) -> CallResult {
     let mut all = Vec::new();
-    for list in given {
+    for list in args {
         all.extend_from_slice(list.items()?);
     }
     Datum::list(all)
 }
 
-fn dict(given: Given<'_>) -> Made {
-    let pairs = given.chunks(2);
+fn dict(args: Args<'_>) -> CallResult {
+    let pairs = args.chunks(2);
     Datum::map(pairs.map(|pair| {
         let value = pair.get(1).cloned();
         (pair[0].shown(), value.unwrap_or(Datum::Text(String::new())))
     }))
 }
 
-fn get(given: Given<'_>) -> Made {
-    let found = given[0].members()?.get(given[1].text()?);
+fn get(args: Args<'_>) -> CallResult {
+    let found = args[0].members()?.get(args[1].text()?);
     Ok(found.unwrap_or(Datum::Text(String::new())))
 }
 
-fn set(given: Given<'_>) -> Made {
-    given[0]
+fn set(args: Args<'_>) -> CallResult {
+    args[0]
         .members()?
-        .set(given[1].text()?.to_owned(), given[2].clone())?;
-    Ok(given[0].clone())
+        .set(args[1].text()?.to_owned(), args[2].clone())?;
+    Ok(args[0].clone())
 }
 
-fn unset(given: Given<'_>) -> Made {
-    given[0].members()?.unset(given[1].text()?);
-    Ok(given[0].clone())
+fn unset(args: Args<'_>) -> CallResult {
+    args[0].members()?.unset(args[1].text()?);
+    Ok(args[0].clone())
 }
 
-fn pluck(given: Given<'_>) -> Made {
-    let name = given[0].text()?;
+fn pluck(args: Args<'_>) -> CallResult {
+    let name = args[0].text()?;
     let mut found = Vec::new();
-    for map in &given[1..] {
+    for map in &args[1..] {
         found.extend(map.members()?.get(name));
     }
     Datum::list(found)
 }
 
-fn keys(given: Given<'_>) -> Made {
+fn keys(args: Args<'_>) -> CallResult {
     let mut names = Vec::new();
-    for map in given {
+    for map in args {
         names.extend(map.members()?.all().into_iter().map(|(name, _)| name));
     }
     Ok(Datum::texts(names))
 }
 
 /// Implements `pick` (`named`) and `omit`.
-fn chosen(given: Given<'_>, named: bool) -> Made {
-    let names: Result<Vec<&str>, String> = given[1..].iter().map(Datum::text).collect();
+fn chosen(args: Args<'_>, named: bool) -> CallResult {
+    let names: Result<Vec<&str>, String> = args[1..].iter().map(Datum::text).collect();
     let names = names?;
-    let mut members = given[0].members()?.all();
+    let mut members = args[0].members()?.all();
     members.retain(|(name, _)| names.contains(&name.as_str()) == named);
     Datum::map(members)
 }
 
 /// Recursively merges maps into the first. Existing non-empty values are kept unless `overwrites`
 /// is set.
-fn merge(given: Given<'_>, overwrites: bool) -> Made {
+fn merge(args: Args<'_>, overwrites: bool) -> CallResult {
     fn into(map: &Map, other: &Map, overwrites: bool) -> Result<(), String> {
         for (name, value) in other.all() {
             let present = map.get(&name);
@@ -155,15 +155,15 @@ fn merge(given: Given<'_>, overwrites: bool) -> Made {
         }
         Ok(())
     }
-    let map = given[0].members()?;
-    for other in &given[1..] {
+    let map = args[0].members()?;
+    for other in &args[1..] {
         into(map, other.members()?, overwrites)?;
     }
-    Ok(given[0].clone())
+    Ok(args[0].clone())
 }
 
-fn dig(given: Given<'_>) -> Made {
-    let [names @ .., missing, map] = given else {
+fn dig(args: Args<'_>) -> CallResult {
+    let [names @ .., missing, map] = args else {
         return Err("needs at least three arguments".to_owned());
     };
     let mut value = map.clone();
@@ -182,9 +182,9 @@ fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, String> {
         return Ok(Vec::new());
     }
     let numbers = from.abs_diff(to).div_ceil(step.unsigned_abs());
-    within(
+    check_size(
         usize::try_from(numbers)
-            .unwrap_or(MADE_BYTES_MAX)
+            .unwrap_or(RESULT_BYTES_MAX)
             .saturating_mul(size_of::<Datum>()),
     )?;
     Ok((0..)
@@ -193,13 +193,13 @@ fn steps(from: i64, to: i64, step: i64) -> Result<Vec<i64>, String> {
         .collect())
 }
 
-fn until(given: Given<'_>) -> Made {
-    let end = given[0].int()?;
+fn until(args: Args<'_>) -> CallResult {
+    let end = args[0].int()?;
     steps(0, end, if end < 0 { -1 } else { 1 }).map(Datum::ints)
 }
 
-fn seq(given: Given<'_>) -> Made {
-    let numbers: Result<Vec<i64>, String> = given.iter().map(Datum::int).collect();
+fn seq(args: Args<'_>) -> CallResult {
+    let numbers: Result<Vec<i64>, String> = args.iter().map(Datum::int).collect();
     let (from, step, to) = match numbers?.as_slice() {
         [to] => (1, None, *to),
         [from, to] => (*from, None, *to),
@@ -214,42 +214,42 @@ fn seq(given: Given<'_>) -> Made {
 
 /// The `must*` variants differ only in how they fail in Go, so they share an implementation.
 #[rustfmt::skip]
-pub(super) const TABLE: &[Row] = &[
-    ("list", 0, ANY, |given| Datum::list(given.to_vec())),
-    ("tuple", 0, ANY, |given| Datum::list(given.to_vec())),
-    ("first", 1, 1, |given| Ok(given[0].items()?.first().cloned().unwrap_or(Datum::Missing))),
-    ("mustFirst", 1, 1, |given| Ok(given[0].items()?.first().cloned().unwrap_or(Datum::Missing))),
-    ("last", 1, 1, |given| Ok(given[0].items()?.last().cloned().unwrap_or(Datum::Missing))),
-    ("mustLast", 1, 1, |given| Ok(given[0].items()?.last().cloned().unwrap_or(Datum::Missing))),
-    ("rest", 1, 1, |given| made(given, |items| items.iter().skip(1).cloned().collect())),
-    ("mustRest", 1, 1, |given| made(given, |items| items.iter().skip(1).cloned().collect())),
-    ("initial", 1, 1, |given| made(given, |items| items[..items.len().saturating_sub(1)].to_vec())),
-    ("mustInitial", 1, 1, |given| made(given, |items| items[..items.len().saturating_sub(1)].to_vec())),
-    ("append", 2, 2, |given| made(given, |items| [items, &given[1..]].concat())),
-    ("mustAppend", 2, 2, |given| made(given, |items| [items, &given[1..]].concat())),
-    ("push", 2, 2, |given| made(given, |items| [items, &given[1..]].concat())),
-    ("mustPush", 2, 2, |given| made(given, |items| [items, &given[1..]].concat())),
-    ("prepend", 2, 2, |given| made(given, |items| [&given[1..], items].concat())),
-    ("mustPrepend", 2, 2, |given| made(given, |items| [&given[1..], items].concat())),
-    ("reverse", 1, 1, |given| made(given, |items| items.iter().rev().cloned().collect())),
-    ("mustReverse", 1, 1, |given| made(given, |items| items.iter().rev().cloned().collect())),
-    ("uniq", 1, 1, |given| made(given, unique)),
-    ("mustUniq", 1, 1, |given| made(given, unique)),
-    ("compact", 1, 1, |given| made(given, |items| items.iter().filter(|item| !is_empty(item)).cloned().collect())),
-    ("mustCompact", 1, 1, |given| made(given, |items| items.iter().filter(|item| !is_empty(item)).cloned().collect())),
-    ("without", 1, ANY, |given| {
-        made(given, |items| items.iter().filter(|item| !given[1..].contains(item)).cloned().collect())
+pub(super) const TABLE: &[FunctionEntry] = &[
+    ("list", 0, ANY, |args| Datum::list(args.to_vec())),
+    ("tuple", 0, ANY, |args| Datum::list(args.to_vec())),
+    ("first", 1, 1, |args| Ok(args[0].items()?.first().cloned().unwrap_or(Datum::Missing))),
+    ("mustFirst", 1, 1, |args| Ok(args[0].items()?.first().cloned().unwrap_or(Datum::Missing))),
+    ("last", 1, 1, |args| Ok(args[0].items()?.last().cloned().unwrap_or(Datum::Missing))),
+    ("mustLast", 1, 1, |args| Ok(args[0].items()?.last().cloned().unwrap_or(Datum::Missing))),
+    ("rest", 1, 1, |args| made(args, |items| items.iter().skip(1).cloned().collect())),
+    ("mustRest", 1, 1, |args| made(args, |items| items.iter().skip(1).cloned().collect())),
+    ("initial", 1, 1, |args| made(args, |items| items[..items.len().saturating_sub(1)].to_vec())),
+    ("mustInitial", 1, 1, |args| made(args, |items| items[..items.len().saturating_sub(1)].to_vec())),
+    ("append", 2, 2, |args| made(args, |items| [items, &args[1..]].concat())),
+    ("mustAppend", 2, 2, |args| made(args, |items| [items, &args[1..]].concat())),
+    ("push", 2, 2, |args| made(args, |items| [items, &args[1..]].concat())),
+    ("mustPush", 2, 2, |args| made(args, |items| [items, &args[1..]].concat())),
+    ("prepend", 2, 2, |args| made(args, |items| [&args[1..], items].concat())),
+    ("mustPrepend", 2, 2, |args| made(args, |items| [&args[1..], items].concat())),
+    ("reverse", 1, 1, |args| made(args, |items| items.iter().rev().cloned().collect())),
+    ("mustReverse", 1, 1, |args| made(args, |items| items.iter().rev().cloned().collect())),
+    ("uniq", 1, 1, |args| made(args, unique)),
+    ("mustUniq", 1, 1, |args| made(args, unique)),
+    ("compact", 1, 1, |args| made(args, |items| items.iter().filter(|item| !is_empty(item)).cloned().collect())),
+    ("mustCompact", 1, 1, |args| made(args, |items| items.iter().filter(|item| !is_empty(item)).cloned().collect())),
+    ("without", 1, ANY, |args| {
+        made(args, |items| items.iter().filter(|item| !args[1..].contains(item)).cloned().collect())
     }),
-    ("mustWithout", 1, ANY, |given| {
-        made(given, |items| items.iter().filter(|item| !given[1..].contains(item)).cloned().collect())
+    ("mustWithout", 1, ANY, |args| {
+        made(args, |items| items.iter().filter(|item| !args[1..].contains(item)).cloned().collect())
     }),
-    ("has", 2, 2, |given| match &given[1] {
+    ("has", 2, 2, |args| match &args[1] {
         Datum::Missing => boolean(false),
-        list => boolean(list.items()?.contains(&given[0])),
+        list => boolean(list.items()?.contains(&args[0])),
     }),
-    ("mustHas", 2, 2, |given| match &given[1] {
+    ("mustHas", 2, 2, |args| match &args[1] {
         Datum::Missing => boolean(false),
-        list => boolean(list.items()?.contains(&given[0])),
+        list => boolean(list.items()?.contains(&args[0])),
     }),
     ("slice", 1, 3, slice),
     ("mustSlice", 1, 3, slice),
@@ -258,50 +258,50 @@ pub(super) const TABLE: &[Row] = &[
     ("concat", 0, ANY, concat),
     ("join", 2, 2, join),
     ("sortAlpha", 1, 1, sorted),
-    ("toStrings", 1, 1, |given| Ok(Datum::texts(texts(&given[0])))),
+    ("toStrings", 1, 1, |args| Ok(Datum::texts(texts(&args[0])))),
     ("until", 1, 1, until),
-    ("untilStep", 3, 3, |given| {
-        steps(given[0].int()?, given[1].int()?, given[2].int()?).map(Datum::ints)
+    ("untilStep", 3, 3, |args| {
+        steps(args[0].int()?, args[1].int()?, args[2].int()?).map(Datum::ints)
     }),
     ("seq", 0, ANY, seq),
     ("dict", 0, ANY, dict),
     ("get", 2, 2, get),
     ("set", 3, 3, set),
     ("unset", 2, 2, unset),
-    ("hasKey", 2, 2, |given| boolean(given[0].members()?.get(given[1].text()?).is_some())),
+    ("hasKey", 2, 2, |args| boolean(args[0].members()?.get(args[1].text()?).is_some())),
     ("pluck", 1, ANY, pluck),
     ("keys", 0, ANY, keys),
-    ("values", 1, 1, |given| Datum::list(given[0].members()?.all().into_iter().map(|(_, value)| value))),
-    ("pick", 1, ANY, |given| chosen(given, true)),
-    ("omit", 1, ANY, |given| chosen(given, false)),
-    ("merge", 1, ANY, |given| merge(given, false)),
-    ("mustMerge", 1, ANY, |given| merge(given, false)),
-    ("mergeOverwrite", 1, ANY, |given| merge(given, true)),
-    ("mustMergeOverwrite", 1, ANY, |given| merge(given, true)),
+    ("values", 1, 1, |args| Datum::list(args[0].members()?.all().into_iter().map(|(_, value)| value))),
+    ("pick", 1, ANY, |args| chosen(args, true)),
+    ("omit", 1, ANY, |args| chosen(args, false)),
+    ("merge", 1, ANY, |args| merge(args, false)),
+    ("mustMerge", 1, ANY, |args| merge(args, false)),
+    ("mergeOverwrite", 1, ANY, |args| merge(args, true)),
+    ("mustMergeOverwrite", 1, ANY, |args| merge(args, true)),
     ("dig", 3, ANY, dig),
-    ("deepCopy", 1, 1, |given| Ok(copied(&given[0]))),
-    ("mustDeepCopy", 1, 1, |given| Ok(copied(&given[0]))),
-    ("default", 1, 2, |given| {
-        let value = given.get(1).filter(|value| !is_empty(value));
-        Ok(value.unwrap_or(&given[0]).clone())
+    ("deepCopy", 1, 1, |args| Ok(copied(&args[0]))),
+    ("mustDeepCopy", 1, 1, |args| Ok(copied(&args[0]))),
+    ("default", 1, 2, |args| {
+        let value = args.get(1).filter(|value| !is_empty(value));
+        Ok(value.unwrap_or(&args[0]).clone())
     }),
-    ("empty", 1, 1, |given| boolean(is_empty(&given[0]))),
-    ("coalesce", 0, ANY, |given| Ok(first_true(given))),
-    ("all", 0, ANY, |given| boolean(!given.iter().any(is_empty))),
-    ("any", 0, ANY, |given| boolean(!given.iter().all(is_empty))),
-    ("ternary", 3, 3, |given| match &given[2] {
-        Datum::Bool(is_true) => Ok(given[usize::from(!is_true)].clone()),
+    ("empty", 1, 1, |args| boolean(is_empty(&args[0]))),
+    ("coalesce", 0, ANY, |args| Ok(first_true(args))),
+    ("all", 0, ANY, |args| boolean(!args.iter().any(is_empty))),
+    ("any", 0, ANY, |args| boolean(!args.iter().all(is_empty))),
+    ("ternary", 3, 3, |args| match &args[2] {
+        Datum::Bool(is_true) => Ok(args[usize::from(!is_true)].clone()),
         other => Err(format!("expected bool; got {}", other.type_name())),
     }),
-    ("typeOf", 1, 1, |given| text(given[0].type_name())),
-    ("typeIs", 2, 2, |given| boolean(given[0].text()? == given[1].type_name())),
-    ("typeIsLike", 2, 2, |given| {
-        let (wanted, found) = (given[0].text()?, given[1].type_name());
+    ("typeOf", 1, 1, |args| text(args[0].type_name())),
+    ("typeIs", 2, 2, |args| boolean(args[0].text()? == args[1].type_name())),
+    ("typeIsLike", 2, 2, |args| {
+        let (wanted, found) = (args[0].text()?, args[1].type_name());
         boolean(wanted == found || found.strip_prefix('*') == Some(wanted))
     }),
-    ("kindOf", 1, 1, |given| text(given[0].kind())),
-    ("kindIs", 2, 2, |given| boolean(given[0].text()? == given[1].kind())),
-    ("deepEqual", 2, 2, |given| boolean(given[0] == given[1])),
+    ("kindOf", 1, 1, |args| text(args[0].kind())),
+    ("kindIs", 2, 2, |args| boolean(args[0].text()? == args[1].kind())),
+    ("deepEqual", 2, 2, |args| boolean(args[0] == args[1])),
 ];
 
 /// Returns a deep copy that `set` can change independently.

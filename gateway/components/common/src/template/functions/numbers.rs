@@ -2,7 +2,7 @@
 
 use rand::Rng;
 
-use super::{ANY, Given, Made, Row, text};
+use super::{ANY, Args, CallResult, FunctionEntry, text};
 use crate::{
     template::{
         semver::{Version, satisfies},
@@ -12,16 +12,16 @@ use crate::{
 };
 
 /// Folds integers, wrapping on overflow as Go does.
-fn whole(given: Given<'_>, start: Option<i64>, step: fn(i64, i64) -> i64) -> Made {
-    let mut numbers = given.iter().map(Datum::to_int);
+fn whole(args: Args<'_>, start: Option<i64>, step: fn(i64, i64) -> i64) -> CallResult {
+    let mut numbers = args.iter().map(Datum::to_int);
     let start = start.or_else(|| numbers.next()).unwrap_or(0);
     Ok(Datum::Long(numbers.fold(start, step)))
 }
 
-fn divided(given: Given<'_>, step: fn(i64, i64) -> i64) -> Made {
-    match given[1].to_int() {
+fn divided(args: Args<'_>, step: fn(i64, i64) -> i64) -> CallResult {
+    match args[1].to_int() {
         0 => Err("integer divide by zero".to_owned()),
-        _ => whole(given, None, step),
+        _ => whole(args, None, step),
     }
 }
 
@@ -89,11 +89,11 @@ impl Decimal {
 }
 
 fn decimal(
-    given: Given<'_>,
+    args: Args<'_>,
     step: fn(Decimal, Decimal) -> Option<Decimal>,
     rough: fn(f64, f64) -> f64,
-) -> Made {
-    let mut numbers = given.iter().map(Datum::to_float);
+) -> CallResult {
+    let mut numbers = args.iter().map(Datum::to_float);
     let first = numbers.next().unwrap_or(0.0);
     let result = numbers.fold(first, |one, two| {
         let exact = Decimal::new(one).zip(Decimal::new(two));
@@ -109,14 +109,14 @@ fn subtract(one: Decimal, two: Decimal) -> Option<Decimal> {
     one.add(Decimal { digits, ..two })
 }
 
-fn float(given: Given<'_>, step: fn(f64, f64) -> f64) -> Made {
-    let numbers = given.iter().map(Datum::to_float);
+fn float(args: Args<'_>, step: fn(f64, f64) -> f64) -> CallResult {
+    let numbers = args.iter().map(Datum::to_float);
     Ok(Datum::Float(numbers.reduce(step).unwrap_or(0.0)))
 }
 
-fn round(given: Given<'_>) -> Made {
-    let (value, places) = (given[0].to_float(), given[1].int()?);
-    let up_from = given.get(2).map_or(0.5, Datum::to_float);
+fn round(args: Args<'_>) -> CallResult {
+    let (value, places) = (args[0].to_float(), args[1].int()?);
+    let up_from = args.get(2).map_or(0.5, Datum::to_float);
     let power = 10_f64.powi(i32::try_from(places).unwrap_or(0));
     let digits = value * power;
     let is_up = digits.fract() >= up_from;
@@ -125,8 +125,8 @@ fn round(given: Given<'_>) -> Made {
     ))
 }
 
-fn random(given: Given<'_>) -> Made {
-    let (least, end) = (given[0].int()?, given[1].int()?);
+fn random(args: Args<'_>) -> CallResult {
+    let (least, end) = (args[0].int()?, args[1].int()?);
     match least < end {
         true => Ok(Datum::Int(rand::rng().random_range(least..end))),
         false => Err("the maximum must be greater than the minimum".to_owned()),
@@ -134,39 +134,39 @@ fn random(given: Given<'_>) -> Made {
 }
 
 #[rustfmt::skip]
-pub(super) const TABLE: &[Row] = &[
-    ("int", 1, 1, |given| Ok(Datum::Int(given[0].to_int()))),
-    ("int64", 1, 1, |given| Ok(Datum::Long(given[0].to_int()))),
-    ("atoi", 1, 1, |given| Ok(Datum::Int(given[0].text()?.parse().unwrap_or(0)))),
-    ("float64", 1, 1, |given| Ok(Datum::Float(given[0].to_float()))),
-    ("toDecimal", 1, 1, |given| Ok(Datum::Long(i64::from_str_radix(&given[0].shown(), 8).unwrap_or(0)))),
-    ("add", 0, ANY, |given| whole(given, Some(0), i64::wrapping_add)),
-    ("add1", 1, 1, |given| whole(given, Some(1), i64::wrapping_add)),
-    ("sub", 2, 2, |given| whole(given, None, i64::wrapping_sub)),
-    ("mul", 1, ANY, |given| whole(given, None, i64::wrapping_mul)),
-    ("div", 2, 2, |given| divided(given, i64::wrapping_div)),
-    ("mod", 2, 2, |given| divided(given, i64::wrapping_rem)),
-    ("max", 1, ANY, |given| whole(given, None, i64::max)),
-    ("biggest", 1, ANY, |given| whole(given, None, i64::max)),
-    ("min", 1, ANY, |given| whole(given, None, i64::min)),
-    ("addf", 0, ANY, |given| decimal(given, Decimal::add, |one, two| one + two)),
-    ("add1f", 1, 1, |given| decimal(&[given[0].clone(), Datum::Int(1)], Decimal::add, |one, two| one + two)),
-    ("subf", 1, ANY, |given| decimal(given, subtract, |one, two| one - two)),
-    ("mulf", 1, ANY, |given| decimal(given, Decimal::multiply, |one, two| one * two)),
-    ("divf", 1, ANY, |given| match given[1..].iter().any(|by| by.to_float() == 0.0) {
+pub(super) const TABLE: &[FunctionEntry] = &[
+    ("int", 1, 1, |args| Ok(Datum::Int(args[0].to_int()))),
+    ("int64", 1, 1, |args| Ok(Datum::Long(args[0].to_int()))),
+    ("atoi", 1, 1, |args| Ok(Datum::Int(args[0].text()?.parse().unwrap_or(0)))),
+    ("float64", 1, 1, |args| Ok(Datum::Float(args[0].to_float()))),
+    ("toDecimal", 1, 1, |args| Ok(Datum::Long(i64::from_str_radix(&args[0].shown(), 8).unwrap_or(0)))),
+    ("add", 0, ANY, |args| whole(args, Some(0), i64::wrapping_add)),
+    ("add1", 1, 1, |args| whole(args, Some(1), i64::wrapping_add)),
+    ("sub", 2, 2, |args| whole(args, None, i64::wrapping_sub)),
+    ("mul", 1, ANY, |args| whole(args, None, i64::wrapping_mul)),
+    ("div", 2, 2, |args| divided(args, i64::wrapping_div)),
+    ("mod", 2, 2, |args| divided(args, i64::wrapping_rem)),
+    ("max", 1, ANY, |args| whole(args, None, i64::max)),
+    ("biggest", 1, ANY, |args| whole(args, None, i64::max)),
+    ("min", 1, ANY, |args| whole(args, None, i64::min)),
+    ("addf", 0, ANY, |args| decimal(args, Decimal::add, |one, two| one + two)),
+    ("add1f", 1, 1, |args| decimal(&[args[0].clone(), Datum::Int(1)], Decimal::add, |one, two| one + two)),
+    ("subf", 1, ANY, |args| decimal(args, subtract, |one, two| one - two)),
+    ("mulf", 1, ANY, |args| decimal(args, Decimal::multiply, |one, two| one * two)),
+    ("divf", 1, ANY, |args| match args[1..].iter().any(|by| by.to_float() == 0.0) {
         true => Err("decimal division by 0".to_owned()),
-        false => decimal(given, Decimal::divide, |one, two| one / two),
+        false => decimal(args, Decimal::divide, |one, two| one / two),
     }),
-    ("maxf", 1, ANY, |given| float(given, f64::max)),
-    ("minf", 1, ANY, |given| float(given, f64::min)),
-    ("ceil", 1, 1, |given| Ok(Datum::Float(given[0].to_float().ceil()))),
-    ("floor", 1, 1, |given| Ok(Datum::Float(given[0].to_float().floor()))),
+    ("maxf", 1, ANY, |args| float(args, f64::max)),
+    ("minf", 1, ANY, |args| float(args, f64::min)),
+    ("ceil", 1, 1, |args| Ok(Datum::Float(args[0].to_float().ceil()))),
+    ("floor", 1, 1, |args| Ok(Datum::Float(args[0].to_float().floor()))),
     ("round", 2, 3, round),
     ("randInt", 2, 2, random),
-    ("semver", 1, 1, |given| Ok(Datum::Version(Version::new(given[0].text()?)?.into()))),
-    ("semverCompare", 2, 2, |given| {
-        let version = Version::new(given[1].text()?)?;
-        satisfies(given[0].text()?, &version).map(Datum::Bool)
+    ("semver", 1, 1, |args| Ok(Datum::Version(Version::new(args[0].text()?)?.into()))),
+    ("semverCompare", 2, 2, |args| {
+        let version = Version::new(args[1].text()?)?;
+        satisfies(args[0].text()?, &version).map(Datum::Bool)
     }),
     ("uuidv4", 0, 0, |_| text(uuid())),
 ];

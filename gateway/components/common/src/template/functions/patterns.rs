@@ -6,7 +6,7 @@ use engine::relabel::search;
 use regex::{NoExpand, Regex};
 use syntax::pattern::quote;
 
-use super::{Given, Made, Row, letters, text};
+use super::{Args, CallResult, FunctionEntry, letters, text};
 use crate::template::value::Datum;
 
 /// Size of the per-thread regex cache. Patterns built from log lines are not worth caching.
@@ -32,24 +32,24 @@ fn pattern(source: &Datum) -> Result<Rc<Regex>, String> {
     })
 }
 
-pub(super) fn replace(given: Given<'_>, is_literal: bool) -> Made {
-    let regex = pattern(&given[0])?;
-    let (from, new) = (given[1].text()?, given[2].text()?);
+pub(super) fn replace(args: Args<'_>, is_literal: bool) -> CallResult {
+    let regex = pattern(&args[0])?;
+    let (from, new) = (args[1].text()?, args[2].text()?);
     text(match is_literal {
         true => regex.replace_all(from, NoExpand(new)),
         false => regex.replace_all(from, new),
     })
 }
 
-fn is_match(given: Given<'_>) -> Made {
-    Ok(Datum::Bool(pattern(&given[0])?.is_match(given[1].text()?)))
+fn is_match(args: Args<'_>) -> CallResult {
+    Ok(Datum::Bool(pattern(&args[0])?.is_match(args[1].text()?)))
 }
 
-fn find(given: Given<'_>) -> Made {
-    let regex = pattern(&given[0])?;
+fn find(args: Args<'_>) -> CallResult {
+    let regex = pattern(&args[0])?;
     text(
         regex
-            .find(given[1].text()?)
+            .find(args[1].text()?)
             .map_or("", |found| found.as_str()),
     )
 }
@@ -61,15 +61,15 @@ fn most(count: &Datum) -> Result<usize, String> {
         .map(|count| usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-fn find_all(given: Given<'_>) -> Made {
-    let (regex, from, most) = (pattern(&given[0])?, given[1].text()?, most(&given[2])?);
+fn find_all(args: Args<'_>) -> CallResult {
+    let (regex, from, most) = (pattern(&args[0])?, args[1].text()?, most(&args[2])?);
     let found = regex.find_iter(from).take(most);
     Ok(Datum::texts(found.map(|found| found.as_str())))
 }
 
 /// Splits at matches. As in Go, an empty match at the start yields no leading part.
-fn split(given: Given<'_>) -> Made {
-    let (regex, from, most) = (pattern(&given[0])?, given[1].text()?, most(&given[2])?);
+fn split(args: Args<'_>) -> CallResult {
+    let (regex, from, most) = (pattern(&args[0])?, args[1].text()?, most(&args[2])?);
     if most == 0 {
         return Ok(Datum::texts([""; 0]));
     }
@@ -91,16 +91,16 @@ fn split(given: Given<'_>) -> Made {
 }
 
 #[rustfmt::skip]
-pub(super) const TABLE: &[Row] = &[
-    ("regexMatch", 2, 2, |given| Ok(is_match(given).unwrap_or(Datum::Bool(false)))),
+pub(super) const TABLE: &[FunctionEntry] = &[
+    ("regexMatch", 2, 2, |args| Ok(is_match(args).unwrap_or(Datum::Bool(false)))),
     ("mustRegexMatch", 2, 2, is_match),
     ("regexFind", 2, 2, find),
     ("mustRegexFind", 2, 2, find),
     ("regexFindAll", 3, 3, find_all),
     ("mustRegexFindAll", 3, 3, find_all),
-    ("mustRegexReplaceAll", 3, 3, |given| replace(given, false)),
-    ("mustRegexReplaceAllLiteral", 3, 3, |given| replace(given, true)),
+    ("mustRegexReplaceAll", 3, 3, |args| replace(args, false)),
+    ("mustRegexReplaceAllLiteral", 3, 3, |args| replace(args, true)),
     ("regexSplit", 3, 3, split),
     ("mustRegexSplit", 3, 3, split),
-    ("regexQuoteMeta", 1, 1, |given| letters(given, quote)),
+    ("regexQuoteMeta", 1, 1, |args| letters(args, quote)),
 ];

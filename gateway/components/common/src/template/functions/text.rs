@@ -4,7 +4,10 @@ use rand::seq::SliceRandom;
 use sha2::{Digest, Sha256};
 use sha3::Sha3_256;
 
-use super::{ANY, Given, Made, Row, count, encodings, letters, patterns, text, within, words};
+use super::{
+    ANY, Args, CallResult, FunctionEntry, check_size, count, encodings, letters, patterns, text,
+    words,
+};
 use crate::{
     go_text,
     template::value::{Datum, hex},
@@ -25,9 +28,9 @@ fn trim<'t>(from: &'t str, letters: &str, start: bool, end: bool) -> &'t str {
     }
 }
 
-fn replace(given: Given<'_>) -> Made {
-    let (from, old, new) = (given[0].text()?, given[1].text()?, given[2].text()?);
-    text(match usize::try_from(given[3].int()?) {
+fn replace(args: Args<'_>) -> CallResult {
+    let (from, old, new) = (args[0].text()?, args[1].text()?, args[2].text()?);
+    text(match usize::try_from(args[3].int()?) {
         Ok(times) => from.replacen(old, new, times),
         Err(_) => from.replace(old, new),
     })
@@ -42,29 +45,29 @@ fn without_end<'t>(from: &'t str, end: &str) -> &'t str {
 }
 
 /// Hashes a salt followed by a string.
-fn salted<D: Digest>(given: Given<'_>) -> Made {
+fn salted<D: Digest>(args: Args<'_>) -> CallResult {
     let digest = D::new()
-        .chain_update(given[0].text()?)
-        .chain_update(given[1].text()?);
+        .chain_update(args[0].text()?)
+        .chain_update(args[1].text()?);
     text(hex(&digest.finalize()))
 }
 
 /// The functions that Alloy adds.
 #[rustfmt::skip]
-pub(super) const ALLOY: &[Row] = &[
-    ("ToLower", 1, 1, |given| letters(given, go_text::to_lower)),
-    ("ToUpper", 1, 1, |given| letters(given, go_text::to_upper)),
+pub(super) const ALLOY: &[FunctionEntry] = &[
+    ("ToLower", 1, 1, |args| letters(args, go_text::to_lower)),
+    ("ToUpper", 1, 1, |args| letters(args, go_text::to_upper)),
     ("Replace", 4, 4, replace),
-    ("Trim", 2, 2, |given| text(trim(given[0].text()?, given[1].text()?, true, true))),
-    ("TrimLeft", 2, 2, |given| text(trim(given[0].text()?, given[1].text()?, true, false))),
-    ("TrimRight", 2, 2, |given| text(trim(given[0].text()?, given[1].text()?, false, true))),
-    ("TrimPrefix", 2, 2, |given| text(without_start(given[0].text()?, given[1].text()?))),
-    ("TrimSuffix", 2, 2, |given| text(without_end(given[0].text()?, given[1].text()?))),
-    ("TrimSpace", 1, 1, |given| letters(given, |from| from.trim().to_owned())),
+    ("Trim", 2, 2, |args| text(trim(args[0].text()?, args[1].text()?, true, true))),
+    ("TrimLeft", 2, 2, |args| text(trim(args[0].text()?, args[1].text()?, true, false))),
+    ("TrimRight", 2, 2, |args| text(trim(args[0].text()?, args[1].text()?, false, true))),
+    ("TrimPrefix", 2, 2, |args| text(without_start(args[0].text()?, args[1].text()?))),
+    ("TrimSuffix", 2, 2, |args| text(without_end(args[0].text()?, args[1].text()?))),
+    ("TrimSpace", 1, 1, |args| letters(args, |from| from.trim().to_owned())),
     ("Hash", 2, 2, salted::<Sha3_256>),
     ("Sha2Hash", 2, 2, salted::<Sha256>),
-    ("regexReplaceAll", 3, 3, |given| patterns::replace(given, false)),
-    ("regexReplaceAllLiteral", 3, 3, |given| patterns::replace(given, true)),
+    ("regexReplaceAll", 3, 3, |args| patterns::replace(args, false)),
+    ("regexReplaceAllLiteral", 3, 3, |args| patterns::replace(args, true)),
 ];
 
 /// Returns a substring by byte offsets, like Sprig, rounded down to character boundaries.
@@ -76,8 +79,8 @@ fn part(from: &str, start: usize, end: usize) -> &str {
     from.get(start..end).unwrap_or_default()
 }
 
-fn trunc(given: Given<'_>) -> Made {
-    let (length, from) = (given[0].int()?, given[1].text()?);
+fn trunc(args: Args<'_>) -> CallResult {
+    let (length, from) = (args[0].int()?, args[1].text()?);
     let bytes = usize::try_from(length.unsigned_abs()).unwrap_or(usize::MAX);
     text(match length < 0 {
         true => part(from, from.len().saturating_sub(bytes), from.len()),
@@ -85,22 +88,22 @@ fn trunc(given: Given<'_>) -> Made {
     })
 }
 
-fn substr(given: Given<'_>) -> Made {
-    let (start, end, from) = (given[0].int()?, given[1].int()?, given[2].text()?);
+fn substr(args: Args<'_>) -> CallResult {
+    let (start, end, from) = (args[0].int()?, args[1].int()?, args[2].text()?);
     let end = usize::try_from(end).unwrap_or(from.len()).min(from.len());
     text(part(from, usize::try_from(start).unwrap_or(0), end))
 }
 
-fn repeat(given: Given<'_>) -> Made {
-    let (times, from) = (count(&given[0])?, given[1].text()?);
-    within(times.saturating_mul(from.len()))?;
+fn repeat(args: Args<'_>) -> CallResult {
+    let (times, from) = (count(&args[0])?, args[1].text()?);
+    check_size(times.saturating_mul(from.len()))?;
     text(from.repeat(times))
 }
 
-fn indent(given: Given<'_>, before: &str) -> Made {
-    let (blanks, from) = (count(&given[0])?, given[1].text()?);
+fn indent(args: Args<'_>, before: &str) -> CallResult {
+    let (blanks, from) = (count(&args[0])?, args[1].text()?);
     let lines = from.bytes().filter(|byte| *byte == b'\n').count() + 1;
-    within(blanks.saturating_mul(lines))?;
+    check_size(blanks.saturating_mul(lines))?;
     let blanks = " ".repeat(blanks);
     text(format!(
         "{before}{blanks}{}",
@@ -138,15 +141,13 @@ fn shuffle(from: &str) -> String {
 }
 
 /// Formats each value and joins them with spaces, skipping nil.
-fn joined(given: Given<'_>, shown: impl Fn(&Datum) -> String) -> Made {
-    let given = given
-        .iter()
-        .filter(|value| !matches!(value, Datum::Missing));
-    text(given.map(shown).collect::<Vec<_>>().join(" "))
+fn joined(args: Args<'_>, shown: impl Fn(&Datum) -> String) -> CallResult {
+    let args = args.iter().filter(|value| !matches!(value, Datum::Missing));
+    text(args.map(shown).collect::<Vec<_>>().join(" "))
 }
 
-fn split(given: Given<'_>, parts_max: i64, from: &Datum) -> Made {
-    let parts = split_list(given[0].text()?, from.text()?, parts_max);
+fn split(args: Args<'_>, parts_max: i64, from: &Datum) -> CallResult {
+    let parts = split_list(args[0].text()?, from.text()?, parts_max);
     let parts = parts.into_iter().enumerate();
     Datum::map(parts.map(|(at, part)| (format!("_{at}"), Datum::Text(part.to_owned()))))
 }
@@ -176,64 +177,64 @@ fn split_list<'t>(between: &str, from: &'t str, parts_max: i64) -> Vec<&'t str> 
 }
 
 #[rustfmt::skip]
-pub(super) const TABLE: &[Row] = &[
+pub(super) const TABLE: &[FunctionEntry] = &[
     ("hello", 0, 0, |_| text("Hello!")),
-    ("lower", 1, 1, |given| letters(given, go_text::to_lower)),
-    ("upper", 1, 1, |given| letters(given, go_text::to_upper)),
-    ("title", 1, 1, |given| letters(given, words::title)),
-    ("untitle", 1, 1, |given| letters(given, words::untitle)),
-    ("swapcase", 1, 1, |given| letters(given, words::swap_case)),
-    ("snakecase", 1, 1, |given| letters(given, |from| words::connected(from, '_'))),
-    ("kebabcase", 1, 1, |given| letters(given, |from| words::connected(from, '-'))),
-    ("camelcase", 1, 1, |given| letters(given, words::camel_case)),
-    ("initials", 1, 1, |given| letters(given, words::initials)),
-    ("wrap", 2, 2, |given| text(words::wrap(given[1].text()?, count(&given[0])?, "\n", false)?)),
-    ("wrapWith", 3, 3, |given| {
-        text(words::wrap(given[2].text()?, count(&given[0])?, given[1].text()?, true)?)
+    ("lower", 1, 1, |args| letters(args, go_text::to_lower)),
+    ("upper", 1, 1, |args| letters(args, go_text::to_upper)),
+    ("title", 1, 1, |args| letters(args, words::title)),
+    ("untitle", 1, 1, |args| letters(args, words::untitle)),
+    ("swapcase", 1, 1, |args| letters(args, words::swap_case)),
+    ("snakecase", 1, 1, |args| letters(args, |from| words::connected(from, '_'))),
+    ("kebabcase", 1, 1, |args| letters(args, |from| words::connected(from, '-'))),
+    ("camelcase", 1, 1, |args| letters(args, words::camel_case)),
+    ("initials", 1, 1, |args| letters(args, words::initials)),
+    ("wrap", 2, 2, |args| text(words::wrap(args[1].text()?, count(&args[0])?, "\n", false)?)),
+    ("wrapWith", 3, 3, |args| {
+        text(words::wrap(args[2].text()?, count(&args[0])?, args[1].text()?, true)?)
     }),
-    ("shuffle", 1, 1, |given| letters(given, shuffle)),
-    ("trim", 1, 1, |given| letters(given, |from| from.trim().to_owned())),
-    ("trimAll", 2, 2, |given| text(trim(given[1].text()?, given[0].text()?, true, true))),
-    ("trimall", 2, 2, |given| text(trim(given[1].text()?, given[0].text()?, true, true))),
-    ("trimPrefix", 2, 2, |given| text(without_start(given[1].text()?, given[0].text()?))),
-    ("trimSuffix", 2, 2, |given| text(without_end(given[1].text()?, given[0].text()?))),
-    ("nospace", 1, 1, |given| letters(given, |from| from.split_whitespace().collect())),
-    ("replace", 3, 3, |given| {
-        text(given[2].text()?.replace(given[0].text()?, given[1].text()?))
+    ("shuffle", 1, 1, |args| letters(args, shuffle)),
+    ("trim", 1, 1, |args| letters(args, |from| from.trim().to_owned())),
+    ("trimAll", 2, 2, |args| text(trim(args[1].text()?, args[0].text()?, true, true))),
+    ("trimall", 2, 2, |args| text(trim(args[1].text()?, args[0].text()?, true, true))),
+    ("trimPrefix", 2, 2, |args| text(without_start(args[1].text()?, args[0].text()?))),
+    ("trimSuffix", 2, 2, |args| text(without_end(args[1].text()?, args[0].text()?))),
+    ("nospace", 1, 1, |args| letters(args, |from| from.split_whitespace().collect())),
+    ("replace", 3, 3, |args| {
+        text(args[2].text()?.replace(args[0].text()?, args[1].text()?))
     }),
-    ("contains", 2, 2, |given| Ok(Datum::Bool(given[1].text()?.contains(given[0].text()?)))),
-    ("hasPrefix", 2, 2, |given| Ok(Datum::Bool(given[1].text()?.starts_with(given[0].text()?)))),
-    ("hasSuffix", 2, 2, |given| Ok(Datum::Bool(given[1].text()?.ends_with(given[0].text()?)))),
+    ("contains", 2, 2, |args| Ok(Datum::Bool(args[1].text()?.contains(args[0].text()?)))),
+    ("hasPrefix", 2, 2, |args| Ok(Datum::Bool(args[1].text()?.starts_with(args[0].text()?)))),
+    ("hasSuffix", 2, 2, |args| Ok(Datum::Bool(args[1].text()?.ends_with(args[0].text()?)))),
     ("repeat", 2, 2, repeat),
     ("trunc", 2, 2, trunc),
     ("substr", 3, 3, substr),
-    ("abbrev", 2, 2, |given| text(abbreviate(given[1].text()?, 0, count(&given[0])?))),
-    ("abbrevboth", 3, 3, |given| {
-        text(abbreviate(given[2].text()?, count(&given[0])?, count(&given[1])?))
+    ("abbrev", 2, 2, |args| text(abbreviate(args[1].text()?, 0, count(&args[0])?))),
+    ("abbrevboth", 3, 3, |args| {
+        text(abbreviate(args[2].text()?, count(&args[0])?, count(&args[1])?))
     }),
-    ("indent", 2, 2, |given| indent(given, "")),
-    ("nindent", 2, 2, |given| indent(given, "\n")),
-    ("quote", 0, ANY, |given| joined(given, |value| encodings::quoted(&value.shown()))),
-    ("squote", 0, ANY, |given| joined(given, |value| format!("'{value}'"))),
-    ("cat", 0, ANY, |given| joined(given, Datum::shown)),
-    ("plural", 3, 3, |given| Ok(given[usize::from(given[2].int()? != 1)].clone())),
-    ("split", 2, 2, |given| split(given, -1, &given[1])),
-    ("splitn", 3, 3, |given| split(given, given[1].int()?, &given[2])),
-    ("splitList", 2, 2, |given| {
-        Ok(Datum::texts(split_list(given[0].text()?, given[1].text()?, -1)))
+    ("indent", 2, 2, |args| indent(args, "")),
+    ("nindent", 2, 2, |args| indent(args, "\n")),
+    ("quote", 0, ANY, |args| joined(args, |value| encodings::quoted(&value.shown()))),
+    ("squote", 0, ANY, |args| joined(args, |value| format!("'{value}'"))),
+    ("cat", 0, ANY, |args| joined(args, Datum::shown)),
+    ("plural", 3, 3, |args| Ok(args[usize::from(args[2].int()? != 1)].clone())),
+    ("split", 2, 2, |args| split(args, -1, &args[1])),
+    ("splitn", 3, 3, |args| split(args, args[1].int()?, &args[2])),
+    ("splitList", 2, 2, |args| {
+        Ok(Datum::texts(split_list(args[0].text()?, args[1].text()?, -1)))
     }),
-    ("toString", 1, 1, |given| text(given[0].shown())),
-    ("fail", 1, 1, |given| Err(given[0].text()?.to_owned())),
-    ("env", 1, 1, |given| text(std::env::var(given[0].text()?).unwrap_or_default())),
-    ("expandenv", 1, 1, |given| letters(given, words::with_variables)),
-    ("base", 1, 1, |given| letters(given, words::base)),
-    ("dir", 1, 1, |given| letters(given, words::folder)),
-    ("clean", 1, 1, |given| letters(given, words::clean)),
-    ("ext", 1, 1, |given| letters(given, words::extension)),
-    ("isAbs", 1, 1, |given| Ok(Datum::Bool(given[0].text()?.starts_with('/')))),
-    ("osBase", 1, 1, |given| letters(given, words::base)),
-    ("osDir", 1, 1, |given| letters(given, words::folder)),
-    ("osClean", 1, 1, |given| letters(given, words::clean)),
-    ("osExt", 1, 1, |given| letters(given, words::extension)),
-    ("osIsAbs", 1, 1, |given| Ok(Datum::Bool(given[0].text()?.starts_with('/')))),
+    ("toString", 1, 1, |args| text(args[0].shown())),
+    ("fail", 1, 1, |args| Err(args[0].text()?.to_owned())),
+    ("env", 1, 1, |args| text(std::env::var(args[0].text()?).unwrap_or_default())),
+    ("expandenv", 1, 1, |args| letters(args, words::with_variables)),
+    ("base", 1, 1, |args| letters(args, words::base)),
+    ("dir", 1, 1, |args| letters(args, words::folder)),
+    ("clean", 1, 1, |args| letters(args, words::clean)),
+    ("ext", 1, 1, |args| letters(args, words::extension)),
+    ("isAbs", 1, 1, |args| Ok(Datum::Bool(args[0].text()?.starts_with('/')))),
+    ("osBase", 1, 1, |args| letters(args, words::base)),
+    ("osDir", 1, 1, |args| letters(args, words::folder)),
+    ("osClean", 1, 1, |args| letters(args, words::clean)),
+    ("osExt", 1, 1, |args| letters(args, words::extension)),
+    ("osIsAbs", 1, 1, |args| Ok(Datum::Bool(args[0].text()?.starts_with('/')))),
 ];

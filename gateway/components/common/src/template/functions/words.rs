@@ -1,6 +1,6 @@
 //! Case conversion, word wrapping and path functions.
 
-use super::within;
+use super::check_size;
 use crate::go_text::{lower, upper};
 
 /// Uppercases the first letter of each word.
@@ -161,7 +161,7 @@ pub(super) fn camel_case(from: &str) -> String {
 /// Fails if the result would be too large.
 pub(super) fn wrap(from: &str, width: usize, end: &str, cuts: bool) -> Result<String, String> {
     let (width, end) = (width.max(1), if end.is_empty() { "\n" } else { end });
-    within(
+    check_size(
         from.len()
             .saturating_add((from.len() / width).saturating_mul(end.len())),
     )?;

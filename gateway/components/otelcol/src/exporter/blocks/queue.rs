@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use common::ArgumentError;
 use engine::{
     batch::Merging,
     delivery::{Budget, CatchUp, OnFull, QueueSettings, QueueSize},
@@ -194,7 +195,7 @@ impl SendingQueue {
         is_unused.then_some(("batch", why))
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         if let Some(storage) = &self.storage {
             storage
                 .storage()

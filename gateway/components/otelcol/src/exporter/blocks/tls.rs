@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::tls::{self, Tpm, pem};
+use common::{
+    ArgumentError,
+    tls::{self, Tpm, pem},
+};
 use engine::net::tls::{ClientTls, Settings, left_out};
 use syntax::Secret;
 
@@ -100,7 +103,7 @@ impl ClientTlsBlock {
         Some(self.server_name.clone()).filter(|name| !name.is_empty())
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let key_pem = self.key_pem.as_ref().map_or("", Secret::expose);
         tls::check([
             ("ca_pem", (&self.ca_file, &self.ca_pem)),

@@ -46,7 +46,7 @@ pub(super) struct Route {
 
 /// Converts requests to records.
 #[derive(Debug)]
-pub(super) struct Recorder {
+pub(super) struct RecordEncoder {
     /// The routes for logs, metrics and traces, in that order.
     pub(super) routes: Vec<Route>,
     /// Maximum record size.
@@ -84,7 +84,7 @@ impl Route {
     }
 }
 
-impl Recorder {
+impl RecordEncoder {
     /// Converts a request to records.
     ///
     /// # Errors
@@ -138,7 +138,7 @@ impl Route {
         if self.topic_from_attribute.is_empty() {
             return vec![(self.topic.clone(), body)];
         }
-        let mut topics = Numbers::default();
+        let mut topics = Interner::default();
         let parts = split(signal, &body, Grain::Resource, |resource| {
             let topic = Resource::new(resource).attribute(&self.topic_from_attribute);
             let topic = topic.and_then(|topic| topic.as_str());
@@ -163,7 +163,7 @@ impl Route {
             let key = key.map(|key| Bytes::copy_from_slice(key.as_bytes()));
             return vec![(key, body)];
         };
-        let mut keys = Numbers::default();
+        let mut keys = Interner::default();
         let parts = match partition {
             Partition::Resource => split(signal, &body, Grain::Resource, |resource| {
                 let mut attributes: Vec<_> = Resource::new(resource)
@@ -219,12 +219,12 @@ impl Route {
 }
 
 /// Assigns consecutive numbers to values in order of first appearance.
-struct Numbers<T> {
+struct Interner<T> {
     known: HashMap<T, u64>,
     all: Vec<T>,
 }
 
-impl<T> Default for Numbers<T> {
+impl<T> Default for Interner<T> {
     fn default() -> Self {
         Self {
             known: HashMap::new(),
@@ -233,7 +233,7 @@ impl<T> Default for Numbers<T> {
     }
 }
 
-impl<T: Clone + Default + Eq + std::hash::Hash> Numbers<T> {
+impl<T: Clone + Default + Eq + std::hash::Hash> Interner<T> {
     fn of(&mut self, thing: T) -> u64 {
         let next = self.all.len() as u64;
         let number = *self.known.entry(thing.clone()).or_insert(next);
@@ -317,7 +317,7 @@ mod tests {
             attempt: 0,
         };
         let routes = vec![route];
-        Recorder { routes, bytes_max }.record(request)
+        RecordEncoder { routes, bytes_max }.record(request)
     }
 
     fn shape(records: &Records) -> Vec<(&str, Vec<String>)> {
@@ -334,8 +334,8 @@ mod tests {
     #[test]
     fn selects_topics_and_keys() {
         let none = String::new;
-        let usual = record(route(), &[], 1 << 20).unwrap();
-        assert_eq!(shape(&usual), [("usual", vec![none()])]);
+        let default_topic = record(route(), &[], 1 << 20).unwrap();
+        assert_eq!(shape(&default_topic), [("usual", vec![none()])]);
         let by_attribute = Route {
             topic_from_attribute: "topic".to_owned(),
             partition: Some(Partition::Trace),

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use flate2::Crc;
 
 /// Positions on the ring.
-const PLACES: u32 = 36_000;
+const RING_SIZE: u32 = 36_000;
 
 /// Points per backend.
 const POINTS: u32 = 100;
 
 /// Consecutive positions to probe before a point is dropped.
-const TRIES: u32 = 10;
+const PROBES_MAX: u32 = 10;
 
 /// The hash ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Placement {
         for (number, backend) in backends.into_iter().enumerate() {
             for point in 0..POINTS {
                 let place = place([backend.as_bytes(), &point.to_le_bytes()]);
-                let places = (0..TRIES).map(|further| (place + further) % PLACES);
+                let places = (0..PROBES_MAX).map(|further| (place + further) % RING_SIZE);
                 if let Some(free) = places.into_iter().find(|place| !taken.contains_key(place)) {
                     taken.insert(free, number);
                 }
@@ -54,7 +54,7 @@ fn place<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     for part in parts {
         crc.update(part);
     }
-    crc.sum() % PLACES
+    crc.sum() % RING_SIZE
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use common::kubernetes::Service;
+use common::{ArgumentError, kubernetes::Service};
 use engine::discovery::join_host_port;
 use tokio::{
     net::lookup_host,
@@ -105,7 +105,7 @@ pub(super) struct AwsCloudMap {
 const PORT: u16 = 4317;
 
 impl Resolver {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self {
             Self {
                 list: None,
@@ -162,7 +162,7 @@ impl Resolver {
 }
 
 impl Static {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         match self.hostnames.is_empty() {
             true => Err(("hostnames", "must name at least one backend".to_owned())),
             false => Ok(()),
@@ -171,7 +171,7 @@ impl Static {
 }
 
 impl Dns {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let refuse = |argument, why: &str| Err((argument, why.to_owned()));
         if self.hostname.is_empty() {
             return refuse("hostname", "must not be empty");
@@ -213,7 +213,7 @@ impl Kubernetes {
 }
 
 impl AwsCloudMap {
-    fn check(&self) -> Result<(), (&'static str, String)> {
+    fn check(&self) -> Result<(), ArgumentError> {
         let why =
             "of aws_cloud_map is not supported; use dns with the service's Cloud Map DNS name";
         Err(("namespace", why.to_owned()))

@@ -29,7 +29,7 @@ pub(super) enum RoutingKey {
 
 impl RoutingKey {
     /// Whether this key applies to `signal`.
-    pub(super) fn is_of(self, signal: Signal) -> bool {
+    pub(super) fn applies_to(self, signal: Signal) -> bool {
         match self {
             Self::Service => true,
             Self::TraceId => signal != Signal::Metrics,

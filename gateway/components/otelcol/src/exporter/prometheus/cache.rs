@@ -16,7 +16,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(5 * 60);
 /// Minimum interval between info samples of a resource or scope, well within Prometheus's
 /// five-minute lookback. Otherwise concurrent requests would each carry a sample, and backends
 /// reject those that arrive out of order.
-const DESCRIBED_FOR: Duration = Duration::from_secs(30);
+const INFO_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum series per map, at about 40 bytes each. Beyond it, start times are not marked and info
 /// samples are sent with every request.
@@ -69,7 +69,7 @@ impl SeriesCache {
         if let Some(starts) = &self.starts {
             lock(starts).retain(|_, (_, seen)| now.duration_since(*seen) <= FORGET_AFTER);
         }
-        lock(&self.described).retain(|_, at| now.duration_since(*at) < DESCRIBED_FOR);
+        lock(&self.described).retain(|_, at| now.duration_since(*at) < INFO_INTERVAL);
     }
 }
 
@@ -88,7 +88,7 @@ impl SeriesState for Transaction<'_> {
         let hash = xxh64(labels, 0);
         let mut described = lock(&self.cache.described);
         match described.get(&hash) {
-            Some(last) if self.now.saturating_duration_since(*last) < DESCRIBED_FOR => false,
+            Some(last) if self.now.saturating_duration_since(*last) < INFO_INTERVAL => false,
             None if described.len() >= SERIES_MAX => true,
             _ => {
                 described.insert(hash, self.now);
@@ -171,7 +171,7 @@ mod tests {
         let mut third = cache.begin();
         assert!(third.is_due(b"a") && !third.is_due(b"b"));
         third.commit();
-        tokio::time::advance(DESCRIBED_FOR).await;
+        tokio::time::advance(INFO_INTERVAL).await;
         assert!(cache.begin().is_due(b"a"));
         cache.forget();
         assert!(lock(&cache.described).is_empty());

@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 
 /// Maximum number of cached responses. Clients can request arbitrary service names.
-const REMEMBERED_MAX: usize = 10_000;
+const CACHE_ENTRIES_MAX: usize = 10_000;
 
 /// Where to get the sampling strategies. Set exactly one of `content`, `file` and `remote`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -76,8 +76,8 @@ impl Source {
         Ok(Some(Remote {
             backend: Backend::to(client, TIMEOUT).map_err(wrong)?,
             codec: client.connection.compression.for_grpc().map_err(wrong)?,
-            good_for: self.reload_interval,
-            remembered: Mutex::default(),
+            cache_ttl: self.reload_interval,
+            cached: Mutex::default(),
         }))
     }
 
@@ -143,13 +143,13 @@ async fn fetch(url: &Uri) -> Result<Bytes, String> {
 pub(super) struct Remote {
     backend: Backend,
     codec: Codec,
-    good_for: Duration,
-    remembered: Mutex<HashMap<String, (Instant, Strategy)>>,
+    cache_ttl: Duration,
+    cached: Mutex<HashMap<String, (Instant, Strategy)>>,
 }
 
 /// Jaeger's `SamplingStrategyParameters` message.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Question {
+pub(super) struct StrategyRequest {
     #[prost(string, tag = "1")]
     pub(super) service: String,
 }
@@ -161,10 +161,10 @@ impl Remote {
     /// Fails if the call fails or the response is invalid.
     pub(super) async fn strategy(&self, service: &str) -> Result<Strategy, String> {
         let service = service.to_owned();
-        if let Some(strategy) = self.remembered(&service) {
+        if let Some(strategy) = self.cached(&service) {
             return Ok(strategy);
         }
-        let question = Question {
+        let question = StrategyRequest {
             service: service.clone(),
         };
         let message = vec![self.codec.compress(&question.encode_to_vec())];
@@ -184,24 +184,24 @@ impl Remote {
         Ok(strategy)
     }
 
-    fn remembered(&self, service: &str) -> Option<Strategy> {
-        let remembered = self.remembered.lock().ok()?;
-        let (since, strategy) = remembered.get(service)?;
-        (since.elapsed() < self.good_for).then(|| strategy.clone())
+    fn cached(&self, service: &str) -> Option<Strategy> {
+        let cached = self.cached.lock().ok()?;
+        let (since, strategy) = cached.get(service)?;
+        (since.elapsed() < self.cache_ttl).then(|| strategy.clone())
     }
 
     fn remember(&self, service: String, strategy: &Strategy) {
-        if self.good_for.is_zero() {
+        if self.cache_ttl.is_zero() {
             return;
         }
-        let Ok(mut remembered) = self.remembered.lock() else {
+        let Ok(mut cached) = self.cached.lock() else {
             return;
         };
-        if remembered.len() >= REMEMBERED_MAX {
-            remembered.retain(|_, (since, _)| since.elapsed() < self.good_for);
+        if cached.len() >= CACHE_ENTRIES_MAX {
+            cached.retain(|_, (since, _)| since.elapsed() < self.cache_ttl);
         }
-        if remembered.len() < REMEMBERED_MAX {
-            remembered.insert(service, (Instant::now(), strategy.clone()));
+        if cached.len() < CACHE_ENTRIES_MAX {
+            cached.insert(service, (Instant::now(), strategy.clone()));
         }
     }
 }

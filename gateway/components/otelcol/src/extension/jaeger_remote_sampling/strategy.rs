@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::{Value as Json, json};
 
 /// The default sampling probability.
-const USUAL_SHARE: f64 = 0.001;
+const DEFAULT_PROBABILITY: f64 = 0.001;
 
 /// Jaeger's `SamplingStrategyResponse` message.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -130,7 +130,7 @@ impl Document {
     fn of(document: &Json) -> Result<Self, String> {
         let others = match part(document, "default_strategy")? {
             Some(strategy) => service(strategy)?,
-            None => Strategy::share(USUAL_SHARE),
+            None => Strategy::share(DEFAULT_PROBABILITY),
         };
         let mut services = HashMap::new();
         for strategy in list(document, "service_strategies")? {
@@ -179,7 +179,7 @@ fn service(strategy: &Json) -> Result<Strategy, String> {
         return Ok(found);
     }
     let mut operations = Operations {
-        others: found.share.map_or(USUAL_SHARE, |share| share.share),
+        others: found.share.map_or(DEFAULT_PROBABILITY, |share| share.share),
         ..Operations::default()
     };
     for strategy in rules {
@@ -221,7 +221,7 @@ fn rule(strategy: &Json) -> Result<Strategy, String> {
                 "unknown strategy type, expected probabilistic or ratelimiting; sampling with \
                  probability 0.001"
             );
-            Strategy::share(USUAL_SHARE)
+            Strategy::share(DEFAULT_PROBABILITY)
         }
     })
 }
@@ -313,7 +313,10 @@ mod tests {
                 "cart",
                 shares(0.1, operations(0.1, &[("/pay", 0.2), ("/health", 0.0)])),
             ),
-            ("odd", shares(USUAL_SHARE, operations(USUAL_SHARE, &usual))),
+            (
+                "odd",
+                shares(DEFAULT_PROBABILITY, operations(DEFAULT_PROBABILITY, &usual)),
+            ),
         ] {
             let strategy = document.strategy(service);
             assert_eq!(strategy.to_json(), expected, "{service}");

@@ -11,9 +11,13 @@ use super::*;
 const SHOP: &str =
     r#"{"service_strategies": [{"service": "shop", "type": "ratelimiting", "param": 7}]}"#;
 
-async fn ask(http: &Http, teller: &Teller, request: http::request::Builder) -> (StatusCode, Bytes) {
+async fn send(
+    http: &Http,
+    provider: &StrategyProvider,
+    request: http::request::Builder,
+) -> (StatusCode, Bytes) {
     let (head, ()) = request.body(()).unwrap().into_parts();
-    let answer = http.door().unwrap().answer(&head, teller).await;
+    let answer = http.handler().unwrap().answer(&head, provider).await;
     let (head, body) = answer.into_parts();
     (head.status, body.collect().await.unwrap().to_bytes())
 }
@@ -41,10 +45,10 @@ async fn proxies_remote_strategies() {
          remote {{\nendpoint = \"{address}\"\nwait_for_ready = true\ntls {{ insecure = true }}\n}}\n\
          }}"
     ));
-    let teller = Teller::Remote(Box::new(second.source.remote().unwrap().unwrap()));
+    let provider = StrategyProvider::Remote(Box::new(second.source.remote().unwrap().unwrap()));
     let http = second.http.unwrap();
     let question = || Request::get("/sampling?service=shop");
-    let (status, answer) = ask(&http, &teller, question()).await;
+    let (status, answer) = send(&http, &provider, question()).await;
     let expected = json!({
         "strategyType": "RATE_LIMITING",
         "rateLimitingSampling": {"maxTracesPerSecond": 7},
@@ -55,7 +59,7 @@ async fn proxies_remote_strategies() {
     // The response is cached.
     stop.cancel();
     running.await.unwrap().unwrap();
-    assert_eq!(ask(&http, &teller, question()).await, (status, answer));
+    assert_eq!(send(&http, &provider, question()).await, (status, answer));
 }
 
 #[tokio::test]
@@ -64,7 +68,8 @@ async fn rejects_invalid_requests() {
         "http {{ cors {{ allowed_origins = [\"http://shop\"] }} }}\nsource {{ content = `{SHOP}` }}"
     ));
     let http = http.unwrap();
-    let teller = Teller::Document(ArcSwap::from_pointee(source.document().await.unwrap()));
+    let provider =
+        StrategyProvider::Document(ArcSwap::from_pointee(source.document().await.unwrap()));
     for (request, expected) in [
         (Request::get("/sampling?service=a"), StatusCode::OK),
         (Request::get("/sampling"), StatusCode::BAD_REQUEST),
@@ -76,7 +81,7 @@ async fn rejects_invalid_requests() {
         ),
     ] {
         let asked = format!("{request:?}");
-        assert_eq!(ask(&http, &teller, request).await.0, expected, "{asked}");
+        assert_eq!(send(&http, &provider, request).await.0, expected, "{asked}");
     }
 }
 

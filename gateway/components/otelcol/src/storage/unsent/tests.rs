@@ -75,7 +75,7 @@ fn ctx(folder: &Path) -> ComponentContext {
     ComponentContext::alone("otelcol.exporter.otlp.default", services)
 }
 
-async fn take_over(ctx: &ComponentContext, folder: &Path, to: &Output) {
+async fn import(ctx: &ComponentContext, folder: &Path, to: &Output) {
     let unsent = Unsent {
         ctx,
         to,
@@ -83,7 +83,7 @@ async fn take_over(ctx: &ComponentContext, folder: &Path, to: &Output) {
         kinds: &["otlp", "otlp_grpc"],
     };
     // The import never returns: it waits when it is done or the output is full.
-    let ended = timeout(Duration::from_millis(500), unsent.take_over()).await;
+    let ended = timeout(Duration::from_millis(500), unsent.import()).await;
     assert!(ended.is_err());
 }
 
@@ -96,16 +96,16 @@ async fn imports_once_across_restarts_without_modifying_the_file() {
     std::fs::write(&path, unpack(NEW)).unwrap();
     let before = ctx(&log);
     let first = Output::new(150);
-    take_over(&before, &left, &first).await;
+    import(&before, &left, &first).await;
     before.services().log().clone().close();
 
     let after = ctx(&log);
     let second = Output::new(usize::MAX);
-    take_over(&after, &left, &second).await;
+    import(&after, &left, &second).await;
     let taken = [first.taken(), second.taken()].concat();
     assert_eq!(taken, (0..400).collect::<Vec<_>>());
     let third = Output::new(usize::MAX);
-    take_over(&after, &left, &third).await;
+    import(&after, &left, &third).await;
     assert!(third.taken().is_empty());
     assert!(std::fs::read(&path).unwrap() == unpack(NEW));
 }

@@ -13,10 +13,10 @@ use crate::kubernetes::{
 
 /// Caches each pod's targets, because only a few of thousands of pods change at a time.
 #[derive(Default)]
-pub(in super::super) struct Memory(HashMap<String, Remembered>);
+pub(in super::super) struct Memory(HashMap<String, CachedTargets>);
 
 /// A pod's targets and the objects that they were built from.
-struct Remembered {
+struct CachedTargets {
     pod: Arc<Pod>,
     node: Option<Arc<Node>>,
     namespace: Option<Arc<Namespace>>,
@@ -43,7 +43,7 @@ impl Memory {
             let mut made = Vec::new();
             add(world, pod, &mut made);
             targets.extend(made.iter().cloned());
-            let remembered = Remembered {
+            let remembered = CachedTargets {
                 pod: pod.clone(),
                 node,
                 namespace,

@@ -92,13 +92,13 @@ fn with_metadata(world: World) -> World {
     }
 }
 
-type Shown = BTreeMap<String, String>;
+type LabelMap = BTreeMap<String, String>;
 
 /// Returns the targets sorted by address, without the `__meta_kubernetes_` prefix.
-fn targets(role: Role, world: &World) -> Vec<Shown> {
+fn targets(role: Role, world: &World) -> Vec<LabelMap> {
     let mut targets = role.targets(world);
     targets.sort();
-    let shown = |target: &Target| -> Shown {
+    let shown = |target: &Target| -> LabelMap {
         let labels = target.iter().map(|(name, value)| {
             let name = name.strip_prefix("__meta_kubernetes_").unwrap_or(name);
             (name.to_owned(), value.to_owned())
@@ -108,7 +108,7 @@ fn targets(role: Role, world: &World) -> Vec<Shown> {
     targets.iter().map(shown).collect()
 }
 
-fn shown(labels: &[(&str, &str)]) -> Shown {
+fn shown(labels: &[(&str, &str)]) -> LabelMap {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     labels.iter().map(owned).collect()
 }
@@ -136,7 +136,7 @@ const OF_SERVICE: [(&str, &str); 3] = [
     ("service_annotationpresent_scrape", "true"),
 ];
 
-fn joined(parts: &[&[(&str, &str)]]) -> Shown {
+fn joined(parts: &[&[(&str, &str)]]) -> LabelMap {
     shown(&parts.concat())
 }
 

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use super::{
     arguments::Arguments,
     groups::{Group, Groups, PrometheusRule},
-    queries::{Language, Matcher, narrow},
+    queries::{Language, Matcher, add_matchers},
 };
 use crate::kubernetes::{
     labels::{name, namespace, text},
@@ -23,7 +23,7 @@ const UID_LENGTH: usize = 36;
 
 /// Consecutive syncs that must find written groups missing before another writer is blamed. A ruler
 /// can lose its state once.
-const LOSSES: u32 = 2;
+const CONTESTED_AFTER_LOSSES: u32 = 2;
 
 /// The naming scheme of the ruler namespaces that this component owns.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub struct Naming<'a> {
 
 /// The desired state of a ruler.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct DesiredState {
     pub(super) groups: Groups,
     /// Errors by resource name. The ruler namespaces of these resources, in `kept`, are left
     /// unchanged.
@@ -44,7 +44,7 @@ pub(super) struct Wanted {
 
 /// The groups that were written, by namespace and name.
 #[derive(Debug, Default)]
-pub(super) struct Written {
+pub(super) struct WrittenGroups {
     /// Each group as written and as the ruler returns it. Some rulers reformat expressions.
     forms: BTreeMap<(String, String), (Group, Group)>,
     /// The groups that the ruler listed after they were written.
@@ -53,7 +53,7 @@ pub(super) struct Written {
     losses: u32,
 }
 
-impl Written {
+impl WrittenGroups {
     /// Records how the ruler returns the groups that were just written.
     pub(super) fn note(&mut self, groups: Vec<(String, Group)>, known: &Groups) {
         for (namespace, group) in groups {
@@ -71,7 +71,7 @@ impl Written {
     }
 
     /// Detects another writer that repeatedly deletes this component's groups.
-    pub(super) fn is_undone(&mut self, changes: &[Change<'_>], known: &Groups) -> bool {
+    pub(super) fn is_contested(&mut self, changes: &[Change<'_>], known: &Groups) -> bool {
         let is_lost = |change: &Change<'_>| match change {
             Change::Set(namespace, group) => {
                 let key = ((*namespace).to_owned(), group.name.clone());
@@ -84,7 +84,7 @@ impl Written {
             true => self.losses.saturating_add(1),
             false => 0,
         };
-        self.losses >= LOSSES
+        self.losses >= CONTESTED_AFTER_LOSSES
     }
 
     /// Whether the ruler still has the group as it was written.
@@ -148,7 +148,7 @@ fn is_name(text: &str) -> bool {
             .all(|byte| is_alphanumeric(*byte) || matches!(byte, b'-' | b'.'))
 }
 
-impl Wanted {
+impl DesiredState {
     /// Computes the desired state from the resources in `namespaces`, or in all namespaces for
     /// `None`.
     pub(super) fn new(
@@ -158,7 +158,7 @@ impl Wanted {
         naming: Naming<'_>,
         language: Language,
     ) -> Self {
-        let mut wanted = Self::default();
+        let mut desired = Self::default();
         for (place, resource) in resources {
             let home = join("", namespace(&resource.metadata));
             if namespaces.is_some_and(|namespaces| !namespaces.contains_key(&home)) {
@@ -166,21 +166,21 @@ impl Wanted {
             }
             let name = naming.of(resource);
             match groups(resource, arguments, language) {
-                Ok(groups) => drop(wanted.groups.insert(name, groups)),
+                Ok(groups) => drop(desired.groups.insert(name, groups)),
                 Err(why) => {
-                    wanted.problems.insert(place.clone(), why);
-                    wanted.kept.insert(name);
+                    desired.problems.insert(place.clone(), why);
+                    desired.kept.insert(name);
                 }
             }
         }
-        wanted
+        desired
     }
 
     /// Returns the changes needed, given the ruler's `known` groups and those written earlier.
     pub(super) fn changes<'a>(
         &'a self,
         known: &'a Groups,
-        written: &Written,
+        written: &WrittenGroups,
         naming: Naming<'_>,
     ) -> Vec<Change<'a>> {
         let none = &Vec::new();
@@ -225,7 +225,7 @@ fn groups(
         for rule in &mut group.rules {
             rule.labels.extend(arguments.external_labels.clone());
             if !matchers.is_empty() {
-                let narrowed = narrow(&rule.expr, &matchers, language);
+                let narrowed = add_matchers(&rule.expr, &matchers, language);
                 rule.expr = narrowed.map_err(|why| format!("{why}: {}", rule.expr))?;
             }
         }
@@ -281,7 +281,7 @@ mod tests {
         .unwrap()
     }
 
-    fn wanted(resources: &[PrometheusRule]) -> Wanted {
+    fn desired(resources: &[PrometheusRule]) -> DesiredState {
         let arguments = decode(
             "address = \"http://m\"\nexternal_labels = {\"from\" = \"k8s\"}\nextra_query_matchers {\n \
              matcher {\n name = \"team\"\n match_type = \"=\"\n value_from_label = \"team\"\n}\n}",
@@ -293,7 +293,7 @@ mod tests {
         let namespaces = [(key(&shop.metadata), Arc::new(shop))].into_iter();
         let (arguments, language) = (arguments.unwrap(), Language::PromQl);
         let resources = resources.collect();
-        Wanted::new(
+        DesiredState::new(
             &resources,
             Some(&namespaces.collect()),
             &arguments,
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn writes_missing_groups_and_deletes_stale_ones() {
         let one = "alloy/shop/a/00000000-0000-0000-0000-000000000001";
-        let both = wanted(&[resource("a", &json!("up")), resource("bc", &json!("x{"))]);
+        let both = desired(&[resource("a", &json!("up")), resource("bc", &json!("x{"))]);
         let group = &both.groups[one][0];
         let text = serde_json::to_value(group).unwrap();
         assert_eq!(text["source_tenants"], json!(["x", "y"]));
@@ -313,7 +313,7 @@ mod tests {
         assert_eq!(text["rules"][0]["labels"], json!({ "from": "k8s" }));
         assert_eq!(both.problems["shop/bc"], "unclosed brace: x{");
 
-        let (mut known, mut written) = (Groups::new(), Written::default());
+        let (mut known, mut written) = (Groups::new(), WrittenGroups::default());
         let set = [Change::Set(one, group)];
         assert_eq!(both.changes(&known, &written, NAMING), set);
         // A reformatted expression counts as up to date until it is changed in the ruler.
@@ -368,8 +368,8 @@ mod tests {
 
     #[test]
     fn detects_competing_writer() {
-        let all = wanted(&[resource("a", &json!("up"))]);
-        let (mut written, nothing) = (Written::default(), Groups::new());
+        let all = desired(&[resource("a", &json!("up"))]);
+        let (mut written, nothing) = (WrittenGroups::default(), Groups::new());
         let mut undone = |known: &Groups| {
             let changes = all.changes(known, &written, NAMING);
             let set = changes.iter().filter_map(|change| match change {
@@ -377,9 +377,9 @@ mod tests {
                 Change::Remove(..) => None,
             });
             let set = set.collect();
-            let is_undone = written.is_undone(&changes, known);
+            let is_contested = written.is_contested(&changes, known);
             written.note(set, &all.groups);
-            is_undone
+            is_contested
         };
         // The first sync starts from nothing, and a single loss is tolerated.
         assert_eq!([(); 3].map(|()| undone(&nothing)), [false, false, true]);
