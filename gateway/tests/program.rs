@@ -800,7 +800,7 @@ async fn tokens_in_addresses_are_in_no_metric_status_or_line_of_the_log() {
         .await
         .unwrap();
     let mut shown = gateway.log();
-    assert!(shown.contains("cannot scrape"), "{shown}");
+    assert!(shown.contains("failed to scrape"), "{shown}");
     for page in [
         "/metrics",
         "/api/v0/status",

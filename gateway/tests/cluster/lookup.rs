@@ -100,7 +100,7 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
     // One without an error, and one with an error in its last span.
     send(grpc[0], 1, 0).await;
     send(grpc[1], 3, 3).await;
-    for (trace, expected) in [(1, "no policy does"), (3, "its policy errors does")] {
+    for (trace, expected) in [(1, "no policy matched"), (3, "the policy errors")] {
         for node in &nodes {
             until(expected, async || {
                 node.get(&format!("/missing?q={}", id(trace)))

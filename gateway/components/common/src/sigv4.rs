@@ -15,7 +15,7 @@ use engine::boxed;
 use http::{HeaderMap, Uri};
 use syntax::Secret;
 
-use keys::{Asker, Keys};
+use keys::{CredentialFetcher, Keys};
 
 use crate::ArgumentError;
 pub use signature::Scope;
@@ -108,11 +108,11 @@ pub fn endpoint(
 pub struct Signer {
     source: Source,
     scope: Scope,
-    asker: Asker,
+    fetcher: CredentialFetcher,
     /// Cached credentials and their refresh time.
     kept: Mutex<Option<(Keys, Option<SystemTime>)>>,
     /// Lets one request at a time fetch credentials while the others wait for the result.
-    asking: tokio::sync::Mutex<()>,
+    fetch_lock: tokio::sync::Mutex<()>,
 }
 
 impl std::fmt::Debug for Signer {
@@ -169,7 +169,7 @@ impl Signer {
     #[boxed]
     pub async fn find_region(&self) -> Result<String, String> {
         match self.region() {
-            "" => self.asker.region().await.map_err(|why| {
+            "" => self.fetcher.region().await.map_err(|why| {
                 format!(
                     "set region, or AWS_REGION in the environment; failed to get the region \
                      from instance metadata: {why}"
@@ -212,13 +212,13 @@ impl Signer {
         let (source, region) = source::find(block, &variable)?;
         Ok(Self {
             source,
-            asker: Asker::new(&region, block.use_fips_sts_endpoint, &variable),
+            fetcher: CredentialFetcher::new(&region, block.use_fips_sts_endpoint, &variable),
             scope: Scope {
                 region,
                 service: block.service_name.clone(),
             },
             kept: Mutex::default(),
-            asking: tokio::sync::Mutex::new(()),
+            fetch_lock: tokio::sync::Mutex::new(()),
         })
     }
 
@@ -252,11 +252,11 @@ impl Signer {
         if let Some(keys) = self.kept(now) {
             return Ok(keys);
         }
-        let _turn = self.asking.lock().await;
+        let _turn = self.fetch_lock.lock().await;
         if let Some(keys) = self.kept(now) {
             return Ok(keys);
         }
-        let keys = self.asker.ask(&self.source).await?;
+        let keys = self.fetcher.fetch(&self.source).await?;
         let renewal = keys.until.map(|until| {
             let left = until.duration_since(now).unwrap_or_default();
             until - MARGIN.min(left / 2)

@@ -189,7 +189,7 @@ mod tests {
             ("scrape_timeout = \"0s\"", "greater than 0"),
             (
                 "bearer_token = \"a\"\nbearer_token_file = \"b\"",
-                "both set",
+                "mutually exclusive",
             ),
         ] {
             let text = format!("targets = []\nforward_to = []\n{text}");

@@ -27,7 +27,7 @@ use crate::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 /// The service account files in a pod.
 const OWN_NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
 const OWN_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
-const AUTHORITIES: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
+const CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
 /// The environment variable with the path of a kubeconfig file.
 const KUBECONFIG: &str = "KUBECONFIG";
@@ -102,7 +102,7 @@ impl Access {
                 let arguments = HttpClientArguments {
                     bearer_token_file: OWN_TOKEN.to_owned(),
                     tls_config: Some(TlsConfig {
-                        ca_file: AUTHORITIES.to_owned(),
+                        ca_file: CA_FILE.to_owned(),
                         ..TlsConfig::default()
                     }),
                     ..HttpClientArguments::default()

@@ -230,24 +230,24 @@ trait HasData:
     + Send
     + 'static
 {
-    fn texts(self) -> BTreeMap<String, Secret>;
+    fn into_entries(self) -> BTreeMap<String, Secret>;
 }
 
 impl HasData for ConfigMap {
-    fn texts(self) -> BTreeMap<String, Secret> {
+    fn into_entries(self) -> BTreeMap<String, Secret> {
         let data = self.data.unwrap_or_default().into_iter();
         data.map(|(key, text)| (key, Secret::new(text))).collect()
     }
 }
 
 impl HasData for SecretObject {
-    fn texts(self) -> BTreeMap<String, Secret> {
+    fn into_entries(self) -> BTreeMap<String, Secret> {
         let data = self.data.unwrap_or_default().into_iter();
-        let texts = data.filter_map(|(key, bytes)| {
+        let into_entries = data.filter_map(|(key, bytes)| {
             let text = String::from_utf8(bytes.0).ok()?;
             Some((key, Secret::new(text)))
         });
-        texts.collect()
+        into_entries.collect()
     }
 }
 
@@ -271,7 +271,7 @@ async fn follow<K: HasData>(
         let data = match answer {
             Ok(Ok(object)) => {
                 version = object.resource_version();
-                Ok(object.texts())
+                Ok(object.into_entries())
             }
             Ok(Err(kube::Error::Api(status))) if status.code == NOT_FOUND => {
                 is_gone = true;
@@ -330,9 +330,9 @@ mod tests {
     fn reader_names_missing_keys_and_records_references() {
         let data = |pairs: &[(&str, &str)]| {
             let pairs = pairs.iter();
-            let texts =
+            let into_entries =
                 pairs.map(|(key, text)| ((*key).to_owned(), Secret::new((*text).to_owned())));
-            Some(Arc::new(Ok(texts.collect())))
+            Some(Arc::new(Ok(into_entries.collect())))
         };
         let find = |reference: &Reference| match reference.name.as_str() {
             "late" => None,

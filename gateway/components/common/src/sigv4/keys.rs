@@ -1,4 +1,4 @@
-//! Keys, and how those are asked who give them out for a while.
+//! AWS credentials, and the clients that fetch temporary ones.
 
 use std::{
     path::Path,
@@ -17,36 +17,36 @@ use tokio::{process::Command, time::timeout};
 use super::{
     endpoint,
     signature::Scope,
-    source::{self, Proof, Role, Source, Variable},
+    source::{self, ContainerToken, Role, Source, Variable},
 };
 use crate::blocks::http_client::HttpClientArguments;
 
-/// How long a machine or a pod may take to give out keys: it asks itself.
-const NEAR_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the instance metadata service and container credential endpoints, which are local.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long AWS may take to give out a role.
+/// Timeout for STS requests.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a program may take.
+/// Timeout for a `credential_process`.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Machines give out tokens by which they are asked, and want to hear for how many seconds.
+/// The IMDSv2 session token headers.
 const MACHINE_TOKEN: HeaderName = HeaderName::from_static("x-aws-ec2-metadata-token");
 const MACHINE_TOKEN_TTL: HeaderName =
     HeaderName::from_static("x-aws-ec2-metadata-token-ttl-seconds");
 
-/// What signs requests.
+/// AWS credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Keys {
     pub(super) access_key: String,
     pub(super) secret_key: Secret,
     pub(super) session_token: Option<Secret>,
-    /// When they expire; those that are known beforehand never do.
+    /// The expiry time. `None` for static credentials.
     pub(super) until: Option<SystemTime>,
 }
 
 impl Keys {
-    /// Keys that do not expire.
+    /// Creates static credentials.
     pub(super) fn lasting(access_key: &str, secret_key: Secret) -> Self {
         Self {
             access_key: access_key.to_owned(),
@@ -56,10 +56,10 @@ impl Keys {
         }
     }
 
-    /// Keys as machines, pods and programs write them.
+    /// Parses the JSON format of instance metadata, container endpoints and `credential_process`.
     fn of_json(text: &[u8]) -> Result<Self, String> {
-        let fields: serde_json::Value =
-            serde_json::from_slice(text).map_err(|_| "the answer is not JSON".to_owned())?;
+        let fields: serde_json::Value = serde_json::from_slice(text)
+            .map_err(|_| "the response is not valid JSON".to_owned())?;
         let text = |name: &str| fields[name].as_str().filter(|text| !text.is_empty());
         let token = text("Token").or(text("SessionToken"));
         Self::of_parts(
@@ -70,11 +70,11 @@ impl Keys {
         )
         .ok_or_else(|| match text("Message").or(text("Code")) {
             Some(message) => message.to_owned(),
-            None => "there are no keys in the answer".to_owned(),
+            None => "the response contains no credentials".to_owned(),
         })
     }
 
-    /// Keys of a role, as AWS writes them.
+    /// Parses an STS response.
     fn of_xml(text: &str) -> Option<Self> {
         let part = |name: &str| between(text, name);
         Self::of_parts(
@@ -100,30 +100,30 @@ impl Keys {
     }
 }
 
-/// The text of the first element of a name.
+/// Returns the text of the first XML element called `name`.
 fn between<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     let (found, _) = rest.split_once(&format!("</{name}>"))?;
     Some(found.trim())
 }
 
-/// Asks for keys.
-pub(super) struct Asker {
-    /// Where roles are given out.
+/// Fetches credentials.
+pub(super) struct CredentialFetcher {
+    /// The STS endpoint.
     roles: String,
     region: String,
     client: Result<Client, String>,
-    /// Asks this machine and its pods' agents, through no proxy.
-    near: Result<Client, String>,
-    /// Where the machine is asked about itself.
+    /// The client for local credential endpoints, which bypasses proxies.
+    local: Result<Client, String>,
+    /// The instance metadata endpoint, unless it is disabled.
     machine: Result<Option<Uri>, String>,
 }
 
-impl Asker {
-    /// One for a region.
+impl CredentialFetcher {
+    /// Creates a fetcher for a region.
     pub(super) fn new(region: &str, is_fips: bool, variable: Variable<'_>) -> Self {
         let host = if is_fips { "sts-fips" } else { "sts" };
-        // Where roles are given out to those who have no region.
+        // The default STS region.
         let region = if region.is_empty() {
             "us-east-1"
         } else {
@@ -140,16 +140,16 @@ impl Asker {
             roles: endpoint(("STS", host), region, variable),
             region: region.to_owned(),
             client: client(true),
-            near: client(false),
+            local: client(false),
             machine: source::machine(variable),
         }
     }
 
-    /// The keys that a source gives out now.
+    /// Fetches credentials from `source`.
     ///
     /// # Errors
-    /// Why it gives out none.
-    pub(super) async fn ask(&self, source: &Source) -> Result<Keys, String> {
+    /// Fails if the source provides none.
+    pub(super) async fn fetch(&self, source: &Source) -> Result<Keys, String> {
         match source {
             Source::Known(keys) => Ok(keys.clone()),
             Source::Program(command) => run(command).await,
@@ -164,14 +164,14 @@ impl Asker {
                 self.role(role, &action, None).await
             }
             Source::Assumed { role, with } => {
-                let keys = Box::pin(self.ask(with)).await?;
+                let keys = Box::pin(self.fetch(with)).await?;
                 self.role(role, &[("Action", "AssumeRole")], Some(&keys))
                     .await
             }
         }
     }
 
-    /// Asks for a role, with a signature or without.
+    /// Assumes a role, signing the request if `keys` are given.
     async fn role(
         &self,
         role: &Role,
@@ -193,7 +193,7 @@ impl Asker {
         let body = fields.collect::<Vec<_>>().join("&");
         let url: Uri = format!("{}/", self.roles.trim_end_matches('/'))
             .parse()
-            .map_err(|_| format!("{} is no URL", self.roles))?;
+            .map_err(|_| format!("{} is not a valid URL", self.roles))?;
         let mut headers = match keys {
             None => HeaderMap::new(),
             Some(keys) => {
@@ -214,27 +214,28 @@ impl Asker {
             let why = between(&text, "Message").map(|why| format!(": {why}"));
             let why = why.unwrap_or_default();
             format!(
-                "{url} answered {} to a request for {}{why}",
+                "{url} returned {} when assuming {}{why}",
                 answer.status, role.arn
             )
         })
     }
 
-    async fn pod(&self, url: &Uri, proof: Option<&Proof>) -> Result<Keys, String> {
+    async fn pod(&self, url: &Uri, proof: Option<&ContainerToken>) -> Result<Keys, String> {
         let mut headers = HeaderMap::new();
         let proof = match proof {
             None => None,
-            Some(Proof::Text(text)) => Some(text.clone()),
-            Some(Proof::File(path)) => Some(read(path).await?),
+            Some(ContainerToken::Text(text)) => Some(text.clone()),
+            Some(ContainerToken::File(path)) => Some(read(path).await?),
         };
         if let Some(proof) = proof {
             let value = HeaderValue::from_str(proof.expose());
-            let mut value =
-                value.map_err(|_| "the token for it cannot stand in a header".to_owned())?;
+            let mut value = value.map_err(|_| {
+                "the container authorization token is not a valid HTTP header value".to_owned()
+            })?;
             value.set_sensitive(true);
             headers.insert(header::AUTHORIZATION, value);
         }
-        let answer = self.near(Method::GET, url, headers).await?;
+        let answer = self.local(Method::GET, url, headers).await?;
         keys_in(url, &answer)
     }
 
@@ -242,43 +243,44 @@ impl Asker {
         let token = self.machine_token(base).await?;
         let roles = "/latest/meta-data/iam/security-credentials/";
         let url = below(base, roles)?;
-        let answer = self.near(Method::GET, &url, token.clone()).await?;
+        let answer = self.local(Method::GET, &url, token.clone()).await?;
         let names = String::from_utf8_lossy(&answer.body);
         let role = names.lines().next().map(str::trim).unwrap_or_default();
         if answer.status != StatusCode::OK || role.is_empty() {
             return Err(
-                "the machine has no role: give it one, or set access_key and secret_key".to_owned(),
+                "the EC2 instance has no IAM role; attach one, or set access_key and secret_key"
+                    .to_owned(),
             );
         }
         let url = below(base, &format!("{roles}{role}"))?;
-        let answer = self.near(Method::GET, &url, token).await?;
+        let answer = self.local(Method::GET, &url, token).await?;
         keys_in(&url, &answer)
     }
 
-    /// The region that this machine is in.
+    /// Returns the EC2 instance's region.
     ///
     /// # Errors
-    /// If it is none of EC2, or must not be asked.
+    /// Fails outside EC2, or if instance metadata is disabled.
     pub(super) async fn region(&self) -> Result<String, String> {
         let machine = self.machine.clone()?;
         let base = machine.ok_or("AWS_EC2_METADATA_DISABLED is set")?;
         let url = below(&base, "/latest/dynamic/instance-identity/document")?;
         let token = self.machine_token(&base).await?;
-        let answer = self.near(Method::GET, &url, token).await?;
+        let answer = self.local(Method::GET, &url, token).await?;
         let document = serde_json::from_slice::<serde_json::Value>(&answer.body);
         let region = document
             .ok()
             .and_then(|document| Some(document["region"].as_str()?.to_owned()));
         region
             .filter(|region| !region.is_empty())
-            .ok_or_else(|| format!("{url} answered {} and names none", answer.status))
+            .ok_or_else(|| format!("{url} returned {} without a region", answer.status))
     }
 
-    /// What has to stand in each question to a machine. Old ones know of no such thing.
+    /// Returns the IMDSv2 token header. It is empty if only IMDSv1 is available.
     async fn machine_token(&self, base: &Uri) -> Result<HeaderMap, String> {
         let ttl = HeaderMap::from_iter([(MACHINE_TOKEN_TTL, HeaderValue::from_static("21600"))]);
         let url = below(base, "/latest/api/token")?;
-        let token = self.near(Method::PUT, &url, ttl).await?;
+        let token = self.local(Method::PUT, &url, ttl).await?;
         let value = HeaderValue::from_bytes(&token.body).ok();
         let value = value.filter(|_| token.status == StatusCode::OK);
         Ok(value
@@ -287,11 +289,11 @@ impl Asker {
             .collect())
     }
 
-    async fn near(&self, method: Method, url: &Uri, headers: HeaderMap) -> Result<Answer, String> {
+    async fn local(&self, method: Method, url: &Uri, headers: HeaderMap) -> Result<Answer, String> {
         send(
-            &self.near,
+            &self.local,
             (method, url, headers, Bytes::new()),
-            NEAR_TIMEOUT,
+            LOCAL_TIMEOUT,
         )
         .await
     }
@@ -300,13 +302,13 @@ impl Asker {
 fn below(base: &Uri, path: &str) -> Result<Uri, String> {
     let base = base.to_string();
     let url = format!("{}{path}", base.trim_end_matches('/')).parse();
-    url.map_err(|_| format!("{base} is no URL"))
+    url.map_err(|_| format!("{base} is not a valid URL"))
 }
 
 fn keys_in(url: &Uri, answer: &Answer) -> Result<Keys, String> {
     match answer.status {
         StatusCode::OK => Keys::of_json(&answer.body).map_err(|why| format!("{url}: {why}")),
-        status => Err(format!("{url} answered {status}")),
+        status => Err(format!("{url} returned {status}")),
     }
 }
 
@@ -326,11 +328,11 @@ async fn send(
 
 async fn read(path: &Path) -> Result<Secret, String> {
     let text = tokio::fs::read_to_string(path).await;
-    let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = text.map_err(|error| format!("failed to read {}: {error}", path.display()))?;
     Ok(Secret::new(text.trim()))
 }
 
-/// Runs the program that a profile names, which writes keys.
+/// Runs a profile's `credential_process`.
 async fn run(command: &str) -> Result<Keys, String> {
     let failed = |why: String| format!("credential_process: {why}");
     let mut program = Command::new("sh");
@@ -339,10 +341,10 @@ async fn run(command: &str) -> Result<Keys, String> {
         .stdin(Stdio::null())
         .kill_on_drop(true);
     let output = timeout(PROGRAM_TIMEOUT, program.output()).await;
-    let output = output.map_err(|_| failed(format!("it took longer than {PROGRAM_TIMEOUT:?}")))?;
+    let output = output.map_err(|_| failed(format!("timed out after {PROGRAM_TIMEOUT:?}")))?;
     let output = output.map_err(|error| failed(error.to_string()))?;
     if !output.status.success() {
-        return Err(failed(format!("it ended with {}", output.status)));
+        return Err(failed(format!("failed with {}", output.status)));
     }
     Keys::of_json(&output.stdout).map_err(failed)
 }

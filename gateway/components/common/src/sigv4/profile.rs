@@ -1,18 +1,18 @@
-//! Profiles in the files that AWS's clients share: `~/.aws/config` and `~/.aws/credentials`.
+//! Profiles in the shared AWS files, `~/.aws/config` and `~/.aws/credentials`.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
 use super::source::Variable;
 
-/// All profiles, each with what both files say of it.
+/// All profiles, merged from both files.
 #[derive(Debug, Default)]
 pub(super) struct Profiles(BTreeMap<String, BTreeMap<String, String>>);
 
-/// What is said of one profile.
+/// The settings of one profile.
 pub(super) type Profile = BTreeMap<String, String>;
 
 impl Profiles {
-    /// Reads both files, as far as they are there.
+    /// Reads both files, ignoring missing ones.
     pub(super) fn read(variable: Variable<'_>) -> Self {
         let path = |name: &str, usual: &str| {
             let named = variable(name).map(PathBuf::from);
@@ -21,7 +21,7 @@ impl Profiles {
         let mut profiles = Self::default();
         for (name, usual) in [
             ("AWS_CONFIG_FILE", "config"),
-            // What stands in this one counts.
+            // Read last, so that it takes precedence.
             ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
         ] {
             let text = path(name, usual).and_then(|path| std::fs::read_to_string(path).ok());
@@ -33,7 +33,7 @@ impl Profiles {
     fn add(&mut self, text: &str) {
         let mut current = None;
         for line in text.lines() {
-            // An indented line belongs to the one before it, and says nothing of credentials.
+            // Indented lines are nested service settings, which hold no credentials.
             let is_nested = line.starts_with([' ', '\t']);
             let line = line.trim();
             if let Some(title) = line.strip_prefix('[') {
@@ -51,7 +51,7 @@ impl Profiles {
                 && !is_nested
                 && !line.starts_with(['#', ';'])
             {
-                // A comment begins behind a space.
+                // An inline comment must follow a space.
                 let value = value.split(" #").next().unwrap_or_default();
                 let value = value.split(" ;").next().unwrap_or_default().trim();
                 let profile = self.0.entry(name.clone()).or_default();
@@ -60,7 +60,7 @@ impl Profiles {
         }
     }
 
-    /// What is said of a profile; none if there is none.
+    /// Returns the profile `name`.
     pub(super) fn get(&self, name: &str) -> Option<&Profile> {
         self.0.get(name)
     }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn profiles_are_read_from_both_files() {
+    fn merges_profiles_from_both_files() {
         let mut profiles = Profiles::default();
         profiles.add(
             "# mine\n[default]\nregion = eu-west-1 # here\n\n[profile a b]\nrole_arn=arn:x\ns3 =\n  region = no\n\

@@ -1,4 +1,4 @@
-//! The signature of a request: Signature Version 4, as the documentation of AWS has it.
+//! The AWS Signature Version 4 algorithm.
 
 use std::time::SystemTime;
 
@@ -10,19 +10,19 @@ use sha2::{Digest, Sha256};
 use super::keys::Keys;
 use crate::hmac::hmac;
 
-/// The time of a request.
+/// The request time header.
 const DATE: HeaderName = HeaderName::from_static("x-amz-date");
 
-/// The digest of the body, which only the storage wants.
+/// The body hash header, which only S3 requires.
 const CONTENT_DIGEST: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 
-/// The service that keeps files.
+/// The service name of S3.
 const STORAGE: &str = "s3";
 
-/// What belongs to credentials that are good for a while.
+/// The session token header of temporary credentials.
 const TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
 
-/// What stands in a canonical path as it is.
+/// Characters to percent-encode in a canonical path.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -30,34 +30,34 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~')
     .remove(b'/');
 
-/// What stands in a canonical query as it is.
+/// Characters to percent-encode in a canonical query.
 const QUERY: &AsciiSet = &PATH.add(b'/');
 
-/// For how long a URL is good that is signed by itself.
+/// Lifetime of a presigned URL.
 const PRESIGNED_SECONDS: u32 = 900;
 
-/// What a signature is good for.
+/// The credential scope of a signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scope {
     /// The region of the service.
     pub region: String,
-    /// Its name in signatures.
+    /// The service's signing name.
     pub service: String,
 }
 
 impl Scope {
-    /// The headers that sign a request with a body at that time.
+    /// Returns the headers that sign a request at `now`.
     pub(super) fn sign(
         &self,
         keys: &Keys,
         (method, url, body): (&str, &Uri, &[u8]),
         now: SystemTime,
     ) -> Result<HeaderMap, String> {
-        // 2015-08-30T12:36:00Z without what stands between the numbers.
+        // ISO 8601 basic format: 20150830T123600Z.
         let time = humantime::format_rfc3339_seconds(now).to_string();
         let time = time.replace(['-', ':'], "");
         let day = &time[..8];
-        // As it stands in the request, which has no usual port there.
+        // Sign the host as it is sent, without the default port.
         let place = without_usual_port(url);
         let host = place.authority().map_or("", Authority::as_str);
         let digest = hex(&Sha256::digest(body));
@@ -77,7 +77,7 @@ impl Scope {
         let request = format!(
             "{method}\n{}\n{}\n{lines}\n{names}\n{digest}",
             match self.service.as_str() {
-                // Its names may have anything in them, and are encoded once.
+                // S3 paths are encoded once, other services' twice.
                 STORAGE => url.path().to_owned(),
                 _ => utf8_percent_encode(url.path(), PATH).to_string(),
             },
@@ -97,7 +97,7 @@ impl Scope {
         Ok(headers)
     }
 
-    /// A URL that is signed by itself, for a quarter of an hour.
+    /// Returns a presigned URL that is valid for 15 minutes.
     pub(super) fn presign(&self, keys: &Keys, url: &Uri, now: SystemTime) -> String {
         let time = humantime::format_rfc3339_seconds(now).to_string();
         let time = time.replace(['-', ':'], "");
@@ -125,12 +125,12 @@ impl Scope {
         format!("https://{host}{path}?{query}&X-Amz-Signature={signature}")
     }
 
-    /// What a signature of a day is good for.
+    /// The credential scope string for a day.
     fn of_day(&self, day: &str) -> String {
         format!("{day}/{}/{}/aws4_request", self.region, self.service)
     }
 
-    /// The signature of a request in its canonical form.
+    /// Signs a canonical request.
     fn signature(&self, keys: &Keys, time: &str, request: &str) -> String {
         let day = &time[..8];
         let text = format!(
@@ -149,7 +149,8 @@ impl Scope {
 fn headers(keys: &Keys, time: &str, authorization: &str) -> Result<HeaderMap, String> {
     let value = |text: &str| {
         let value = HeaderValue::from_str(text);
-        let mut value = value.map_err(|_| "sigv4: a key cannot stand in a header".to_owned())?;
+        let mut value =
+            value.map_err(|_| "sigv4: a credential is not a valid HTTP header value".to_owned())?;
         value.set_sensitive(true);
         Ok::<_, String>(value)
     };
@@ -162,7 +163,7 @@ fn headers(keys: &Keys, time: &str, authorization: &str) -> Result<HeaderMap, St
     Ok(headers)
 }
 
-/// The parameters of a query in the order of their names.
+/// Sorts query parameters by name.
 fn canonical_query(query: &str) -> String {
     let mut pairs: Vec<String> = query
         .split('&')
@@ -188,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    /// 2015-08-30 12:36:00, the moment of AWS's examples.
+    /// 2015-08-30 12:36:00, the time in AWS's examples.
     const MOMENT: Duration = Duration::from_secs(1_440_938_160);
 
     fn keys() -> Keys {
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn signatures_are_those_of_the_examples_of_aws() {
+    fn signatures_match_aws_examples() {
         let now = SystemTime::UNIX_EPOCH + MOMENT;
         for (method, url, signature) in [
             (
@@ -218,7 +219,7 @@ mod tests {
             ),
             (
                 "POST",
-                // The usual port is not signed, for it does not stand in the request.
+                // The default port is not sent, so it is not signed.
                 "https://example.amazonaws.com:443/",
                 "5da7c1a2acd57cee7505fc6676e4e544621c30862966e37dddb68e92efbe5d6b",
             ),
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_can_be_signed_by_itself() {
+    fn presigns_urls() {
         let scope = Scope {
             service: "kafka-cluster".to_owned(),
             ..scope()
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_asked_for_as_in_the_example_of_s3() {
+    fn s3_signature_matches_aws_example() {
         let keys = Keys {
             access_key: "AKIAIOSFODNN7EXAMPLE".to_owned(),
             secret_key: Secret::new("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"),
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_signed_and_sent() {
+    fn session_token_is_signed_and_sent() {
         let keys = Keys {
             session_token: Some(Secret::new("token")),
             ..keys()

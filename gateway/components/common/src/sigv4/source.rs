@@ -1,4 +1,4 @@
-//! Where keys come from: the first place of those where AWS's own clients look that has some.
+//! The credential provider chain, in the order of the AWS SDKs.
 
 use std::path::PathBuf;
 
@@ -11,51 +11,51 @@ use super::{
     profile::{Profile, Profiles},
 };
 
-/// Profiles that may refer to each other before that is taken for a circle.
+/// Maximum length of a `source_profile` chain. A longer one is treated as a cycle.
 const PROFILES_MAX: usize = 8;
 
-/// Where a task of ECS asks for its keys, below which the path is that the environment names.
+/// The ECS credentials endpoint, to which the relative URI from the environment is appended.
 const TASK_ENDPOINT: &str = "http://169.254.170.2";
 
-/// Addresses beside this machine that may be asked without TLS: those of ECS and EKS.
+/// The ECS and EKS addresses that, like loopback, may be called without TLS.
 const POD_ENDPOINTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]"];
 
-/// Where a machine of EC2 asks.
+/// The IPv4 and IPv6 endpoints of the EC2 instance metadata service.
 const MACHINE_ENDPOINTS: [&str; 2] = ["http://169.254.169.254", "http://[fd00:ec2::254]"];
 
-/// A variable of the environment, if there is something in it.
+/// Looks up a non-empty environment variable.
 pub(super) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Where keys come from.
+/// A source of credentials.
 #[derive(Clone, Debug)]
 pub(super) enum Source {
-    /// They are known.
+    /// Static credentials.
     Known(Keys),
-    /// A program writes them.
+    /// A `credential_process` command.
     Program(String),
-    /// A task or a pod asks for them at this URL.
-    Pod(Uri, Option<Proof>),
-    /// A machine of EC2 asks for them below this URL.
+    /// The container credentials endpoint of ECS or EKS.
+    Pod(Uri, Option<ContainerToken>),
+    /// The EC2 instance metadata service.
     Machine(Uri),
-    /// A role that is given to who holds the token in a file, as pods in EKS do.
+    /// A role assumed with a web identity token file, as on EKS.
     Identity { role: Role, token_file: PathBuf },
-    /// A role that is assumed with other keys.
+    /// A role assumed with other credentials.
     Assumed { role: Role, with: Box<Self> },
 }
 
-/// What is shown to who gives out keys to pods.
+/// The authorization token for the container credentials endpoint.
 #[derive(Clone, Debug)]
-pub(super) enum Proof {
+pub(super) enum ContainerToken {
     Text(Secret),
     File(PathBuf),
 }
 
-/// A role.
+/// An IAM role to assume.
 #[derive(Clone, Debug)]
 pub(super) struct Role {
     pub(super) arn: String,
     pub(super) external_id: String,
-    /// Under which its doings are logged.
+    /// The role session name, which appears in CloudTrail.
     pub(super) session: String,
 }
 
@@ -69,10 +69,10 @@ impl Role {
     }
 }
 
-/// The source of keys for a block, and the region, which is empty if nothing names one.
+/// Returns the credential source and region for a block. The region is empty if none is configured.
 ///
 /// # Errors
-/// What is missing, or cannot be used.
+/// Fails if the settings are incomplete or invalid.
 pub(super) fn find(block: &Sigv4, variable: Variable<'_>) -> Result<(Source, String), String> {
     let chain = Chain {
         profiles: Profiles::read(variable),
@@ -85,7 +85,11 @@ pub(super) fn find(block: &Sigv4, variable: Variable<'_>) -> Result<(Source, Str
     let nothing = Profile::new();
     let profile = match chain.profiles.get(&name) {
         Some(profile) => profile,
-        None if is_named => return Err(format!("there is no profile {name:?} in AWS's files")),
+        None if is_named => {
+            return Err(format!(
+                "there is no profile {name:?} in the shared AWS files"
+            ));
+        }
         None => &nothing,
     };
     let region = Some(block.region.clone()).filter(|region| !region.is_empty());
@@ -133,16 +137,14 @@ impl Chain<'_> {
             return Ok(None);
         };
         let arn = variable("AWS_ROLE_ARN");
-        let arn = arn.ok_or(
-            "AWS_WEB_IDENTITY_TOKEN_FILE is set in the environment, and AWS_ROLE_ARN is not",
-        )?;
+        let arn = arn.ok_or("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?;
         Ok(Some(Source::Identity {
             role: Role::new(&arn, "", variable("AWS_ROLE_SESSION_NAME")),
             token_file: token_file.into(),
         }))
     }
 
-    /// What a profile says; where it says nothing, what the pod or the machine has.
+    /// Returns a profile's source, falling back to container and instance credentials.
     fn of_profile(&self, profile: &Profile, depth: usize) -> Result<Source, String> {
         let get = |key: &str| profile.get(key).filter(|value| !value.is_empty());
         let text = |key: &str| get(key).cloned().unwrap_or_default();
@@ -164,49 +166,53 @@ impl Chain<'_> {
             role.is_some(),
         ) {
             _ if depth > PROFILES_MAX => {
-                return Err("profiles in AWS's files refer to each other in a circle".to_owned());
+                return Err(
+                    "the source_profile settings in the shared AWS files form a cycle".to_owned(),
+                );
             }
             (Some(name), _, true) => {
                 let other = self.profiles.get(name);
-                let other =
-                    other.ok_or_else(|| format!("there is no profile {name:?} in AWS's files"))?;
-                // One that refers to itself has its keys beside the role.
+                let other = other.ok_or_else(|| {
+                    format!("there is no profile {name:?} in the shared AWS files")
+                })?;
+                // A profile that is its own source has static credentials next to the role.
                 match std::ptr::eq(other, profile) {
-                    true => own().ok_or_else(|| format!("the profile {name:?} has no keys"))?,
+                    true => {
+                        own().ok_or_else(|| format!("the profile {name:?} has no credentials"))?
+                    }
                     false => self.of_profile(other, depth + 1)?,
                 }
             }
             (None, Some(source), true) => match source.as_str() {
                 "Environment" => self
                     .of_environment()?
-                    .ok_or("there are no keys in the environment")?,
+                    .ok_or("there are no credentials in the environment")?,
                 "Ec2InstanceMetadata" => self.of_machine()?,
                 "EcsContainer" => self
                     .of_pod()?
-                    .ok_or("the environment names no container credentials")?,
-                other => return Err(format!("credential_source = {other} is not known")),
+                    .ok_or("no container credentials endpoint is set in the environment")?,
+                other => return Err(format!("unknown credential_source {other}")),
             },
-            _ => {
-                match (own(), get("web_identity_token_file"), role.clone()) {
-                    (Some(own), _, _) => own,
-                    (None, Some(file), Some(role)) => {
-                        let token_file = file.into();
-                        return Ok(Source::Identity { role, token_file });
-                    }
-                    _ => match get("credential_process") {
-                        Some(command) => Source::Program(command.clone()),
-                        None if get("sso_session").or(get("sso_start_url")).is_some() => {
-                            return Err("a profile with single sign-on needs somebody who signs on: name a \
-                             credential_process in it (aws configure export-credentials)"
-                            .to_owned());
-                        }
-                        None => match self.of_pod()? {
-                            Some(pod) => pod,
-                            None => self.of_machine()?,
-                        },
-                    },
+            _ => match (own(), get("web_identity_token_file"), role.clone()) {
+                (Some(own), _, _) => own,
+                (None, Some(file), Some(role)) => {
+                    let token_file = file.into();
+                    return Ok(Source::Identity { role, token_file });
                 }
-            }
+                _ => match get("credential_process") {
+                    Some(command) => Source::Program(command.clone()),
+                    None if get("sso_session").or(get("sso_start_url")).is_some() => {
+                        return Err("SSO profiles require an interactive login; set \
+                                 credential_process in the profile instead (aws configure \
+                                 export-credentials)"
+                            .to_owned());
+                    }
+                    None => match self.of_pod()? {
+                        Some(pod) => pod,
+                        None => self.of_machine()?,
+                    },
+                },
+            },
         };
         Ok(match role {
             Some(role) => Source::Assumed {
@@ -229,7 +235,7 @@ impl Chain<'_> {
         };
         let url: Uri = text
             .parse()
-            .map_err(|_| "AWS_CONTAINER_CREDENTIALS_FULL_URI is no URL".to_owned())?;
+            .map_err(|_| "AWS_CONTAINER_CREDENTIALS_FULL_URI is not a valid URL".to_owned())?;
         let host = url.host().unwrap_or_default();
         let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
         let is_near = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
@@ -239,13 +245,14 @@ impl Chain<'_> {
             && !POD_ENDPOINTS.contains(&host)
         {
             return Err(format!(
-                "AWS_CONTAINER_CREDENTIALS_FULL_URI names {host}, which must not be asked without TLS"
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI points to {host}, which is not allowed \
+                 without TLS"
             ));
         }
         let proof = variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
-            .map(|path| Proof::File(path.into()))
+            .map(|path| ContainerToken::File(path.into()))
             .or_else(|| {
-                Some(Proof::Text(
+                Some(ContainerToken::Text(
                     variable("AWS_CONTAINER_AUTHORIZATION_TOKEN")?.into(),
                 ))
             });
@@ -255,17 +262,17 @@ impl Chain<'_> {
     fn of_machine(&self) -> Result<Source, String> {
         let place = machine(self.variable)?;
         let place = place.ok_or(
-            "set access_key and secret_key, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the \
-             environment; the machine is not asked, because AWS_EC2_METADATA_DISABLED is set",
+            "set access_key and secret_key, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in \
+             the environment; instance metadata is disabled by AWS_EC2_METADATA_DISABLED",
         )?;
         Ok(Source::Machine(place))
     }
 }
 
-/// Where a machine of EC2 asks about itself; nowhere, if the environment says that it must not.
+/// Returns the instance metadata endpoint, or `None` if the environment disables it.
 ///
 /// # Errors
-/// If the environment names what is no URL.
+/// Fails if the configured endpoint is not a valid URL.
 pub(super) fn machine(variable: Variable<'_>) -> Result<Option<Uri>, String> {
     let is_off = variable("AWS_EC2_METADATA_DISABLED");
     if is_off.is_some_and(|word| word.eq_ignore_ascii_case("true")) {
@@ -281,5 +288,5 @@ pub(super) fn machine(variable: Variable<'_>) -> Result<Option<Uri>, String> {
     let url = named.as_deref().unwrap_or(usual).trim_end_matches('/');
     let url = url.parse();
     url.map(Some)
-        .map_err(|_| "AWS_EC2_METADATA_SERVICE_ENDPOINT is no URL".to_owned())
+        .map_err(|_| "AWS_EC2_METADATA_SERVICE_ENDPOINT is not a valid URL".to_owned())
 }

@@ -1,4 +1,4 @@
-//! Keys from all the places where AWS's clients look, which a server on loopback plays.
+//! Tests every credential source against a loopback mock.
 
 use std::{
     collections::HashMap,
@@ -17,12 +17,12 @@ use http_body_util::BodyExt;
 
 use super::*;
 
-/// What was asked, and how often.
+/// Counts requests.
 #[derive(Clone, Default)]
-struct Asked(Arc<AtomicUsize>);
+struct RequestCount(Arc<AtomicUsize>);
 
-/// Answers as a machine, a pod's agent and the service for roles do. Keys are named after who gave them.
-async fn answer(State(asked): State<Asked>, request: Request<axum::body::Body>) -> String {
+/// Mocks instance metadata, the container endpoint and STS. Each access key names its source.
+async fn answer(State(asked): State<RequestCount>, request: Request<axum::body::Body>) -> String {
     asked.0.fetch_add(1, Ordering::Relaxed);
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
@@ -92,10 +92,10 @@ fn block(change: impl FnOnce(&mut Sigv4)) -> Sigv4 {
 }
 
 #[tokio::test]
-async fn keys_are_found_where_the_clients_of_aws_find_them() {
+async fn resolves_credentials_like_the_aws_sdks() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = format!("http://{}", listener.local_addr().unwrap());
-    let asked = Asked::default();
+    let asked = RequestCount::default();
     let router = Router::new().fallback(answer).with_state(asked.clone());
     tokio::spawn(async move { axum::serve(listener, router).await });
 
@@ -174,7 +174,7 @@ async fn keys_are_found_where_the_clients_of_aws_find_them() {
             authorization.starts_with(&credential),
             "{authorization}\nnot: {expected}"
         );
-        // They are kept until they expire.
+        // Credentials are cached until they expire.
         let before = asked.0.load(Ordering::Relaxed);
         signer.sign(&url, b"", now).await.unwrap();
         assert_eq!(asked.0.load(Ordering::Relaxed), before);
@@ -182,7 +182,7 @@ async fn keys_are_found_where_the_clients_of_aws_find_them() {
 
     for (variables, block, why) in [
         (&[][..], profile("none"), "there is no profile \"none\""),
-        (&[], profile("circle"), "in a circle"),
+        (&[], profile("circle"), "form a cycle"),
         (
             &[("AWS_EC2_METADATA_DISABLED", "true")],
             block(|_| {}),

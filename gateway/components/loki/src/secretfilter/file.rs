@@ -74,7 +74,7 @@ fn read_at(path: &Path, depth: usize) -> Result<Rules, String> {
     let name = path.display();
     let text = std::fs::read_to_string(path);
     let text = text.map_err(|error| format!("failed to read {name}: {error}"))?;
-    // Do not quote the line: whoever sees the error may not be allowed to read the file.
+    // Do not quote the line: the reader of the error may not be allowed to read the file.
     let failed = |error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.map(|before| format!("line {}: ", before.matches('\n').count() + 1));

@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(containers.len(), 1);
         assert_eq!(containers["b"].get("port"), Some("1"));
         for (text, words) in [
-            ("host = \"docker\"", "needs a protocol"),
+            ("host = \"docker\"", "requires a scheme"),
             (
                 "host = \"tcp://h:1\"\nrefresh_interval = \"0s\"",
                 "refresh_interval",

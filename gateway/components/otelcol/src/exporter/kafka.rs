@@ -603,7 +603,7 @@ mod tests {
             ("all", Encoding::Json)
         );
         for (bad, part) in [
-            ("brokers = []", "names no broker"),
+            ("brokers = []", "at least one broker"),
             ("metrics {\nencoding = \"raw\"\n}", "otlp_json"),
             ("traces {\nencoding = \"jaeger_proto\"\n}", "not supported"),
             ("producer {\ncompression = \"brotli\"\n}", "snappy"),

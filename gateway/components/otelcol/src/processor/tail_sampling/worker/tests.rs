@@ -267,9 +267,9 @@ async fn crash_neither_loses_nor_splits_traces() {
     // The last decisions may not have been carried out, so sampled spans are repeated. Unsampled
     // ones never appear.
     let fixture = Fixture::new(&folder, fine);
-    until("what was not settled is read", || fixture.open() == 2).await;
+    until("unsettled spans are read again", || fixture.open() == 2).await;
     fixture.send(&[3, 4]).await;
-    until("what follows, too", || fixture.open() == 3).await;
+    until("new spans are read", || fixture.open() == 3).await;
     later("it is whole", || {
         fixture.forwarded() == [(2, 1), (3, 2), (4, 1)]
     })
