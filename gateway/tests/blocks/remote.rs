@@ -362,7 +362,7 @@ async fn hanging_or_invalid_server_keeps_configuration_running() {
     let gateway = Gateway::start(&text).await;
     server.told(Status::Applied).await;
     for (mood, words) in [
-        (Mood::Endless, "more than"),
+        (Mood::Endless, "larger than"),
         (Mood::Garbled, "what cannot be read"),
         (Mood::Page, "no server of the alloy-remote-config API"),
     ] {
@@ -446,10 +446,10 @@ async fn invalid_remotecfg_arguments_are_rejected() {
             "attributes = {\"collector.os\" = \"plan9\"}",
             "are reserved",
         ),
-        ("url = \"ftp://a\"", "must begin with http://"),
+        ("url = \"ftp://a\"", "must start with http://"),
         (
             "bearer_token = \"a\"\nbearer_token_file = \"b\"",
-            "are both set",
+            "mutually exclusive",
         ),
         (
             "url = \"http://a\"\nproxy_url = \"gopher://b\"",

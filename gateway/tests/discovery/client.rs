@@ -118,7 +118,7 @@ async fn redirect_to_another_host_drops_credentials() {
 async fn redirects_are_limited_and_can_be_disabled() {
     let server = Server::start(|_| redirect("/again")).await;
     for (label, arguments, words) in [
-        ("endless", "", "redirects more than 10 times"),
+        ("endless", "", "redirected more than 10 times"),
         ("refused", "follow_redirects = false", "answered 302"),
     ] {
         let graph = Graph::run(&format!(

@@ -62,7 +62,7 @@ async fn targets_follow_socket_engine_and_survive_its_outage() {
             .1
             .contains(words)
     };
-    eventually(async || says("socket cannot be reached").await).await;
+    eventually(async || says("cannot access the socket").await).await;
 
     let containers: Containers = Arc::default();
     let set = |code, body: String| *containers.lock().unwrap() = (code, body);

@@ -176,7 +176,7 @@ async fn invalid_and_error_responses_keep_targets() {
     let id = "discovery.kubernetes.k8s_rubbish";
     eventually(async || graph.health(id).await.1.contains("forbidden")).await;
     api.instead(Some(|_| Some(crate::graph::json("{\"items\": 7}"))));
-    eventually(async || graph.health(id).await.1.contains("cannot watch /api/v1")).await;
+    eventually(async || graph.health(id).await.1.contains("failed to watch /api/v1")).await;
     assert!(given("k8s_rubbish").is_empty());
     api.instead(None);
     until_given("k8s_rubbish", "__address__", &["10.0.0.1:80"]).await;

@@ -188,11 +188,11 @@ async fn invalid_discovery_arguments_are_rejected() {
     let table = [
         (
             "discovery.http \"x\" {\n url = \"http://h\"\n refresh_interval = \"0s\"\n}",
-            "refresh_interval must be above zero",
+            "refresh_interval must be greater than 0",
         ),
         (
             "discovery.http \"x\" {\n url = \"http://h\"\n bearer_token = \"a\"\n basic_auth { }\n}",
-            "both set",
+            "mutually exclusive",
         ),
         (
             "discovery.http \"x\" {\n url = \"http://h\"\n no_proxy = \"a\"\n}",
@@ -200,7 +200,7 @@ async fn invalid_discovery_arguments_are_rejected() {
         ),
         (
             "discovery.http \"x\" {\n url = \"http://h\"\n http_headers = {\"Authorization\" = [\"a\"]}\n}",
-            "use the blocks for it",
+            "use the authentication blocks",
         ),
         (
             "discovery.http \"x\" {\n url = \"http://h\"\n tls_config { min_version = \"SSL3\" }\n}",

@@ -108,7 +108,7 @@ async fn unavailable_http_module_fails_the_load() {
     // Validation fetches nothing, and does not check uses of the module.
     assert_eq!(check(&format!("{text}\nlib.pipe \"x\" {{ a = 1 }}")), "");
     for (text, expected) in [
-        ("url = \"ftp://x\"", "must begin with http"),
+        ("url = \"ftp://x\"", "must start with http"),
         (
             "url = \"http://x\"\n poll_timeout = \"2m\"",
             "poll_timeout must be less",
@@ -119,7 +119,7 @@ async fn unavailable_http_module_fails_the_load() {
         ),
         (
             "url = \"http://x\"\n headers = { \"a b\" = \"\" }",
-            "no name of a header",
+            "not a valid HTTP header name",
         ),
         (
             "url = \"http://x\"\n client { proxy_url = \"http://p\"\n proxy_from_environment = true }",

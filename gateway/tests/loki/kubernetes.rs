@@ -227,10 +227,10 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
     const SOURCES: [(&str, &str, &str); 2] = [
         (
             "loki.source.kubernetes_events.in",
-            "the events",
-            "reads events",
+            "events",
+            "watching events",
         ),
-        ("loki.source.kubernetes.in", "the logs", "reads containers"),
+        ("loki.source.kubernetes.in", "logs", "tailing container logs"),
     ];
     let folder = tempfile::tempdir().unwrap();
     let (_loki, address) = Loki::start().await;
@@ -269,7 +269,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
     for (id, what, _) in SOURCES {
         until_taken(&gateway, id, 1).await;
         let page = format!("/api/v0/web/components/{id}");
-        let problem = format!("cannot read {what} of theirs: forbidden here");
+        let problem = format!("failed to read {what} in namespace theirs: forbidden here");
         assert!(
             gateway.says(&page, &problem).await,
             "{}",

@@ -115,7 +115,7 @@ async fn follows_monitors_and_their_secrets() {
     let id = "prometheus.operator.servicemonitors.operator";
     let info = graph.detail(id).await.1.to_string();
     assert!(
-        info.contains("the secret shop/login is not there"),
+        info.contains("the secret shop/login does not exist"),
         "{info}"
     );
     assert!(info.contains("relabelings[0]: regex"), "{info}");
@@ -165,7 +165,7 @@ async fn crds_can_be_installed_later() {
     let graph = Graph::run(&config("missing", &api)).await;
     let id = "prometheus.operator.servicemonitors.missing";
     let says = async |words: &str| graph.detail(id).await.0.contains(words);
-    eventually(async || says("definitions must be installed").await).await;
+    eventually(async || says("install the CustomResourceDefinition").await).await;
     api.instead(None);
     api.set(
         MONITORS,
