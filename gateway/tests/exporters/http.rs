@@ -443,7 +443,7 @@ fn unsupported_http_arguments_are_rejected() {
         ),
         (
             "client { endpoint = \"tempo:4318\" }",
-            "write http://host:port",
+            "use http://host:port",
         ),
         (
             "client { endpoint = \"ftp://tempo\" }",

@@ -1,34 +1,33 @@
-//! Everything between an exporter's input and its backend, but the attempt itself.
+//! Connects an exporter's input to its backend: stages batches to queues and runs their consumers.
+
+mod supervisor;
 
 use std::{
-    collections::{HashMap, HashSet},
-    panic::AssertUnwindSafe,
+    collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
-use futures::FutureExt;
-
-use tokio::{
-    sync::{Notify, Semaphore},
-    task::JoinSet,
-    time::sleep,
-};
+use tokio::{sync::Notify, time::sleep};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::supervisor::CROWDED_QUEUES;
+use self::supervisor::Supervisor;
 use super::{
     Destination, Family, QueueSettings, Refused, Request, Settings, Verdict,
     arrivals::Arrivals,
+    bisect::rate_limiter::BisectionRateLimiter,
+    consumer::{
+        QueueConsumer, concurrency::AdaptiveConcurrency, merged_request,
+        request_sender::RequestSender,
+    },
     endpoints::QueueName,
-    form::Form,
-    job::Context,
-    lane::QueueConsumer,
-    limit::AdaptiveConcurrency,
-    pace::BisectionRateLimiter,
     pair::{QueuePair, QueueSlot},
     pauses::Pauses,
-    record, request,
+    payload_format::PayloadFormat,
+    permits::QueuePermits,
+    record,
 };
 use crate::{
     batch::{
@@ -39,38 +38,35 @@ use crate::{
     graph::ComponentContext,
 };
 
-/// Queues that one destination may have: a signal and a tenant each, so a thousand tenants. Every
-/// queue costs a task, a cursor and rows on `/metrics`, and tenants are named by clients.
-pub(super) const LANES_MAX: usize = 3000;
+/// The most queues that one component may have. Each costs a task and series on `/metrics`, and
+/// clients choose the tenant names. Idle queues are removed long before this limit is reached.
+pub(super) const QUEUES_MAX: usize = 12_000;
 
-/// How often queues that somebody else opened are looked for.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(30);
+/// How often a component looks for queues that another instance of it has opened.
+pub(super) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long a lane that panicked rests: what made it panic is still at its cursor.
-const PANIC_PAUSE: Duration = Duration::from_secs(30);
-
-/// The first and the longest pause before is looked again whether the destination is ready.
+/// The initial and the maximum interval between checks of whether the destination is ready.
 const READY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 
-/// Whose queues, and of which signal and tenant.
+/// The destination name, signal and tenant of a queue pair.
 type Owned = (Arc<str>, QueueKey);
 
-/// Delivers to one backend: holds what it owes in the log, and sends it.
+/// Queues data for one backend in the WAL, and delivers it.
 pub struct Sender {
     ctx: ComponentContext,
     name: QueueName,
     family: Family,
     settings: Settings,
     destination: Arc<dyn Destination>,
-    /// By whose they are: its own, and those of an endpoint that is gone.
+    /// This destination's queues, and those inherited from a removed endpoint.
     queues: Mutex<HashMap<Owned, Arc<QueuePair>>>,
-    /// Told when a queue was opened.
+    /// Notified when a queue is opened.
     opened: Arc<Notify>,
     pauses: Arc<Pauses>,
 }
 
 impl Sender {
-    /// A sender to a destination. Touches nothing until a batch comes or it runs.
+    /// Creates a sender of OTLP. It does not access the WAL until it runs or receives a batch.
     pub fn new(
         ctx: ComponentContext,
         settings: Settings,
@@ -80,7 +76,7 @@ impl Sender {
         Self::of(Family::Otlp, name, ctx, settings, destination)
     }
 
-    /// A sender of payloads of that family, whose queues have a name of their own.
+    /// Creates a sender of any payload family, whose queues are named after `name`.
     pub fn of(
         family: Family,
         name: impl Into<QueueName>,
@@ -101,71 +97,33 @@ impl Sender {
         }
     }
 
-    /// The same for a component with several destinations, all of which have these pauses.
+    /// Shares the health state with the component's other destinations.
     #[must_use]
     pub fn sharing(self, pauses: &Arc<Pauses>) -> Self {
         let pauses = pauses.clone();
         Self { pauses, ..self }
     }
 
-    /// Delivers what the log holds for this destination until told to stop.
+    /// Delivers queued data until `stop` is cancelled.
     ///
     /// # Errors
-    /// If the log cannot give out a queue; it can be run again then.
+    /// If a queue cannot be opened. The sender can then be run again.
     #[boxed]
     pub async fn run(&self, stop: CancellationToken) -> Result<(), String> {
-        // Without a queue of its own there may still be one that an earlier configuration filled.
-        let settings = self.settings.queue.clone().unwrap_or_default();
+        let rescan = self.ctx.services().queues().register(self.name());
         self.open_leftovers().await?;
         self.until_ready(&stop).await;
-        let shared = (
-            Arc::new(Semaphore::new(settings.consumers.max(1))),
-            Arc::default(),
-        );
-        let name = self.name();
-        let mut running = HashSet::new();
-        // The two queues of a signal and a tenant have one backend, and so one limit.
-        let mut limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>> = HashMap::new();
-        let metrics = self.ctx.services().metrics();
-        let mut lanes = JoinSet::new();
-        loop {
-            for ((owner, key), pair) in lock(&self.queues).iter() {
-                for (place, queue) in pair.queues() {
-                    if running.insert((owner.clone(), key.clone(), place)) {
-                        let post = QueueSlot {
-                            pair: pair.clone(),
-                            place,
-                        };
-                        let limit = limits.entry(key.clone()).or_insert_with(|| {
-                            let limit =
-                                AdaptiveConcurrency::of(metrics, &name, key, settings.consumers);
-                            Arc::new(limit)
-                        });
-                        let context = self.context(key, limit, &shared);
-                        let lane = self.lane(context, queue, post, &settings);
-                        lanes.spawn(keep_running(Arc::new(lane), stop.clone()));
-                    }
-                }
-            }
-            tokio::select! {
-                () = self.opened.notified() => {}
-                () = stop.cancelled() => break,
-                // A predecessor may have opened a queue with its last breath.
-                () = sleep(LOOK_AGAIN) => self.open_leftovers().await?,
-            }
-        }
-        while lanes.join_next().await.is_some() {}
-        Ok(())
+        Supervisor::new(self, &stop).run(&rescan).await
     }
 
-    /// Waits for the destination, or until told to stop.
+    /// Waits until the destination is ready or `stop` is cancelled.
     async fn until_ready(&self, stop: &CancellationToken) {
         let [mut pause, longest] = READY_PAUSES;
         let (name, mut told) = (self.name(), String::new());
         while let Err(reason) = self.destination.ready() {
             if reason != told {
                 let component = self.ctx.id();
-                tracing::error!(%component, "cannot send yet, what comes waits: {reason}");
+                tracing::error!(%component, "exporter is not ready; queuing data in the WAL: {reason}");
                 self.pauses.begin(&self.ctx, &name, reason.clone());
                 told = reason;
             }
@@ -181,16 +139,17 @@ impl Sender {
         &self,
         key: &QueueKey,
         limit: &Arc<AdaptiveConcurrency>,
-        (permits, pace): &(Arc<Semaphore>, Arc<BisectionRateLimiter>),
-    ) -> Context {
-        Context {
+        permits: QueuePermits,
+        pace: &Arc<BisectionRateLimiter>,
+    ) -> RequestSender {
+        RequestSender {
             component: self.name(),
-            form: Form::of(self.family, key.signal),
+            form: PayloadFormat::of(self.family, key.signal),
             limit: limit.clone(),
             key: key.clone(),
             destination: self.destination.clone(),
             codec: self.settings.codec,
-            permits: permits.clone(),
+            permits,
             pace: pace.clone(),
             suspects: Arc::default(),
         }
@@ -198,7 +157,7 @@ impl Sender {
 
     fn lane(
         &self,
-        context: Context,
+        context: RequestSender,
         queue: wal::Queue,
         post: QueueSlot,
         settings: &QueueSettings,
@@ -214,12 +173,12 @@ impl Sender {
         }
     }
 
-    /// The name of its queues: the component's, with the endpoint's where a component has several.
+    /// The destination's name: the component ID, followed by `#NAME` if it has several endpoints.
     pub fn name(&self) -> Arc<str> {
         self.name.get(self.ctx.services().log())
     }
 
-    /// Opens the queues that an earlier run has filled, and those of an endpoint that is gone.
+    /// Opens the queues of earlier runs, and those inherited from a removed endpoint.
     async fn open_leftovers(&self) -> Result<(), String> {
         let (log, name) = (self.ctx.services().log(), self.name());
         for stats in log.queues() {
@@ -235,7 +194,7 @@ impl Sender {
                 }
                 tracing::info!(
                     component = %self.ctx.id(), queue = &*owner, items = stats.items,
-                    "sends what is queued for an endpoint that is gone"
+                    "sending the queued data of a removed endpoint"
                 );
                 let own = self.pair(&key).await?;
                 own.go_behind(self.pair_of(owner, &key).await?);
@@ -244,7 +203,7 @@ impl Sender {
         Ok(())
     }
 
-    /// The queues of a signal and a tenant, opened at first use.
+    /// The queues of a signal and a tenant, which are opened on first use.
     async fn pair(&self, key: &QueueKey) -> Result<Arc<QueuePair>, String> {
         self.pair_of(self.name(), key).await
     }
@@ -255,17 +214,17 @@ impl Sender {
             return Ok(pair.clone());
         }
         let log = self.ctx.services().log().clone();
-        let form = Form::of(self.family, key.signal);
+        let form = PayloadFormat::of(self.family, key.signal);
         let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());
         let (name, key) = of.clone();
-        // A new queue is a synced write.
+        // Creating a queue blocks on an fsync.
         let open = move || QueuePair::open(&log, &name, &key, form, settings.as_ref(), opened);
         let pair = tokio::task::spawn_blocking(open).await;
         let pair = pair.map_err(|error| error.to_string())?;
         let pair = Arc::new(pair.map_err(|error| error.to_string())?);
         let mut queues = lock(&self.queues);
         if let Some(pair) = queues.get(&of) {
-            // Another request of the same tenant was faster; both are handles to the same queues.
+            // A concurrent request opened it first. Both pairs refer to the same queues.
             return Ok(pair.clone());
         }
         queues.insert(of, pair.clone());
@@ -273,14 +232,14 @@ impl Sender {
         Ok(pair)
     }
 
-    /// Takes up all the room for queues, for a test.
+    /// Simulates reaching the limit on the number of queues.
     #[cfg(test)]
     pub(super) fn fill(&self, tenant: &Tenant) {
         let mut queues = lock(&self.queues);
         let Some(pair) = queues.values().next().cloned() else {
             return;
         };
-        for number in 0..LANES_MAX {
+        for number in 0..QUEUES_MAX {
             let tenant = Tenant::new(&format!("{tenant}-{number}")).unwrap_or_default();
             let signal = Signal::Logs;
             let key = QueueKey { signal, tenant };
@@ -288,13 +247,13 @@ impl Sender {
         }
     }
 
-    /// Whether a client names a tenant for whom there is no queue, and no room for one.
+    /// Whether `key` needs a new queue and the limit on queues has been reached.
     fn is_crowded(&self, key: &QueueKey) -> bool {
         let queues = lock(&self.queues);
-        queues.len() >= LANES_MAX && !queues.contains_key(&(self.name(), key.clone()))
+        queues.len() >= QUEUES_MAX && !queues.contains_key(&(self.name(), key.clone()))
     }
 
-    /// What the log is to keep of a batch.
+    /// Stages an OTLP or Prometheus batch.
     async fn stage(&self, batch: &Batch, frame: &Frame) -> Result<Staged, Refusal> {
         let key = QueueKey {
             signal: batch.signal(),
@@ -305,10 +264,10 @@ impl Sender {
         self.stage_record(key, record).await
     }
 
-    /// What the log is to keep for a queue: a body, ready to be sent.
+    /// Stages a request body that is ready to send.
     ///
     /// # Errors
-    /// If there is no queue for it, and no room for one.
+    /// If the queue cannot be opened, or the limit on queues has been reached.
     #[boxed]
     pub async fn stage_body(
         &self,
@@ -321,7 +280,7 @@ impl Sender {
         self.stage_record(key, record).await
     }
 
-    /// The same for a body of one item that is merged with no other, with headers of its own.
+    /// Stages a body of one item that has its own headers and is never merged.
     ///
     /// # Errors
     /// As [`Sender::stage_body`].
@@ -343,7 +302,7 @@ impl Sender {
     async fn stage_record(&self, key: QueueKey, record: wal::Record) -> Result<Staged, Refusal> {
         if self.is_crowded(&key) {
             let message = format!(
-                "{} has queues for {LANES_MAX} tenants and signals, and takes no new ones",
+                "{} has reached its limit of {QUEUES_MAX} queues (one per tenant and signal); retry when idle ones have been removed",
                 self.ctx.id()
             );
             return Err(Refusal::unavailable("too_many_tenants", message));
@@ -359,7 +318,7 @@ impl Sender {
         Ok(staged)
     }
 
-    /// Sends a batch while its client waits, and answers with the backend's own words.
+    /// Sends a batch while the client waits, and returns the backend's response to it.
     async fn send_now(&self, batch: Batch, frame: Frame) -> Result<Staged, Refusal> {
         let unreadable =
             |error: crate::batch::CodecError| Refusal::invalid("malformed", error.to_string());
@@ -370,7 +329,7 @@ impl Sender {
                     Payload::Otlp(otlp) => otlp.bytes(),
                     _ => frame.codec.decompress(&frame.bytes, frame.plain_length),
                 };
-                request::compress(plain.map_err(unreadable)?, self.settings.codec).await
+                merged_request::compress(plain.map_err(unreadable)?, self.settings.codec).await
             }
         };
         let tenant = batch.context.tenant.clone();
@@ -456,8 +415,9 @@ impl Consumer for Sender {
                 Family::Otlp => batch.payload.otlp()?.frame().clone(),
                 Family::Prometheus => batch.payload.prometheus()?.frame(),
                 Family::Loki | Family::Pyroscope => {
-                    // They become requests where it is known how; see `stage_body`.
-                    let message = "streams and profiles are handed over as requests".to_owned();
+                    // Their exporters encode the requests and call `stage_body`.
+                    let message =
+                        "log streams and profiles must be staged as encoded requests".to_owned();
                     return Err(Refusal::invalid("wrong_family", message));
                 }
             };
@@ -470,7 +430,7 @@ impl Consumer for Sender {
     }
 }
 
-/// A body that is not compressed.
+/// Wraps an uncompressed body.
 fn plain(body: Bytes) -> Frame {
     Frame {
         codec: Codec::Identity,
@@ -479,28 +439,7 @@ fn plain(body: Bytes) -> Frame {
     }
 }
 
-/// Runs a lane; one that panics is its own tenant's trouble, and starts again after a pause.
-async fn keep_running(lane: Arc<QueueConsumer>, stop: CancellationToken) {
-    while !stop.is_cancelled() {
-        let run = AssertUnwindSafe(lane.clone().run(stop.clone()));
-        if run.catch_unwind().await.is_ok() {
-            return;
-        }
-        let (component, key) = (lane.ctx.id(), &lane.context.key);
-        tracing::error!(
-            %component, signal = %key.signal, tenant = %key.tenant, retry_in = ?PANIC_PAUSE,
-            "delivery panicked"
-        );
-        let reason = format!("delivery of {} panicked, see the log", key.signal);
-        lane.pauses.begin(&lane.ctx, lane.queue.name(), reason);
-        tokio::select! {
-            () = sleep(PANIC_PAUSE) => {}
-            () = stop.cancelled() => {}
-        }
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // A panic elsewhere cannot leave a map half changed.
+    // A panic cannot leave the map partly updated.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,5 @@
-//! What a connection is doing: requests are counted from their first byte to the last byte of
-//! their answers, so that nobody closes a connection that is still answering.
+//! Tracks the requests on a connection. A request counts from its first byte to the last byte of
+//! its response, so that a connection is not closed while it is responding.
 
 use std::{
     convert::Infallible,
@@ -18,27 +18,30 @@ use futures::{
     FutureExt,
     future::{self, BoxFuture},
 };
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response, Version, header::CONNECTION};
 use http_body::{Body, Frame, SizeHint};
 use hyper::{body::Incoming, service::Service};
 use tokio::time::Instant;
 
 use super::service::{AnyBody, AnyError, AnyService};
 
-/// What a connection is doing.
+/// The request counts and activity times of one connection.
 #[derive(Debug)]
 pub struct Activity {
     pub(super) opened: Instant,
     /// Milliseconds after `opened` when the last request began or ended.
     last: AtomicU64,
-    /// The same of the last bytes from a client of gRPC.
-    heard: AtomicU64,
-    /// All bytes from it.
+    /// Milliseconds after `opened` when bytes last arrived from a gRPC client.
+    last_received: AtomicU64,
+    /// Total bytes received from a gRPC client.
     received: AtomicU64,
     requests: AtomicU64,
     answered: AtomicU64,
     in_flight: AtomicUsize,
     greeted: AtomicBool,
+    is_http1: AtomicBool,
+    /// Whether the next response must end the connection.
+    is_expired: AtomicBool,
 }
 
 impl Activity {
@@ -46,36 +49,47 @@ impl Activity {
         Self {
             opened: Instant::now(),
             last: AtomicU64::new(0),
-            heard: AtomicU64::new(0),
+            last_received: AtomicU64::new(0),
             received: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             answered: AtomicU64::new(0),
             in_flight: AtomicUsize::new(0),
             greeted: AtomicBool::new(false),
+            is_http1: AtomicBool::new(false),
+            is_expired: AtomicBool::new(false),
         }
     }
 
-    /// Requests begun and not yet answered in full.
+    /// The number of requests whose responses are not complete.
     pub fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// Requests answered in full.
+    /// The number of completed requests.
     pub fn answered(&self) -> u64 {
         self.answered.load(Ordering::Relaxed)
     }
 
-    /// Requests begun.
+    /// The number of requests started.
     pub(super) fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// The client has shown that it speaks HTTP/2, so that it may idle before its first request.
+    /// Records that the client sent the HTTP/2 preface, which allows it to be idle before its first
+    /// request.
     pub(super) fn greet(&self) {
         self.greeted.store(true, Ordering::Relaxed);
     }
 
-    /// Whether nothing was heard yet that would show an honest client.
+    /// Ends an HTTP/1 connection with its next response, and returns false for other versions. HTTP/1 has no GOAWAY,
+    /// so closing between two requests would fail a request that the client has just sent.
+    pub(super) fn expire_http1(&self) -> bool {
+        let is_http1 = self.is_http1.load(Ordering::Relaxed);
+        self.is_expired.store(is_http1, Ordering::Relaxed);
+        is_http1
+    }
+
+    /// Whether the client has sent neither a request nor the HTTP/2 preface.
     pub(super) fn is_silent(&self) -> bool {
         self.requests() == 0 && !self.greeted.load(Ordering::Relaxed)
     }
@@ -85,20 +99,20 @@ impl Activity {
         self.time(&self.last)
     }
 
-    /// Bytes have come from a client of gRPC.
-    pub(super) fn hear(&self, bytes: usize) {
+    /// Records bytes received from a gRPC client.
+    pub(super) fn record_received(&self, bytes: usize) {
         self.received.fetch_add(bytes as u64, Ordering::Relaxed);
-        self.set_to_now(&self.heard);
+        self.set_to_now(&self.last_received);
     }
 
-    /// How many these were.
+    /// Total bytes received from a gRPC client.
     pub(super) fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
 
-    /// When the last of them came.
-    pub(super) fn heard(&self) -> Instant {
-        self.time(&self.heard)
+    /// When bytes last arrived from a gRPC client.
+    pub(super) fn last_received(&self) -> Instant {
+        self.time(&self.last_received)
     }
 
     fn touch(&self) {
@@ -114,7 +128,7 @@ impl Activity {
         milliseconds.store(now, Ordering::Relaxed);
     }
 
-    /// Counts a request until what is returned is dropped.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(super) fn begin(self: &Arc<Self>) -> InFlight {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.in_flight.fetch_add(1, Ordering::Relaxed);
@@ -123,7 +137,7 @@ impl Activity {
     }
 }
 
-/// A request in progress.
+/// A guard for a request in flight.
 #[derive(Debug)]
 pub struct InFlight(Arc<Activity>);
 
@@ -135,11 +149,12 @@ impl Drop for InFlight {
     }
 }
 
-/// The address from which a request came, among its extensions.
+/// The request extension with the client's IP address.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientAddress(pub IpAddr);
 
-/// A service whose requests are counted until the last byte of their answers, and hear who asks.
+/// Wraps a service to count its requests until their responses are complete, and to add the
+/// client's address to them.
 pub(super) struct Counted {
     service: Arc<dyn AnyService>,
     activity: Arc<Activity>,
@@ -176,9 +191,15 @@ impl Service<Request<Incoming>> for Counted {
         if let Some(client) = self.client {
             request.extensions_mut().insert(client);
         }
+        let is_http1 = request.version() <= Version::HTTP_11;
+        self.activity.is_http1.store(is_http1, Ordering::Relaxed);
         let in_flight = future::ready(self.activity.begin());
         let answer = self.service.answer(request);
-        future::join(answer, in_flight).map(|(response, in_flight)| {
+        future::join(answer, in_flight).map(|(mut response, in_flight)| {
+            if in_flight.0.is_expired.load(Ordering::Relaxed) {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(CONNECTION, close);
+            }
             Ok(response.map(|body| CountedBody {
                 body,
                 _in_flight: in_flight,
@@ -187,7 +208,7 @@ impl Service<Request<Incoming>> for Counted {
     }
 }
 
-/// A body that holds its request in the count.
+/// A response body that keeps its request counted as in flight.
 pub(super) struct CountedBody {
     body: AnyBody,
     _in_flight: InFlight,

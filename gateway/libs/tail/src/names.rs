@@ -1,54 +1,56 @@
-//! Which names a log gets when it is rotated: `app.log.1`, `app.log-20260107.gz`, `app-2026-01-07T10-00-00.log`.
+//! Recognizes the names of rotated files: `app.log.1`, `app.log-20260107.gz`,
+//! `app-2026-01-07T10-00-00.log`.
 
 use crate::archive::Format;
 
-/// Digits of a number that counts files; a date has more.
+/// Maximum number of digits of a sequence number. Dates have more.
 const COUNT_DIGITS_MAX: usize = 4;
 
-/// Digits that a date has at least.
+/// Minimum number of digits of a date.
 const DATE_DIGITS_MIN: usize = 6;
 
-/// Names that only one older file has.
-const ONLY_ONE: [&str; 4] = [".old", ".prev", ".last", ".bak"];
+/// Suffixes of schemes that keep a single rotated file.
+const SINGLE_BACKUP_SUFFIXES: [&str; 4] = [".old", ".prev", ".last", ".bak"];
 
-/// The log of a program that runit, s6 or daemontools watches over. Its older files have the time at which they were
-/// finished for a name: `@400000006895b3c72a3b1c4c.s`.
-const WATCHED: &str = "current";
+/// The log name used by runit, s6 and daemontools. Rotated files are named after their rotation
+/// time: `@400000006895b3c72a3b1c4c.s`.
+const SUPERVISOR_LOG: &str = "current";
 
-/// Folders into which older files are moved.
-const FOLDERS: [&str; 8] = [
+/// Names of directories that hold rotated files.
+const ROTATION_DIRECTORIES: [&str; 8] = [
     "archive", "archived", "archives", "backup", "history", "old", "olddir", "rotated",
 ];
 
-/// Digits that the name of such a folder has at least if it is a date.
-const FOLDER_DIGITS_MIN: usize = 4;
+/// Minimum number of digits of a directory named after a date.
+const DIRECTORY_DIGITS_MIN: usize = 4;
 
-/// A name that a log's older file has.
+/// What the name of a rotated file reveals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rotated {
-    /// Greater for younger files, as far as names tell.
+pub(crate) struct RotatedName {
+    /// Higher for newer files.
     pub(crate) rank: i64,
-    /// How it is packed.
+    /// The compression format.
     pub(crate) format: Option<Format>,
 }
 
-/// What a name says about a file, if it is one that an older file of a log gets.
-pub(crate) fn rotated(log: &str, name: &str) -> Option<Rotated> {
+/// Parses `name` as a rotated file of `log`.
+pub(crate) fn rotated(log: &str, name: &str) -> Option<RotatedName> {
     let (plain, format) = unpacked(name);
     if plain == log {
-        return format.map(|_| Rotated { rank: 0, format });
+        return format.map(|_| RotatedName { rank: 0, format });
     }
-    if log == WATCHED
+    if log == SUPERVISOR_LOG
         && let Some(rank) = tai64n(plain)
     {
-        return Some(Rotated { rank, format });
+        return Some(RotatedName { rank, format });
     }
     let rank = match plain.strip_prefix(log) {
-        Some(ending) if ONLY_ONE.contains(&ending) => Some(-1),
+        Some(ending) if SINGLE_BACKUP_SUFFIXES.contains(&ending) => Some(-1),
         Some(ending) => rank_of(ending, 1),
         None => None,
     };
-    // The date may stand before the extension. A short number there can be that of another program.
+    // The date may precede the extension. A short number there could belong to another program's
+    // log.
     let inside = || {
         let (stem, extension) = log.rsplit_once('.').filter(|(stem, _)| !stem.is_empty())?;
         let rest = plain.strip_prefix(stem)?;
@@ -60,17 +62,18 @@ pub(crate) fn rotated(log: &str, name: &str) -> Option<Rotated> {
         rank_of(middle, digits_min)
     };
     let rank = rank.or_else(inside)?;
-    Some(Rotated { rank, format })
+    Some(RotatedName { rank, format })
 }
 
-/// The names of logs of which this can be an older file, and others.
+/// Returns candidate names for the log of which `name` is a rotated file. The list includes false
+/// positives.
 pub(crate) fn logs(name: &str) -> Vec<String> {
     let (name, _) = unpacked(name);
     if tai64n(name).is_some() {
-        return vec![WATCHED.to_owned()];
+        return vec![SUPERVISOR_LOG.to_owned()];
     }
     let cuts = name.char_indices().skip(1);
-    let cuts = cuts.filter(|(_, letter)| is_separator(*letter));
+    let cuts = cuts.filter(|(_, character)| is_separator(*character));
     let dots = name.match_indices('.').map(|(at, _)| &name[at..]);
     let endings: Vec<&str> = dots.chain([""]).collect();
     let join = |(at, _)| {
@@ -81,22 +84,23 @@ pub(crate) fn logs(name: &str) -> Vec<String> {
     cuts.flat_map(join).collect()
 }
 
-/// Whether a folder beside a log may be there for its older files: `old`, `archive`, or a month such as `2026-01`.
-pub(crate) fn keeps_older(folder: &str) -> bool {
-    let is_date = |letter: char| letter.is_ascii_digit() || is_separator(letter);
-    let digits = folder.bytes().filter(u8::is_ascii_digit).count();
-    let folder = folder.to_ascii_lowercase();
-    FOLDERS.contains(&&*folder) || digits >= FOLDER_DIGITS_MIN && folder.chars().all(is_date)
+/// Whether a subdirectory may hold rotated files: `old`, `archive`, or a date such as `2026-01`.
+pub(crate) fn holds_rotated_files(directory: &str) -> bool {
+    let is_date = |character: char| character.is_ascii_digit() || is_separator(character);
+    let digits = directory.bytes().filter(u8::is_ascii_digit).count();
+    let directory = directory.to_ascii_lowercase();
+    ROTATION_DIRECTORIES.contains(&&*directory)
+        || digits >= DIRECTORY_DIGITS_MIN && directory.chars().all(is_date)
 }
 
-/// The name that a file had before it was packed, and how it is.
+/// Splits off the compression extension and returns its format.
 pub(crate) fn unpacked(name: &str) -> (&str, Option<Format>) {
     let parts = name.rsplit_once('.');
     let found = parts.and_then(|(plain, end)| Some((plain, Format::of_extension(end)?)));
     found.map_or((name, None), |(plain, format)| (plain, Some(format)))
 }
 
-/// The time in a name, in nanoseconds: 16 digits are seconds, the others nanoseconds.
+/// Parses a TAI64N name to nanoseconds: 16 hex digits of seconds and 8 of nanoseconds.
 fn tai64n(name: &str) -> Option<i64> {
     const EPOCH: u64 = 1 << 62;
     let digits = name.strip_prefix('@')?;
@@ -111,14 +115,16 @@ fn tai64n(name: &str) -> Option<i64> {
     i64::try_from(time.checked_add(number(nanoseconds)?)?).ok()
 }
 
-fn is_separator(letter: char) -> bool {
-    matches!(letter, '.' | '-' | '_' | '@' | '~')
+fn is_separator(character: char) -> bool {
+    matches!(character, '.' | '-' | '_' | '@' | '~')
 }
 
-/// The age that a number or date tells which is all that a text has.
+/// Returns the rank of `text` if it consists only of a sequence number or date.
 fn rank_of(text: &str, digits_min: usize) -> Option<i64> {
-    let is_known = |letter: char| {
-        letter.is_ascii_digit() || is_separator(letter) || matches!(letter, ':' | '+' | 'T' | 'Z')
+    let is_known = |character: char| {
+        character.is_ascii_digit()
+            || is_separator(character)
+            || matches!(character, ':' | '+' | 'T' | 'Z')
     };
     if !text.starts_with(is_separator) || !text.chars().all(is_known) {
         return None;
@@ -127,7 +133,7 @@ fn rank_of(text: &str, digits_min: usize) -> Option<i64> {
     if digits.len() < digits_min {
         return None;
     }
-    // The first 18 digits of a date reach down to nanoseconds or a counter.
+    // The first 18 digits fit an `i64` and include fractional seconds or a counter.
     let number: i64 = digits.get(..digits.len().min(18))?.parse().ok()?;
     Some(match digits.len() <= COUNT_DIGITS_MAX {
         true => -number - 1,
@@ -140,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_files_of_a_log_are_known_by_their_names() {
+    fn recognizes_rotated_names() {
         for (log, name) in [
             ("app.log", "app.log.1"),
             ("app.log", "app.log.12.gz"),
@@ -160,7 +166,7 @@ mod tests {
             ("current", "@400000006895b3c72a3b1c4c.u"),
         ] {
             assert!(rotated(log, name).is_some(), "{log} {name}");
-            // A log that was packed as it was has no name of its own among these.
+            // A log that was only compressed is not among the candidates.
             let found = logs(name).iter().any(|found| found == log);
             assert!(found || name == "app.log.gz", "{log} {name}");
         }
@@ -182,8 +188,8 @@ mod tests {
     }
 
     #[test]
-    fn folders_for_older_files_are_known_by_their_names() {
-        for (folder, expected) in [
+    fn recognizes_directories_of_rotated_files() {
+        for (directory, expected) in [
             ("old", true),
             ("Archive", true),
             ("2026-01", true),
@@ -192,12 +198,12 @@ mod tests {
             ("app-2026", false),
             ("1", false),
         ] {
-            assert_eq!(keeps_older(folder), expected, "{folder}");
+            assert_eq!(holds_rotated_files(directory), expected, "{directory}");
         }
     }
 
     #[test]
-    fn names_tell_which_file_is_older() {
+    fn ranks_rotated_files_by_age() {
         let rank = |name| rotated("app.log", name).unwrap().rank;
         assert!(rank("app.log.2") < rank("app.log.1"));
         assert!(rank("app.log.10.gz") < rank("app.log.9.gz"));

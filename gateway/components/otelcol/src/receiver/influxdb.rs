@@ -1,4 +1,4 @@
-//! Receives metrics as InfluxDB does, in its line protocol, and answers when they are on disk.
+//! Receives metrics in the InfluxDB line protocol, and responds once they are in the WAL.
 //!
 //! ```alloy
 //! otelcol.receiver.influxdb "default" {
@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock};
 
 use common::clock;
 use engine::{
-    batch::{Refusal, RefusalKind, Tenant},
+    batch::{Refusal, RefusalKind},
     net::{
         answer::{Answer, only_post, plain, refuse},
         url::query_pairs,
@@ -29,7 +29,7 @@ use engine::{
 use http::{HeaderName, HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::Incoming;
 use protos::{
-    Budget, FormatError, Signal,
+    FormatError, Signal,
     influx::{self, Times},
 };
 use serde_json::json;
@@ -37,15 +37,15 @@ use serde_json::json;
 use super::{
     super::{DebugMetrics, Output},
     admission::Form,
-    http::{HttpIngest, Room},
-    served::{HttpReceiver, Served, check},
+    http::{HttpIngest, RouteHandler},
+    http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
 };
 
-/// Clients ask for the version, and some write nothing without one.
+/// The reported InfluxDB version. Some clients do not write without one.
 const VERSION: &str = "1.8.10";
 
-/// The server, and where the metrics go.
+/// The arguments of `otelcol.receiver.influxdb`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = check)]
 pub struct Arguments {
@@ -54,16 +54,16 @@ pub struct Arguments {
     endpoint: String,
     #[squash]
     settings: HttpSettings,
-    /// Where the metrics go.
+    /// Configures where to send the metrics.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A server.
-pub type Component = Served<Arguments>;
+/// The `otelcol.receiver.influxdb` component.
+pub type Component = HttpComponent<Arguments>;
 
 impl HttpReceiver for Arguments {
     fn endpoint(&self) -> &str {
@@ -78,16 +78,16 @@ impl HttpReceiver for Arguments {
         self.output.clone()
     }
 
-    fn room(self, door: HttpIngest) -> impl Room {
-        Database(door)
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
+        Database(ingest)
     }
 }
 
-/// What clients take for a database.
+/// The subset of the InfluxDB API that writing clients need.
 struct Database(HttpIngest);
 
-impl Room for Database {
-    fn door(&self) -> &HttpIngest {
+impl RouteHandler for Database {
+    fn ingest(&self) -> &HttpIngest {
         &self.0
     }
 
@@ -104,14 +104,14 @@ impl Database {
     async fn write(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
         match head.uri.path() {
             "/ping" => return Ok(plain(StatusCode::NO_CONTENT, "")),
-            // Proxmox asks so before it takes a server.
+            // Proxmox checks this before it uses a server.
             "/health" => {
                 let pass = json!({"name": "influxdb", "status": "pass", "version": VERSION});
-                return Ok(say(&pass));
+                return Ok(json_response(&pass));
             }
-            // Telegraf creates a database first. Whoever wants to read asks by GET, and there is nothing to read.
+            // Telegraf first creates a database with a POST. Reads use GET, and are not supported.
             "/query" if head.method == Method::POST => {
-                return Ok(say(&json!({"results": [{"statement_id": 0}]})));
+                return Ok(json_response(&json!({"results": [{"statement_id": 0}]})));
             }
             "/write" | "/api/v2/write" => {}
             _ => {
@@ -125,68 +125,65 @@ impl Database {
         if let Some(reason) = self.0.admission.refuse_unrouted(Signal::Metrics) {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
-        let wrong = Wrong::default();
-        let form = form(head.uri.query().unwrap_or_default(), wrong.clone());
-        let form = form.map_err(|why| Box::new(fail(plain(StatusCode::BAD_REQUEST, ""), &why)))?;
+        let parse_failure = ParseFailure::default();
+        let form = form(head.uri.query().unwrap_or_default(), parse_failure.clone());
+        let form =
+            form.map_err(|why| Box::new(error_response(plain(StatusCode::BAD_REQUEST, ""), &why)))?;
         let codec = self.0.codec(&head.headers)?;
         let taken = self.0.take(Signal::Metrics, form, codec, head, body).await;
-        Ok(match (taken, wrong.get()) {
+        Ok(match (taken, parse_failure.get()) {
             (Ok(_), None) => plain(StatusCode::NO_CONTENT, ""),
             (Ok(_), Some(why)) => {
                 let why = format!("partial write: unable to parse: {why}");
                 let refusal = Refusal::invalid("malformed", why);
-                let refusal = self
-                    .0
-                    .admission
-                    .refuse(Signal::Metrics, &Tenant::default(), refusal);
-                fail(refuse(&refusal), &refusal.message)
+                error_response(refuse(&refusal), &refusal.message)
             }
             (Err(refusal), _) => {
                 let start = match refusal.kind {
                     RefusalKind::Invalid => "unable to parse: ",
                     _ => "",
                 };
-                fail(refuse(&refusal), &format!("{start}{}", refusal.message))
+                error_response(refuse(&refusal), &format!("{start}{}", refusal.message))
             }
         })
     }
 }
 
-/// The first line that was left out of a request.
-type Wrong = Arc<OnceLock<FormatError>>;
+/// The error of the first invalid line in a request.
+type ParseFailure = Arc<OnceLock<FormatError>>;
 
-/// An answer with the reason in the words by which Telegraf knows what it would send in vain again.
-fn fail(mut answer: Answer, why: &str) -> Answer {
-    let (parts, body) = say(&json!({"error": why})).into_parts();
+/// Adds an error message in InfluxDB's format. Telegraf matches its wording to decide not to retry.
+fn error_response(mut answer: Answer, why: &str) -> Answer {
+    let (parts, body) = json_response(&json!({"error": why})).into_parts();
     answer.headers_mut().extend(parts.headers);
     *answer.body_mut() = body;
     answer
 }
 
-fn say(what: &serde_json::Value) -> Answer {
-    let mut answer = plain(StatusCode::OK, what.to_string());
+fn json_response(body: &serde_json::Value) -> Answer {
+    let mut answer = plain(StatusCode::OK, body.to_string());
     let kind = HeaderValue::from_static("application/json");
     answer.headers_mut().insert(CONTENT_TYPE, kind);
     answer
 }
 
-/// How the lines of a request are translated, whose query says in which unit times are.
-fn form(query: &str, wrong: Wrong) -> Result<Form, String> {
+/// Returns the translator for a request, with the timestamp precision from its query string.
+fn form(query: &str, parse_failure: ParseFailure) -> Result<Form, String> {
     let precision = query_pairs(query).find(|(name, _)| name == "precision");
     let (_, precision) = precision.unwrap_or_default();
     let unit = influx::unit(&precision);
     let unit = unit.ok_or_else(|| format!("unrecognized precision {precision:?}"))?;
-    Ok(Form::Other(Arc::new(move |body| {
+    Ok(Form::Other(Arc::new(move |body, budget| {
         let times = Times {
             unit,
             now: clock::nanoseconds(),
             date: clock::of_rfc3339,
         };
-        let (body, first) = influx::to_otlp(body, times, &Budget::default())?;
-        if let Some(first) = first {
-            let _ = wrong.set(first);
+        let translated = influx::translate(body, times, budget)?;
+        if let Some(first) = &translated.reason {
+            let _ = parse_failure.set(first.clone());
         }
-        Ok(body)
+        Ok(translated)
     })))
 }
 
@@ -195,13 +192,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_unit_of_times_stands_in_the_query() {
+    fn precision_comes_from_the_query() {
         for (query, is_known) in [
             ("", true),
             ("db=a&precision=ms", true),
             ("precision=day", false),
         ] {
-            assert_eq!(form(query, Wrong::default()).is_ok(), is_known, "{query}");
+            assert_eq!(
+                form(query, ParseFailure::default()).is_ok(),
+                is_known,
+                "{query}"
+            );
         }
     }
 }

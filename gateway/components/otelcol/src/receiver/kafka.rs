@@ -1,4 +1,9 @@
-//! Reads telemetry out of topics of Kafka, as a member of a consumer group.
+//! Consumes telemetry from Kafka topics as a member of a consumer group.
+//!
+//! An offset is committed once all records before it are on disk. An invalid record is skipped,
+//! counted and logged, and does not block its partition. A record's headers, and its `kafka.topic`,
+//! `kafka.partition` and `kafka.offset`, are available as metadata to
+//! `otelcol.processor.attributes` and to exporters.
 //!
 //! ```alloy
 //! otelcol.receiver.kafka "default" {
@@ -18,14 +23,12 @@
 //!     }
 //! }
 //! ```
-//!
-//! The group hears of an offset when all records before it are on disk. One that cannot be read is passed by, counted
-//! and named in the log, and holds nobody up. Headers of records are metadata of what is in them, for
-//! `otelcol.processor.attributes` and for exporters.
 
 mod encoding;
+mod group;
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -39,7 +42,8 @@ use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
     graph::{self, ComponentContext, Health},
 };
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
+use group::{PerRecord, RecordGroup};
 use kafka::{
     balance::Strategy,
     cluster::{End, Partition},
@@ -47,7 +51,7 @@ use kafka::{
     records::{Read, Record},
 };
 use protos::{
-    Signal,
+    Budget, Signal,
     edit::{Encoded, edit},
 };
 use tokio_util::sync::CancellationToken;
@@ -58,208 +62,230 @@ use super::{
         exporter::blocks::ClientTlsBlock,
         kafka::{Authentication, Metadata, access},
     },
-    admission::{Admission, Arrival, Form},
+    admission::{Admission, Arrival, Form, INVALID},
     identity::Sender,
 };
 
-/// Bytes of records that are handed on together.
+/// Bytes of records that are forwarded together.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Which topics are read, and where their records go.
+/// Estimated memory for the metadata of one record, which counts towards `BATCH_BYTES`.
+const METADATA_BYTES: usize = 256;
+
+/// Arguments of `otelcol.receiver.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Brokers that are asked first, `host:port`; the others are found by them.
+    /// Bootstrap brokers, as `host:port`. The other brokers are discovered through them.
     #[attr]
     brokers: Vec<String>,
-    /// Needs no setting, but must be there: what is spoken is agreed on with each broker.
+    /// Required for compatibility with Alloy. The protocol version is negotiated with each broker.
     #[attr]
     protocol_version: String,
-    /// What we call ourselves, for the brokers' logs and quotas.
+    /// The client ID, which brokers use in logs and for quotas.
     #[attr(default = "otel-collector")]
     client_id: String,
-    /// After which silence a connection is not used again.
+    /// How long a connection may be idle before it is no longer reused.
     #[attr(default = "9m")]
     conn_idle_timeout: Duration,
-    /// How messages are written.
+    /// The message encoding.
     #[attr(
         default,
-        unused = "set encoding in the blocks logs, metrics and traces"
+        unused = "set encoding in the logs, metrics and traces blocks instead"
     )]
     encoding: String,
-    /// The group. Who reads in the same one shares the partitions.
+    /// The consumer group. Its members share the partitions.
     #[attr(default = "otel-collector")]
     group_id: String,
-    /// A name in the group that stays over restarts, so that it waits for us instead of sharing out anew.
+    /// The ID for static group membership, which avoids a rebalance when the process restarts.
     #[attr(default)]
     group_instance_id: String,
-    /// Ways to share partitions out, the best first: `range`, `roundrobin`, `sticky`, `cooperative-sticky`.
+    /// Partition assignment strategies, in order of preference: `range`, `roundrobin`, `sticky`,
+    /// `cooperative-sticky`.
     #[attr(default)]
     group_rebalance_strategies: Vec<String>,
-    /// The one way; `range`, if nothing is set.
+    /// A single partition assignment strategy. The default is `range`.
     #[attr(default)]
     group_rebalance_strategy: String,
-    /// How often the group hears that we are there.
+    /// How often to send a heartbeat to the group coordinator.
     #[attr(default = "3s")]
     heartbeat_interval: Duration,
-    /// Where to begin in a partition of which the group knows nothing: `latest` or `earliest`.
+    /// Where to start in a partition that has no committed offset: `latest` or `earliest`.
     #[attr(default = "latest")]
     initial_offset: String,
-    /// The most bytes that a broker gives at once; 0 is no bound.
+    /// Maximum bytes per fetch response; 0 means no limit.
     #[attr(default = 1048576)]
     max_fetch_size: i32,
     /// How long a broker waits for `min_fetch_size`.
     #[attr(default = "250ms")]
     max_fetch_wait: Duration,
-    /// The most bytes of each partition among them.
+    /// Maximum bytes per partition in a fetch response.
     #[attr(default = 1048576)]
     max_partition_fetch_size: i32,
-    /// Bytes for which a broker waits.
+    /// Minimum bytes that a broker collects before it responds to a fetch.
     #[attr(default = 1)]
     min_fetch_size: i32,
-    /// Where we stand: a broker nearby may have the same.
+    /// The rack of this client, for fetching from the closest replica.
     #[attr(default)]
     rack_id: String,
     /// Has no effect.
-    #[attr(
-        default = false,
-        unused = "names of brokers are looked up when they are connected to"
-    )]
+    #[attr(default = false, unused = "broker names are resolved when connecting")]
     resolve_canonical_bootstrap_servers_only: bool,
-    /// After which silence the group takes us for gone.
+    /// How long the group waits for a heartbeat before it removes this member.
     #[attr(default = "10s")]
     session_timeout: Duration,
-    /// The topic of each signal for which its own block names none.
+    /// The record header that names the tenant. Each tenant has its own queues. If empty, records have no tenant.
+    /// Specific to Corten.
+    #[attr(default = "X-Scope-OrgID")]
+    tenant_header: String,
+    /// The topic for signals whose own block sets none.
     #[attr(default)]
     topic: String,
-    /// Needs no setting: a log that was cut off is noticed by its offsets, also where brokers know no epochs.
+    /// Has no effect. Log truncation is detected from offsets, even with brokers that do not
+    /// support leader epochs.
     #[attr(default = true)]
     use_leader_epoch: bool,
-    /// How brokers know who we are.
+    /// How to authenticate to the brokers.
     #[block(default)]
     authentication: Authentication,
-    /// How often the group hears how far we are.
+    /// How often offsets are committed.
     #[block]
     autocommit: Option<Autocommit>,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
-    /// What happens to records that are not taken.
+    /// How refused records are retried.
     #[block]
     error_backoff: Option<ErrorBackoff>,
-    /// Headers of records that become attributes.
+    /// Copies record headers to resource attributes.
     #[block]
     header_extraction: Option<HeaderExtraction>,
-    /// Topics with logs.
+    /// The topics to read logs from.
     #[block(default)]
     logs: TopicsBlock,
-    /// When a record counts as read.
+    /// When a record is marked as consumed.
     #[block]
     message_marking: Option<MessageMarking>,
-    /// How it is found out which topics there are.
+    /// How topic metadata is fetched.
     #[block]
     metadata: Option<Metadata>,
-    /// Topics with metrics.
+    /// The topics to read metrics from.
     #[block(default)]
     metrics: TopicsBlock,
-    /// Where records go. Topics of a signal for which there is nobody are not read.
+    /// Where to send the data. The topics of a signal without consumers are not read.
     #[block]
     output: Output,
-    /// Encryption. Without it there is none.
+    /// TLS settings. Without this block, connections are not encrypted.
     #[block]
     tls: Option<ClientTlsBlock>,
-    /// Topics with traces.
+    /// The topics to read traces from.
     #[block(default)]
     traces: TopicsBlock,
 }
 
-/// Topics with telemetry of a signal.
+/// The topics of one signal.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct TopicsBlock {
-    /// How messages are written: `otlp_proto` or `otlp_json`; for traces also `jaeger_proto`, `zipkin_proto`,
-    /// `zipkin_json` and `zipkin_thrift`; for logs `raw`, `text`, which may name an encoding as in `text_shift_jis`,
-    /// and `json`.
+    /// The message encoding: `otlp_proto` or `otlp_json`. Traces also support `jaeger_proto`,
+    /// `zipkin_proto`, `zipkin_json` and `zipkin_thrift`. Logs also support `raw`, `json`, and
+    /// `text` with an optional character set, as in `text_shift_jis`.
     #[attr(default = "otlp_proto")]
     encoding: String,
-    /// Patterns of topics that are not read, though one of `topics` matches them.
+    /// Regular expressions for topics to skip even though a pattern in `topics` matches them.
     #[attr(default)]
     exclude_topics: Vec<String>,
-    /// The one topic, instead of `topics`.
+    /// A single topic, instead of `topics`.
     #[attr(default)]
     topic: String,
-    /// The topics: `otlp_logs`, `otlp_metrics` or `otlp_spans`, if none is set. One that begins with `^` is a pattern.
+    /// The topics to read; by default `otlp_logs`, `otlp_metrics` or `otlp_spans`. A name that
+    /// starts with `^` is a regular expression.
     #[attr(default)]
     topics: Vec<String>,
 }
 
-/// How often the group hears how far we are.
+/// How often offsets are committed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Autocommit {
-    /// Whether it does so by itself.
+    /// Whether offsets are committed automatically.
     #[attr(
         default = true,
-        unused = "the group always hears how far is on disk, and never more"
+        unused = "offsets are always committed, and only for records that are on disk"
     )]
     enable: bool,
-    /// How often.
+    /// The interval between commits.
     #[attr(default = "1s")]
     interval: Duration,
 }
 
-/// What happens to records that are not taken.
+/// How refused records are retried.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct ErrorBackoff {
-    /// Whether they are tried again.
+    /// Whether refused records are retried.
     #[attr(
         default = false,
-        unused = "records are offered again until they are taken"
+        unused = "records are always retried until they are accepted"
     )]
     enabled: bool,
-    /// The first pause.
-    #[attr(default = "0s", unused = "whoever does not take them says when")]
+    /// The delay before the first retry.
+    #[attr(
+        default = "0s",
+        unused = "the component that refuses the records sets the retry delay"
+    )]
     initial_interval: Duration,
-    /// When they are given up.
-    #[attr(default = "0s", unused = "they are never dropped")]
+    /// How long to retry before records are dropped.
+    #[attr(default = "0s", unused = "records are retried without a time limit")]
     max_elapsed_time: Duration,
-    /// The longest pause.
-    #[attr(default = "0s", unused = "whoever does not take them says when")]
+    /// The maximum delay between retries.
+    #[attr(
+        default = "0s",
+        unused = "the component that refuses the records sets the retry delay"
+    )]
     max_interval: Duration,
-    /// By how much pauses grow.
-    #[attr(default = 0.0, unused = "whoever does not take them says when")]
+    /// The factor by which the delay grows.
+    #[attr(
+        default = 0.0,
+        unused = "the component that refuses the records sets the retry delay"
+    )]
     multiplier: f64,
-    /// By how much they differ.
-    #[attr(default = 0.0, unused = "whoever does not take them says when")]
+    /// The jitter applied to the delay.
+    #[attr(
+        default = 0.0,
+        unused = "the component that refuses the records sets the retry delay"
+    )]
     randomization_factor: f64,
 }
 
-/// Headers of records that become attributes.
+/// Copies record headers to resource attributes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct HeaderExtraction {
-    /// Whether they do.
+    /// Whether to copy headers.
     #[attr(default = false)]
     extract_headers: bool,
-    /// Which ones. Each becomes the attribute `kafka.header.NAME` of the resource.
+    /// The headers to copy. Each becomes the resource attribute `kafka.header.NAME`.
     #[attr(default)]
     headers: Vec<String>,
 }
 
-/// When a record counts as read.
+/// When a record is marked as consumed.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct MessageMarking {
-    /// Whether that is when it was handed on.
-    #[attr(default = true, unused = "a record counts as read when it is on disk")]
+    /// Whether a record is marked only after it has been forwarded.
+    #[attr(
+        default = true,
+        unused = "a record is marked as consumed when it is on disk"
+    )]
     after_execution: bool,
-    /// Whether one counts that was not taken.
+    /// Whether a refused record is marked too.
     #[attr(
         default = false,
-        unused = "records that cannot be read are skipped, and others are offered until they are taken"
+        unused = "invalid records are skipped, and all others are retried until they are accepted"
     )]
     include_unsuccessful: bool,
 }
 
-type Wrong = (&'static str, String);
+type ArgumentError = (&'static str, String);
 
-/// All signals, with the topics that they have where nothing is said.
+/// Each signal, with its block name and default topic.
 const SIGNALS: [(Signal, &str, &str); 3] = [
     (Signal::Logs, "logs", "otlp_logs"),
     (Signal::Metrics, "metrics", "otlp_metrics"),
@@ -267,14 +293,14 @@ const SIGNALS: [(Signal, &str, &str); 3] = [
 ];
 
 impl TopicsBlock {
-    fn wanted(&self, usual: &str) -> Result<Wanted, String> {
+    fn wanted(&self, default_topic: &str) -> Result<Wanted, String> {
         let topics = match (self.topic.as_str(), &self.topics[..]) {
-            ("", []) => vec![usual.to_owned()],
+            ("", []) => vec![default_topic.to_owned()],
             ("", topics) => topics.to_vec(),
             (topic, _) => vec![topic.to_owned()],
         };
         let wanted = wanted(&topics).map_err(|why| format!("topics {why}"))?;
-        // Without a pattern nothing is to be left out, as in Alloy.
+        // As in Alloy, exclusions only apply to patterns.
         if wanted.names.is_some() || self.exclude_topics.is_empty() {
             return Ok(wanted);
         }
@@ -294,23 +320,24 @@ impl TopicsBlock {
 }
 
 impl Arguments {
-    fn check(&self) -> Result<(), Wrong> {
+    fn check(&self) -> Result<(), ArgumentError> {
         check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
         if !self.group_rebalance_strategy.is_empty() && !self.group_rebalance_strategies.is_empty()
         {
-            let why = "and group_rebalance_strategies are both set, keep the latter";
+            let why = "and group_rebalance_strategies are both set; use only \
+                 group_rebalance_strategies";
             return Err(("group_rebalance_strategy", why.to_owned()));
         }
         let strategies = self.strategies();
         strategies.map_err(|why| ("group_rebalance_strategies", why))?;
         self.initial().map_err(|why| ("initial_offset", why))?;
         if self.heartbeat_interval.is_zero() || self.heartbeat_interval >= self.session_timeout {
-            let why = "must be above zero and below session_timeout";
+            let why = "must be greater than zero and below session_timeout";
             return Err(("heartbeat_interval", why.to_owned()));
         }
-        for (signal, name, usual) in SIGNALS {
+        for (signal, name, default_topic) in SIGNALS {
             let block = self.block(signal);
-            let wanted = block.wanted(self.usual(usual));
+            let wanted = block.wanted(self.default_topic(default_topic));
             wanted.map_err(|why| (name, why))?;
             Encoding::named(signal, &block.encoding).map_err(|why| (name, why))?;
         }
@@ -325,10 +352,10 @@ impl Arguments {
         }
     }
 
-    /// The topic of a signal whose block names none.
-    fn usual<'a>(&'a self, usual: &'a str) -> &'a str {
+    /// Returns the topic for a signal whose block sets none.
+    fn default_topic<'a>(&'a self, default_topic: &'a str) -> &'a str {
         match self.topic.as_str() {
-            "" => usual,
+            "" => default_topic,
             topic => topic,
         }
     }
@@ -346,7 +373,7 @@ impl Arguments {
         let strategies = names.iter().map(|name| {
             Strategy::named(name).ok_or_else(|| {
                 let known = "\"range\", \"roundrobin\", \"sticky\" or \"cooperative-sticky\"";
-                format!("{name:?} is none: use {known}")
+                format!("unknown strategy {name:?}: expected {known}")
             })
         });
         strategies.collect()
@@ -356,7 +383,9 @@ impl Arguments {
         match self.initial_offset.as_str() {
             "latest" => Ok(End::Latest),
             "earliest" => Ok(End::Earliest),
-            other => Err(format!("{other:?} is neither \"latest\" nor \"earliest\"")),
+            other => Err(format!(
+                "invalid value {other:?}: expected \"latest\" or \"earliest\""
+            )),
         }
     }
 
@@ -373,15 +402,18 @@ impl Arguments {
         )
     }
 
-    fn options(&self, signal: Signal, name: &str, usual: &str) -> Result<Options, String> {
+    fn options(&self, signal: Signal, name: &str, default_topic: &str) -> Result<Options, String> {
         let instance = self.group_instance_id.as_str();
         let interval = self.autocommit.as_ref().map(|commit| commit.interval);
         let interval = interval.filter(|interval| !interval.is_zero());
         Ok(Options {
             group: self.group_id.clone(),
-            // Each signal has a member of its own, and two of one name would drive each other out.
+            // Each signal is a separate group member, and members with the same instance ID would
+            // fence each other.
             instance: (!instance.is_empty()).then(|| format!("{instance}-{name}")),
-            wanted: self.block(signal).wanted(self.usual(usual))?,
+            wanted: self
+                .block(signal)
+                .wanted(self.default_topic(default_topic))?,
             strategies: self.strategies()?,
             session_timeout: self.session_timeout,
             heartbeat_interval: self.heartbeat_interval,
@@ -402,11 +434,11 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// The component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A member of a group, for each signal that somebody takes.
+/// Runs one group member for each signal that has consumers.
 pub struct Component {
     arguments: Arguments,
     ctx: ComponentContext,
@@ -417,7 +449,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are read here, so that a bad one changes nothing.
+        // Load the certificates now, so that an invalid one fails the reload.
         arguments.access()?;
         Ok(Self { arguments, ctx })
     }
@@ -437,18 +469,18 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Reads all signals until one of them fails.
+    /// Consumes all signals until one of them fails.
     async fn read(&self, stop: &CancellationToken) -> Result<(), String> {
         let cluster = self.arguments.access()?.cluster();
         let admission = Arc::new(Admission::new(&self.ctx, &self.arguments.output));
         let all = stop.child_token();
         let members = SIGNALS.into_iter();
         let members = members.filter(|(signal, ..)| !admission.outputs.of(*signal).is_empty());
-        let members = members.map(|(signal, name, usual)| {
+        let members = members.map(|(signal, name, default_topic)| {
             let (component, cluster, all) = (self, &cluster, &all);
             let admission = admission.clone();
             async move {
-                let options = component.arguments.options(signal, name, usual)?;
+                let options = component.arguments.options(signal, name, default_topic)?;
                 let intake = Records::new(component, signal, admission, all.clone())?;
                 let ended = consumer::run(cluster, &options, &intake, all).await;
                 ended.map_err(|error| format!("{name}: {error}"))
@@ -462,17 +494,18 @@ impl Component {
     }
 }
 
-/// From records to requests.
+/// Converts records to OTLP requests and forwards them.
 struct Records {
     signal: Signal,
     encoding: Encoding,
-    /// Headers that become attributes.
+    /// The headers to copy to resource attributes.
     headers: Vec<String>,
+    tenant_header: String,
     admission: Arc<Admission>,
     ctx: ComponentContext,
     stop: CancellationToken,
-    /// Whether it was said that records cannot be read.
-    was_said: AtomicBool,
+    /// Whether an invalid record has been logged.
+    has_warned: AtomicBool,
 }
 
 impl Records {
@@ -489,33 +522,67 @@ impl Records {
             signal,
             encoding: Encoding::named(signal, &arguments.block(signal).encoding)?,
             headers: headers.map_or_else(Vec::new, |extraction| extraction.headers.clone()),
+            tenant_header: arguments.tenant_header.clone(),
             admission,
             ctx: component.ctx.clone(),
             stop,
-            was_said: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
         })
     }
 
-    /// The request that a record is; nothing if it cannot be read.
-    fn request(&self, partition: &Partition, record: &Record) -> Option<Vec<u8>> {
+    /// Translates a record to a valid OTLP request, and returns it with its number of items. Waits for memory if
+    /// necessary.
+    async fn translate(
+        &self,
+        tenant: &Tenant,
+        record: &Record,
+    ) -> Result<(Vec<u8>, u64), batch::Refusal> {
         let value = record.value.clone().unwrap_or_default();
         let time = record.timestamp.saturating_mul(1_000_000);
-        let request = self.encoding.request(self.signal, &value, time);
-        let mut request = match request {
-            Ok(request) => request,
-            Err(why) => {
-                let refusal = batch::Refusal::invalid("malformed", why);
-                if !self.was_said.swap(true, Ordering::Relaxed) {
+        let translated = loop {
+            let share = self.admission.share(tenant);
+            match self.encoding.request(self.signal, &value, time, share) {
+                Err(refusal) if refusal.is_retryable() => {
+                    tokio::time::sleep(batch::Refusal::RETRY_AFTER).await
+                }
+                result => break result?,
+            }
+        };
+        let budget = Budget::for_bodies(translated.body.len() as u64);
+        let accepted = protos::accept(self.signal, &translated.body, &budget)
+            .map_err(|error| batch::Refusal::invalid("malformed", error.to_string()))?;
+        let invalid = translated.dropped + accepted.rejected;
+        self.admission
+            .intake
+            .refused(self.signal, tenant, INVALID, invalid);
+        Ok((
+            accepted.body.unwrap_or(translated.body),
+            accepted.counts.items,
+        ))
+    }
+
+    /// Returns the request for a record and its number of items, or `None` if the record is invalid or empty.
+    async fn request(
+        &self,
+        tenant: &Tenant,
+        partition: &Partition,
+        record: &Record,
+    ) -> Option<(Vec<u8>, u64)> {
+        let (mut request, items) = match self.translate(tenant, record).await {
+            Ok((_, 0)) => return None,
+            Ok(translated) => translated,
+            Err(refusal) => {
+                if !self.has_warned.swap(true, Ordering::Relaxed) {
                     tracing::warn!(
                         component = %self.ctx.id(),
                         topic = &*partition.topic,
                         partition = partition.number,
                         offset = record.offset,
-                        "a record cannot be read and is skipped, as others will be without a word: {refusal}"
+                        "skipping an invalid record; further ones are counted but not logged: \
+                         {refusal}"
                     );
                 }
-                let nobody = Tenant::default();
-                self.admission.refuse(self.signal, &nobody, refusal);
+                self.admission.refuse(self.signal, tenant, refusal);
                 return None;
             }
         };
@@ -536,32 +603,36 @@ impl Records {
             });
             request = edited.unwrap_or(request);
         }
-        Some(request)
+        Some((request, items))
     }
 
-    /// Offers a request until it is taken, or refused for good.
-    async fn forward(&self, metadata: &batch::Metadata, body: Vec<u8>) {
-        let body = bytes::Bytes::from(body);
+    /// Retries a group of records until it is accepted or permanently refused.
+    async fn forward(&self, tenant: Tenant, group: RecordGroup) {
+        let body = bytes::Bytes::from(group.body);
+        let consumer = PerRecord {
+            parts: group.parts,
+            next: self.admission.outputs.of(self.signal).clone(),
+        };
         while !self.stop.is_cancelled() {
             let arrival = Arrival {
                 signal: self.signal,
                 sender: Sender {
-                    metadata: metadata.clone(),
+                    tenant: tenant.clone(),
                     ..Sender::default()
                 },
                 codec: Codec::Identity,
                 body: body.clone(),
                 form: Form::Protobuf,
                 plain_max: u64::MAX,
-                share: self.admission.share(),
+                share: self.admission.share(&tenant),
             };
-            let pause = match self.admission.admit(arrival).await {
+            let pause = match self.admission.admit_to(&consumer, arrival).await {
                 Ok(_) => return,
                 Err(refusal) => match refusal.kind {
                     RefusalKind::Unavailable { retry_after }
                     | RefusalKind::Throttled { retry_after } => retry_after,
                     _ => {
-                        tracing::error!("records are permanent error, dropped: {refusal}");
+                        tracing::error!("dropping records after a permanent error: {refusal}");
                         return;
                     }
                 },
@@ -569,42 +640,46 @@ impl Records {
             let pause = pause.max(Duration::from_millis(100));
             let _ = tokio::time::timeout(pause, self.stop.cancelled()).await;
         }
-        // They were not taken: they must not count as such.
+        // The records were not accepted. Returning would commit their offsets.
         std::future::pending::<()>().await;
+    }
+
+    /// Forwards the groups concurrently, so that they can share an fsync.
+    async fn forward_all(&self, groups: BTreeMap<Tenant, RecordGroup>) {
+        let groups = groups.into_iter();
+        join_all(groups.map(|(tenant, group)| self.forward(tenant, group))).await;
     }
 }
 
 impl Reader for Records {
     fn assigned(&self, member: &str, partitions: &[Partition]) {
         let (signal, partitions) = (self.signal, partitions.len());
-        tracing::info!(%signal, partitions, member, "reading as a member of the group");
-        let health = Health::healthy("reads as a member of the group");
+        tracing::info!(%signal, partitions, member, "joined the consumer group");
+        let health = Health::healthy("consuming as a member of the group");
         self.ctx.report(health);
     }
 
     async fn take(&self, read: Vec<(Partition, Read)>) {
-        // Requests of OTLP one behind the other are one request, as long as the same is true of them.
-        let (mut metadata, mut body) = (batch::Metadata::default(), Vec::new());
+        let (mut groups, mut bytes) = (BTreeMap::<Tenant, RecordGroup>::new(), 0);
         for (partition, read) in &read {
             for record in &read.records {
-                let Some(request) = self.request(partition, record) else {
+                let tenant = group::tenant(record, &self.tenant_header);
+                let Some((request, items)) = self.request(&tenant, partition, record).await else {
                     continue;
                 };
-                let headers = record.headers.iter();
-                let headers = headers.map(|(name, value)| {
-                    (name.clone(), String::from_utf8_lossy(value).into_owned())
-                });
-                let own = batch::Metadata::new(headers);
-                if !body.is_empty() && (own != metadata || body.len() >= BATCH_BYTES) {
-                    self.forward(&metadata, std::mem::take(&mut body)).await;
+                let metadata = group::metadata(partition, record);
+                groups
+                    .entry(tenant)
+                    .or_default()
+                    .push(&request, items, metadata);
+                bytes += request.len() + METADATA_BYTES;
+                if bytes >= BATCH_BYTES {
+                    self.forward_all(std::mem::take(&mut groups)).await;
+                    bytes = 0;
                 }
-                metadata = own;
-                body.extend(request);
             }
         }
-        if !body.is_empty() {
-            self.forward(&metadata, body).await;
-        }
+        self.forward_all(groups).await;
     }
 }
 
@@ -614,16 +689,16 @@ mod tests {
 
     use super::*;
 
-    const USUAL: &str = "brokers = [\"a:9092\"]\nprotocol_version = \"2.1.0\"\noutput { }\n";
+    const BASE_CONFIG: &str = "brokers = [\"a:9092\"]\nprotocol_version = \"2.1.0\"\noutput { }\n";
 
     #[test]
-    fn arguments_are_those_of_alloy() {
-        let arguments = decode::<Arguments>(USUAL).unwrap();
+    fn arguments_match_alloy() {
+        let arguments = decode::<Arguments>(BASE_CONFIG).unwrap();
         let options = arguments.options(Signal::Traces, "traces", "otlp_spans");
         let options = options.unwrap();
         assert_eq!(options.wanted.names, Some(vec!["otlp_spans".to_owned()]));
         assert_eq!((options.initial, options.instance), (End::Latest, None));
-        let shared = format!("{USUAL}topic = \"all\"\nlogs {{\ntopics = [\"mine\"]\n}}");
+        let shared = format!("{BASE_CONFIG}topic = \"all\"\nlogs {{\ntopics = [\"mine\"]\n}}");
         let shared = decode::<Arguments>(&shared).unwrap();
         for (signal, name, topic) in [
             (Signal::Logs, "logs", "mine"),
@@ -643,13 +718,13 @@ mod tests {
             ("metrics {\nencoding = \"text\"\n}", "otlp_json"),
             ("logs {\ntopics = [\"^(\"]\n}", "^("),
         ] {
-            let error = decode::<Arguments>(&format!("{USUAL}{bad}")).unwrap_err();
+            let error = decode::<Arguments>(&format!("{BASE_CONFIG}{bad}")).unwrap_err();
             assert!(error.contains(part), "{bad}: {error}");
         }
     }
 
     #[test]
-    fn patterns_can_leave_topics_out() {
+    fn exclude_topics_filters_pattern_matches() {
         let block = TopicsBlock {
             topics: vec!["^log-.*".to_owned()],
             exclude_topics: vec!["^log-test".to_owned()],

@@ -1,10 +1,13 @@
-//! Scrapes the targets that `ScrapeConfig` resources of a Kubernetes cluster name, wherever they are.
+//! Scrapes the targets defined by `ScrapeConfig` resources in a Kubernetes cluster. The targets can
+//! be outside the cluster.
 //!
-//! Targets stand in the resource (`staticConfigs`), are asked for (`httpSDConfigs`, `consulSDConfigs`,
-//! `dnsSDConfigs`, `ec2SDConfigs`, `lightSailSDConfigs`), stand in files of the machine that Corten runs on
-//! (`fileSDConfigs`), or are objects of a cluster (`kubernetesSDConfigs`): of the one that the resource is in,
-//! unless `apiServer` names another. The resources are those of Prometheus's operator, which need not run itself:
-//! only its custom resource definitions must be there.
+//! Supported are `staticConfigs`, `httpSDConfigs`, `consulSDConfigs`, `dnsSDConfigs`,
+//! `ec2SDConfigs`, `lightSailSDConfigs`, `fileSDConfigs` and `kubernetesSDConfigs`. Files are read
+//! on the host that Corten runs on. Kubernetes discovery uses the resource's own cluster unless
+//! `apiServer` is set.
+//!
+//! The Prometheus Operator's custom resource definitions must be installed. The operator itself is
+//! not needed.
 //!
 //! ```alloy
 //! prometheus.operator.scrapeconfigs "default" {
@@ -31,21 +34,21 @@ use super::{
     arguments::{Arguments, OneRole},
     component::Operator,
     http::Http,
-    job::{Exchange, Limits, Maker, ScrapeJob, Source, targets},
+    job::{Exchange, JobBuilder, Limits, ScrapeJob, Source, targets},
     lists::List,
     monitor::{Monitor, read},
     searches::ClusterSearch,
     services::{Consul, Ec2, Lightsail, Names, Search, interval},
 };
 
-/// How often a list of targets is asked for, and how often files are read, if the resource does not say it.
+/// Default refresh intervals of HTTP and file discovery.
 const ASK_INTERVAL: Duration = Duration::from_secs(30);
 const READ_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The component.
+/// The `prometheus.operator.scrapeconfigs` component.
 pub type Component = Operator<ScrapeConfig>;
 
-/// Says what is scraped, and how.
+/// The `ScrapeConfig` resource kind.
 #[derive(Clone, Debug)]
 pub struct ScrapeConfig;
 
@@ -83,7 +86,7 @@ struct Static {
     targets: Vec<String>,
 }
 
-/// Files with lists of targets.
+/// An entry of `fileSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Files {
@@ -91,7 +94,7 @@ struct Files {
     refresh_interval: Option<String>,
 }
 
-/// A web server that has a list of targets.
+/// An entry of `httpSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Server {
@@ -115,7 +118,7 @@ impl Monitor for ScrapeConfig {
     fn jobs(
         _: &OneRole,
         json: &serde_json::Value,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         let spec: Spec = match read(json) {
             Ok(spec) => spec,
@@ -123,17 +126,17 @@ impl Monitor for ScrapeConfig {
         };
         let (mut jobs, mut problems) = (Vec::new(), unknown(json));
         let found = [
-            searches("static", "staticConfigs", &spec.static_configs, maker),
-            searches("http", "httpSDConfigs", &spec.servers, maker),
-            searches("file", "fileSDConfigs", &spec.files, maker),
-            searches("kubernetes", "kubernetesSDConfigs", &spec.clusters, maker),
-            searches("consul", "consulSDConfigs", &spec.consuls, maker),
-            searches("dns", "dnsSDConfigs", &spec.names, maker),
-            searches("ec2", "ec2SDConfigs", &spec.ec2, maker),
-            searches("lightsail", "lightSailSDConfigs", &spec.lightsail, maker),
+            searches("static", "staticConfigs", &spec.static_configs, builder),
+            searches("http", "httpSDConfigs", &spec.servers, builder),
+            searches("file", "fileSDConfigs", &spec.files, builder),
+            searches("kubernetes", "kubernetesSDConfigs", &spec.clusters, builder),
+            searches("consul", "consulSDConfigs", &spec.consuls, builder),
+            searches("dns", "dnsSDConfigs", &spec.names, builder),
+            searches("ec2", "ec2SDConfigs", &spec.ec2, builder),
+            searches("lightsail", "lightSailSDConfigs", &spec.lightsail, builder),
         ];
         for (kind, field, at, source) in found.into_iter().flatten() {
-            match source.and_then(|source| spec.job(maker, kind, at, source)) {
+            match source.and_then(|source| spec.job(builder, kind, at, source)) {
                 Ok(job) => jobs.push(job),
                 Err(why) => problems.push(format!("{field}[{at}]: {why}")),
             }
@@ -142,19 +145,19 @@ impl Monitor for ScrapeConfig {
     }
 }
 
-/// What each element of a field is, with its kind and place.
+/// Converts each entry of a field to a source, along with its kind, field name and index.
 fn searches(
     kind: &'static str,
     field: &'static str,
     all: &[impl Search],
-    maker: &Maker<'_>,
+    builder: &JobBuilder<'_>,
 ) -> Vec<(&'static str, &'static str, usize, Result<Source, String>)> {
     let all = all.iter().enumerate();
-    let source = |(at, one): (usize, &_)| (kind, field, at, Search::source(one, maker));
+    let source = |(at, one): (usize, &_)| (kind, field, at, Search::source(one, builder));
     all.map(source).collect()
 }
 
-/// The ways to find targets that there are.
+/// The supported service discovery fields.
 const KNOWN: [&str; 7] = [
     "consulSDConfigs",
     "dnsSDConfigs",
@@ -165,7 +168,7 @@ const KNOWN: [&str; 7] = [
     "lightSailSDConfigs",
 ];
 
-/// What is said of ways to find targets that there are not here.
+/// Returns an error message for each unsupported service discovery field.
 fn unknown(spec: &serde_json::Value) -> Vec<String> {
     let fields = spec.as_object().into_iter().flatten();
     let others = fields.filter(|(name, value)| {
@@ -180,13 +183,13 @@ fn unknown(spec: &serde_json::Value) -> Vec<String> {
 }
 
 impl Search for Static {
-    fn source(&self, _: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
         Ok(Source::Static(targets(&self.targets, &self.labels)))
     }
 }
 
 impl Search for Files {
-    fn source(&self, _: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
         let every = interval(&self.refresh_interval, READ_INTERVAL)?;
         let arguments = file::Arguments::new(self.files.clone(), every)?;
         Ok(Source::List(Box::new(List::Files(arguments))))
@@ -194,9 +197,9 @@ impl Search for Files {
 }
 
 impl Search for Server {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
         let every = interval(&self.refresh_interval, ASK_INTERVAL)?;
-        let client = self.http.client(&maker.reader, maker.files)?;
+        let client = self.http.client(&builder.reader, builder.files)?;
         let arguments = http::Arguments::new(self.url.clone(), every, client)?;
         Ok(Source::List(Box::new(List::Http(arguments))))
     }
@@ -205,24 +208,27 @@ impl Search for Server {
 impl Spec {
     fn job(
         &self,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
         kind: &str,
         at: usize,
         source: Source,
     ) -> Result<ScrapeJob, String> {
-        let mut rules = maker.rules()?;
+        let mut rules = builder.rules()?;
         if let Some(name) = self.job_name.as_ref().filter(|name| !name.is_empty()) {
             rules.set("job", name)?;
         }
-        rules.set("__meta_kubernetes_scrapeconfig_namespace", maker.namespace)?;
-        rules.set("__meta_kubernetes_scrapeconfig_name", maker.name)?;
-        maker.relabel(&mut rules, "relabelings", &self.relabelings)?;
+        rules.set(
+            "__meta_kubernetes_scrapeconfig_namespace",
+            builder.namespace,
+        )?;
+        rules.set("__meta_kubernetes_scrapeconfig_name", builder.name)?;
+        builder.relabel(&mut rules, "relabelings", &self.relabelings)?;
         Ok(ScrapeJob {
-            name: maker.job_name("scrapeConfig", &format!("{kind}/{at}")),
-            scrape: maker.scrape(&self.exchange, &self.limits)?,
+            name: builder.job_name("scrapeConfig", &format!("{kind}/{at}")),
+            scrape: builder.scrape(&self.exchange, &self.limits)?,
             source,
             rules: rules.done(),
-            series_rules: maker.series_rules(&self.metric_relabelings)?,
+            series_rules: builder.series_rules(&self.metric_relabelings)?,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! How a device lets one in.
+//! SNMP credentials: community strings and SNMPv3 users.
 
 use std::sync::{LazyLock, OnceLock};
 
@@ -17,7 +17,7 @@ pub(super) struct Auth {
     user: String,
     security: Security,
     context: String,
-    /// Made of the passwords once, as that takes time on purpose.
+    /// Cached, because deriving keys from passwords is deliberately slow.
     keys: OnceLock<Result<MasterKeys, String>>,
 }
 
@@ -28,7 +28,7 @@ pub(super) enum Version {
     V3,
 }
 
-/// What protects messages of version 3.
+/// The SNMPv3 security level.
 #[derive(Clone, Debug)]
 enum Security {
     None,
@@ -42,7 +42,7 @@ struct Protection<P> {
     password: Secret,
 }
 
-/// RFC 3414 demands it, and so do devices.
+/// Required by RFC 3414 and enforced by devices.
 const PASSWORD_BYTES_MIN: usize = 8;
 
 const SIGNING: [(&str, AuthProtocol); 6] = [
@@ -76,23 +76,21 @@ impl Auth {
             "context_name",
             "version",
         ])?;
-        let or = |name: &str, usual: &str| match fields.get(name) {
-            field if field.is_absent() => Ok(usual.to_owned()),
+        let or = |name: &str, default: &str| match fields.get(name) {
+            field if field.is_absent() => Ok(default.to_owned()),
             field => field.text(),
         };
         let version = match fields.get("version").parse("1, 2 or 3", 2)? {
             1 => Version::V1,
             2 => Version::V2,
             3 => Version::V3,
-            _ => return Err(fields.get("version").wrong("must be 1, 2 or 3")),
+            _ => return Err(fields.get("version").invalid("must be 1, 2 or 3")),
         };
         let user = fields.get("username").text()?;
         let security = match version {
             Version::V1 | Version::V2 => Security::None,
             Version::V3 if user.is_empty() => {
-                return Err(fields
-                    .get("username")
-                    .wrong("is missing, which version 3 needs"));
+                return Err(fields.get("username").invalid("is required for version 3"));
             }
             Version::V3 => {
                 let signing = || {
@@ -120,7 +118,7 @@ impl Auth {
                     "authPriv" => Security::Encrypted(signing()?, encryption()?),
                     _ => {
                         let why = "must be noAuthNoPriv, authNoPriv or authPriv";
-                        return Err(fields.get("security_level").wrong(why));
+                        return Err(fields.get("security_level").invalid(why));
                     }
                 }
             }
@@ -135,7 +133,7 @@ impl Auth {
         })
     }
 
-    /// What the client needs, for a context in place of the usual one.
+    /// Builds the client's credentials. `context` overrides the configured context name.
     pub(super) fn client(&self, context: Option<&str>) -> Result<async_snmp::Auth, String> {
         let community = self.community.expose();
         match self.version {
@@ -153,7 +151,7 @@ impl Auth {
         user.map(Into::into).map_err(|error| error.to_string())
     }
 
-    /// What DES needs beside the key.
+    /// Returns the salt state if the privacy protocol is DES.
     pub(super) fn salts(&self) -> Option<DesSaltState> {
         match &self.security {
             Security::Encrypted(_, Protection { protocol, .. })
@@ -166,7 +164,7 @@ impl Auth {
     }
 }
 
-/// A salt must not come twice with one key: each start of the process has some of its own.
+/// A salt must never repeat for a key, so each process start uses its own range.
 static SALTS: LazyLock<Option<DesSaltState>> = LazyLock::new(|| {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seconds = now.unwrap_or_default().as_secs() & u64::from(u32::MAX >> 2);
@@ -177,7 +175,7 @@ static SALTS: LazyLock<Option<DesSaltState>> = LazyLock::new(|| {
 impl Security {
     fn keys(&self) -> Result<MasterKeys, String> {
         let (signing, encryption) = match self {
-            Self::None => return Err("there is no password".to_owned()),
+            Self::None => return Err("no password is configured".to_owned()),
             Self::Signed(signing) => (signing, None),
             Self::Encrypted(signing, encryption) => (signing, Some(encryption)),
         };
@@ -198,12 +196,12 @@ fn protection<P: Copy>(
     let protocol = known.iter().find(|(name, _)| *name == chosen);
     let Some((_, protocol)) = protocol else {
         let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        return Err(field.wrong(format!("must be one of {}", names.join(", "))));
+        return Err(field.invalid(format!("must be one of {}", names.join(", "))));
     };
     let text = password.text()?;
     if text.len() < PASSWORD_BYTES_MIN {
-        let why = format!("must have {PASSWORD_BYTES_MIN} characters or more, as SNMPv3 demands");
-        return Err(password.wrong(why));
+        let why = format!("must have at least {PASSWORD_BYTES_MIN} characters, as SNMPv3 requires");
+        return Err(password.invalid(why));
     }
     Ok(Protection {
         protocol: *protocol,

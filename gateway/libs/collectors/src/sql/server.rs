@@ -1,4 +1,4 @@
-//! One server: its connection, and what it is asked in one go.
+//! Runs the queries of a scrape on one database server over a reused connection.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -11,68 +11,72 @@ use tokio::time::Instant;
 
 use super::Rows;
 
-/// How long a kept connection may take to show that somebody is there.
+/// Timeout for checking an idle connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What it is asked for that.
+/// The query that checks an idle connection.
 pub(crate) const PING: &str = "SELECT 1";
 
-/// A connection. What runs on it when it is dropped is not to go on for long in the server.
+/// A database connection. Dropping it should soon stop any running query on the server.
 pub(crate) trait Connection: Sized + Send {
-    /// The server and how to log in there.
+    /// The server's address and credentials.
     type Source: fmt::Debug + Send + Sync;
 
-    /// Logs in.
+    /// Connects and logs in.
     fn open(
         source: &Self::Source,
         deadline: Instant,
     ) -> impl Future<Output = Result<Self, String>> + Send;
 
-    /// Asks, until `deadline` at the latest.
+    /// Runs a query, giving up at `deadline`.
     fn query(
         &mut self,
         query: &Query,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Rows, Fault>> + Send;
+    ) -> impl Future<Output = Result<Rows, QueryError>> + Send;
 }
 
-/// A question.
+/// A SQL query and its options.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query {
     pub sql: String,
-    /// Whether nobody knows what the columns are, so that the types have to be looked at.
+    /// Whether the query is user-defined, so that its column types must be inspected.
     pub is_foreign: bool,
-    /// For how long the answer is used again.
+    /// How long to cache the result.
     pub cache: Duration,
-    /// How long it may take, if there is as much time.
+    /// The query's own timeout. The scrape deadline still applies.
     pub timeout: Option<Duration>,
 }
 
-/// Why there is no answer.
-#[derive(Debug)]
-pub(crate) enum Fault {
-    /// It took too long.
-    Slow,
-    /// The connection is gone.
-    Broken(String),
-    /// The server refuses the query.
-    Refused(String),
-    /// This server has nothing of the kind.
-    Absent,
+/// The reason a query failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QueryError {
+    /// The query timed out.
+    #[error("query timed out")]
+    Timeout,
+    /// The connection was lost.
+    #[error("{0}")]
+    Connection(String),
+    /// The server rejected the query.
+    #[error("{0}")]
+    Rejected(String),
+    /// The server lacks the queried table or feature.
+    #[error("not supported by this server")]
+    Unsupported,
 }
 
-/// What is asked, and what becomes of the answer.
+/// A query to run during a scrape. `part` tells the caller how to handle the result.
 #[derive(Debug)]
-pub(crate) struct Ask<P> {
+pub(crate) struct PlannedQuery<P> {
     pub part: P,
-    /// For people.
+    /// Identifies the query in logs.
     pub name: String,
     pub query: Query,
 }
 
-/// An answer.
+/// The result of one query.
 #[derive(Debug)]
-pub(crate) struct Answer<P> {
+pub(crate) struct QueryResult<P> {
     pub part: P,
     pub name: String,
     pub result: Result<Rows, String>,
@@ -86,11 +90,11 @@ pub(crate) struct Server<C: Connection> {
 }
 
 struct State<C> {
-    /// Nobody uses it.
+    /// The idle connection.
     connection: Option<C>,
-    /// What took too long the last time.
+    /// The queries that timed out during the last scrape.
     slow: BTreeSet<String>,
-    /// Answers that are used again, until then.
+    /// Cached results and their expiry times.
     cached: HashMap<String, (Instant, Rows)>,
 }
 
@@ -111,41 +115,46 @@ impl<C: Connection> Server<C> {
         action(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Asks what `plan` has for the server that is there, one after the other. What took too long the last time
-    /// comes last. An answer that is not there at the deadline is an error.
+    /// Runs the queries that `plan` chooses for the connected server, in sequence. Queries that
+    /// timed out last time run last. A query that misses the deadline yields an error result.
     ///
     /// # Errors
-    /// If nobody lets us in.
-    pub(crate) async fn look<P: Send, T: Send>(
+    /// If connecting or logging in fails.
+    pub(crate) async fn run_queries<P: Send, T: Send>(
         &self,
-        plan: impl FnOnce(&C) -> (T, Vec<Ask<P>>) + Send,
+        plan: impl FnOnce(&C) -> (T, Vec<PlannedQuery<P>>) + Send,
         deadline: Instant,
-    ) -> Result<(T, Vec<Answer<P>>), String> {
+    ) -> Result<(T, Vec<QueryResult<P>>), String> {
         let first = self.connect(deadline).await?;
-        let (about, mut asks) = plan(&first);
+        let (about, mut planned_queries) = plan(&first);
         let mut connection = Ok(first);
         let slow = self.state(|state| std::mem::take(&mut state.slow));
-        asks.sort_by_key(|ask| slow.contains(&ask.name));
-        let mut answers = Vec::with_capacity(asks.len());
-        for Ask { part, name, query } in asks {
+        planned_queries.sort_by_key(|run_query| slow.contains(&run_query.name));
+        let mut answers = Vec::with_capacity(planned_queries.len());
+        for PlannedQuery { part, name, query } in planned_queries {
             let begun = Instant::now();
             let result = match &mut connection {
-                Ok(connection) => self.ask(connection, &query, half(begun, deadline)).await,
-                Err(why) => Err(Fault::Broken(String::clone(why))),
+                Ok(connection) => {
+                    self.run_query(connection, &query, half(begun, deadline))
+                        .await
+                }
+                Err(why) => Err(QueryError::Connection(String::clone(why))),
             };
-            if matches!(result, Err(Fault::Slow | Fault::Broken(_))) && connection.is_ok() {
+            if matches!(result, Err(QueryError::Timeout | QueryError::Connection(_)))
+                && connection.is_ok()
+            {
                 connection = C::open(&self.source, half(Instant::now(), deadline)).await;
             }
             let result = match result {
                 Ok(rows) => Ok(rows),
-                Err(Fault::Absent) => Ok(Rows::default()),
-                Err(Fault::Slow) => {
+                Err(QueryError::Unsupported) => Ok(Rows::default()),
+                Err(QueryError::Timeout) => {
                     self.state(|state| state.slow.insert(name.clone()));
-                    Err("it took too long".to_owned())
+                    Err("query timed out".to_owned())
                 }
-                Err(Fault::Broken(why) | Fault::Refused(why)) => Err(why),
+                Err(QueryError::Connection(why) | QueryError::Rejected(why)) => Err(why),
             };
-            answers.push(Answer {
+            answers.push(QueryResult {
                 part,
                 name,
                 result,
@@ -156,7 +165,7 @@ impl<C: Connection> Server<C> {
         Ok((about, answers))
     }
 
-    /// The kept connection if somebody is there, or a new one.
+    /// Returns the idle connection if it still works, otherwise a new one.
     async fn connect(&self, deadline: Instant) -> Result<C, String> {
         let kept = self.state(|state| state.connection.take());
         if let Some(mut kept) = kept {
@@ -172,12 +181,12 @@ impl<C: Connection> Server<C> {
         C::open(&self.source, half(Instant::now(), deadline)).await
     }
 
-    async fn ask(
+    async fn run_query(
         &self,
         connection: &mut C,
         query: &Query,
         deadline: Instant,
-    ) -> Result<Rows, Fault> {
+    ) -> Result<Rows, QueryError> {
         let now = Instant::now();
         let cached = self.state(|state| state.cached.get(&query.sql).cloned());
         if let Some((_, rows)) = cached.filter(|(until, _)| *until > now) {
@@ -194,7 +203,7 @@ impl<C: Connection> Server<C> {
     }
 }
 
-/// One that hangs leaves half of the time that there is to the others.
+/// Each step gets half of the remaining time, so that a hung query leaves time for the others.
 fn half(now: Instant, deadline: Instant) -> Instant {
     now + deadline.saturating_duration_since(now) / 2
 }
@@ -216,27 +225,27 @@ mod tests {
 
     use super::*;
 
-    /// A server that answers with the question, takes an hour for `hang`, and counts who logs in.
-    struct Toy;
+    /// A mock connection that echoes queries, hangs on `hang`, and counts logins.
+    struct MockConnection;
 
     #[derive(Debug, Default)]
-    struct Place(AtomicUsize);
+    struct LoginCounter(AtomicUsize);
 
-    impl Connection for Toy {
-        type Source = Arc<Place>;
+    impl Connection for MockConnection {
+        type Source = Arc<LoginCounter>;
 
-        async fn open(place: &Arc<Place>, _: Instant) -> Result<Self, String> {
+        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, String> {
             place.0.fetch_add(1, Ordering::Relaxed);
             Ok(Self)
         }
 
-        async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
+        async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
             match query.sql.as_str() {
                 "hang" => {
                     sleep_until(deadline).await;
-                    Err(Fault::Slow)
+                    Err(QueryError::Timeout)
                 }
-                "refuse" => Err(Fault::Refused("no".to_owned())),
+                "refuse" => Err(QueryError::Rejected("no".to_owned())),
                 sql => {
                     sleep(Duration::from_millis(10)).await;
                     Ok(Rows::of(&[sql], &[]))
@@ -245,8 +254,8 @@ mod tests {
         }
     }
 
-    fn asks(names: &[&str]) -> Vec<Ask<()>> {
-        let ask = |name: &&str| Ask {
+    fn planned_queries(names: &[&str]) -> Vec<PlannedQuery<()>> {
+        let run_query = |name: &&str| PlannedQuery {
             part: (),
             name: (*name).to_owned(),
             query: Query {
@@ -254,18 +263,18 @@ mod tests {
                 ..Query::default()
             },
         };
-        names.iter().map(ask).collect()
+        names.iter().map(run_query).collect()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_query_that_hangs_keeps_nothing_from_the_others() {
-        let place = Arc::new(Place::default());
-        let server = Server::<Toy>::new(place.clone());
-        let look = async || {
+    async fn hung_query_does_not_starve_others() {
+        let place = Arc::new(LoginCounter::default());
+        let server = Server::<MockConnection>::new(place.clone());
+        let run_queries = async || {
             let begun = Instant::now();
             let deadline = begun + Duration::from_secs(8);
-            let plan = |_: &Toy| ((), asks(&["hang", "a", "refuse", "b"]));
-            let ((), answers) = server.look(plan, deadline).await.unwrap();
+            let plan = |_: &MockConnection| ((), planned_queries(&["hang", "a", "refuse", "b"]));
+            let ((), answers) = server.run_queries(plan, deadline).await.unwrap();
             assert!(begun.elapsed() < Duration::from_secs(8));
             let answers = answers.into_iter();
             answers
@@ -274,14 +283,14 @@ mod tests {
         };
         let named = |answers: [(&str, bool); 4]| answers.map(|(name, is)| (name.to_owned(), is));
         assert_eq!(
-            look().await,
+            run_queries().await,
             named([("hang", false), ("a", true), ("refuse", false), ("b", true)])
         );
         assert_eq!(
-            look().await,
+            run_queries().await,
             named([("a", true), ("refuse", false), ("b", true), ("hang", false)])
         );
-        // Each that hung costs a connection; the others are kept.
+        // Only a hung query costs a new connection.
         assert_eq!(place.0.load(Ordering::Relaxed), 3);
     }
 }

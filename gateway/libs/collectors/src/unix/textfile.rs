@@ -1,7 +1,7 @@
-//! Metrics that others have written into files, `*.prom`: of backups, of jobs, of whatever has no server.
+//! Exposes metrics from `*.prom` files, which batch jobs and other programs without a server write.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap, HashSet},
     fs,
     path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
@@ -12,25 +12,26 @@ use protos::prometheus::{
     exposition::{Entry, Format, Options, Parser},
 };
 
-use super::{Fault, Unix};
-use crate::page::Page;
+use super::{CollectError, Unix};
+use crate::{glob, page::Page};
 
-pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let mut faults = Vec::new();
-    for folder in folders(&unix.options.textfile_directories) {
-        let files = match files(&folder) {
+pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let mut errors = Vec::new();
+    let mut seen = HashSet::new();
+    for directory in expand_directories(&unix.options.textfile_directories) {
+        let files = match files(&directory) {
             Ok(files) => files,
             Err(error) => {
-                faults.push(format!("{}: {error}", folder.display()));
+                errors.push(format!("{}: {error}", directory.display()));
                 continue;
             }
         };
         for file in files {
             let name = file.to_string_lossy();
-            match show(page, &file) {
+            match write_file(page, &file, &mut seen) {
                 Ok(changed) => {
                     let changed = changed.duration_since(UNIX_EPOCH).unwrap_or_default();
-                    let help = "When a file was written, in seconds since 1970.";
+                    let help = "Unix time at which the file was last modified.";
                     let labels = [("file", &*name)];
                     page.gauge(
                         "node_textfile_mtime_seconds",
@@ -39,59 +40,40 @@ pub(super) fn textfile(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                         changed.as_secs_f64(),
                     );
                 }
-                Err(why) => faults.push(format!("{name}: {why}")),
+                Err(why) => errors.push(format!("{name}: {why}")),
             }
         }
     }
-    let failed = f64::from(u8::from(!faults.is_empty()));
+    let failed = f64::from(u8::from(!errors.is_empty()));
     page.gauge(
         "node_textfile_scrape_error",
-        "Whether a file could not be read.",
+        "Whether any file or directory failed to be read.",
         &[],
         failed,
     );
-    unix.say(
+    unix.log_error(
         "textfile",
-        (!faults.is_empty()).then(|| Fault::Failed(faults.join("; "))),
+        (!errors.is_empty()).then(|| CollectError::Failed(errors.join("; "))),
     );
-    // The other files are shown: the node exporter calls that a success, too.
+    // The other files were exposed, which `node_exporter` also counts as success.
     Ok(())
 }
 
-/// The folders that a list of paths names, whose last part may have stars.
-fn folders(patterns: &[String]) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+/// Expands glob patterns. A pattern without matches is kept as a literal path, so that reading it reports an error.
+fn expand_directories(patterns: &[String]) -> BTreeSet<PathBuf> {
+    let mut directories = BTreeSet::new();
     for pattern in patterns.iter().filter(|pattern| !pattern.is_empty()) {
-        let path = Path::new(pattern);
-        let (parent, name) = (
-            path.parent(),
-            path.file_name().unwrap_or_default().to_string_lossy(),
-        );
-        let matching = name.split_once('*').map(|(before, after)| {
-            let entries = parent.and_then(|parent| fs::read_dir(parent).ok());
-            let entries = entries.into_iter().flatten().flatten();
-            let is = |entry: &fs::DirEntry| {
-                let name = entry.file_name().to_string_lossy().into_owned();
-                name.len() >= before.len() + after.len()
-                    && name.starts_with(before)
-                    && name.ends_with(after)
-            };
-            entries
-                .filter(is)
-                .map(|entry| entry.path())
-                .collect::<Vec<_>>()
-        });
-        match matching {
-            Some(folders) if !folders.is_empty() => found.extend(folders),
-            _ => found.push(path.to_owned()),
+        let matches = glob::expand(pattern);
+        if matches.is_empty() {
+            directories.insert(pattern.into());
         }
+        directories.extend(matches);
     }
-    found.sort();
-    found
+    directories
 }
 
-fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(folder)?.flatten().map(|entry| entry.path());
+fn files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
     let mut files: Vec<_> = entries
         .filter(|path| {
             path.extension()
@@ -102,8 +84,12 @@ fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Shows a file, all of it or nothing, and says when it was written.
-fn show(page: &mut Page, file: &Path) -> Result<SystemTime, String> {
+/// Exposes all of a file's samples, or none on error. Returns its modification time.
+fn write_file(
+    page: &mut Page,
+    file: &Path,
+    seen: &mut HashSet<Vec<u8>>,
+) -> Result<SystemTime, String> {
     let text = fs::read(file).map_err(|error| error.to_string())?;
     let changed = fs::metadata(file).and_then(|about| about.modified());
     let changed = changed.map_err(|error| error.to_string())?;
@@ -124,9 +110,7 @@ fn show(page: &mut Page, file: &Path) -> Result<SystemTime, String> {
             }
             Entry::Sample(sample) => {
                 if sample.timestamp.is_some() {
-                    return Err(
-                        "it has timestamps, which would be those of another machine".to_owned()
-                    );
+                    return Err("samples with timestamps are not supported".to_owned());
                 }
                 sample
                     .series
@@ -137,6 +121,11 @@ fn show(page: &mut Page, file: &Path) -> Result<SystemTime, String> {
             Entry::Unit { .. } | Entry::Histogram(_) => {}
         }
     }
+    // The first occurrence of a series wins, as in node_exporter.
+    samples.retain_mut(|(labels, _)| {
+        let mut key = Vec::new();
+        labels.encode(&mut key).is_err() || seen.insert(key)
+    });
     for (labels, value) in samples {
         let name = labels.get(NAME);
         let base = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| {
@@ -156,4 +145,36 @@ fn show(page: &mut Page, file: &Path) -> Result<SystemTime, String> {
         page.part(family, &name[family.len()..], &help, kind, &others, value);
     }
     Ok(changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::unix::{
+        Options,
+        testing::{assert_lines, collect_with, tree},
+    };
+
+    #[test]
+    fn reads_all_matching_directories_and_drops_duplicate_series() {
+        let root = tree(&[
+            ("app1/metrics/a.prom", "first 1\nboth{a=\"1\",b=\"2\"} 1\n"),
+            ("app2/metrics/a.prom", "second 2\nboth{b=\"2\",a=\"1\"} 2\n"),
+        ]);
+        let options = Options {
+            textfile_directories: vec![format!("{}/app[0-9]/metrics", root.path().display())],
+            ..Options::default()
+        };
+        let text = collect_with(textfile, options);
+        assert_lines(
+            &text,
+            &[
+                "first 1",
+                "second 2",
+                r#"both{a="1",b="2"} 1"#,
+                "node_textfile_scrape_error 0",
+            ],
+        );
+        assert_eq!(text.matches("\nboth{").count(), 1, "{text}");
+    }
 }

@@ -1,4 +1,4 @@
-//! Probes that look at certificates: of web servers, of mail servers, of gRPC.
+//! TLS probes over HTTP, STARTTLS and gRPC.
 
 use std::sync::Arc;
 
@@ -20,12 +20,12 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::{head, probe, serve};
 
-/// When certificates end: an authority's, and a server's.
+/// The expiry year and Unix time of each test certificate.
 const AUTHORITY: (i32, f64) = (2090, 3_786_912_000.0);
 const SERVER: (i32, f64) = (2080, 3_471_292_800.0);
 const EXPIRED: (i32, f64) = (2020, 1_577_836_800.0);
 
-/// An authority, whose certificate stands in a file.
+/// A certificate authority and its certificate file.
 struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     file: NamedTempFile,
@@ -51,10 +51,15 @@ impl Authority {
         )
     }
 
-    /// What a server needs whose certificate ends in that year.
+    /// Returns an acceptor whose certificate expires in `year`.
     fn server(&self, year: i32, protocol: &str) -> TlsAcceptor {
+        self.server_with(IsCa::NoCa, year, protocol)
+    }
+
+    fn server_with(&self, is_ca: IsCa, year: i32, protocol: &str) -> TlsAcceptor {
         let names = ["localhost", "*.lan", "127.0.0.1"].map(str::to_owned);
         let mut params = CertificateParams::new(names).unwrap();
+        params.is_ca = is_ca;
         params.not_before = date_time_ymd(2019, 1, 1);
         params.not_after = date_time_ymd(year, 1, 1);
         let subject = &mut params.distinguished_name;
@@ -75,8 +80,8 @@ impl Authority {
     }
 }
 
-/// Sends to itself under another name, once.
-async fn send_elsewhere(mut stream: TlsStream<TcpStream>) {
+/// Redirects once to the same server under another name.
+async fn redirect_once(mut stream: TlsStream<TcpStream>) {
     let request = head(&mut stream).await;
     let host = request.split("Host: ").nth(1).unwrap_or_default();
     let port = host.split(['\r', ':']).nth(1).unwrap_or_default();
@@ -90,7 +95,7 @@ async fn send_elsewhere(mut stream: TlsStream<TcpStream>) {
     let _ = stream.shutdown().await;
 }
 
-/// Serves what speaks TLS.
+/// Starts a TLS server.
 async fn serve_secure<F: Future<Output = ()> + Send + 'static>(
     acceptor: TlsAcceptor,
     answer: impl Fn(TlsStream<TcpStream>) -> F + Clone + Send + 'static,
@@ -106,7 +111,7 @@ async fn serve_secure<F: Future<Output = ()> + Send + 'static>(
     .await
 }
 
-async fn say_hello(mut stream: TlsStream<TcpStream>) {
+async fn serve_hello(mut stream: TlsStream<TcpStream>) {
     head(&mut stream).await;
     let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
     let _ = stream.write_all(answer).await;
@@ -114,12 +119,12 @@ async fn say_hello(mut stream: TlsStream<TcpStream>) {
 }
 
 #[tokio::test]
-async fn a_certificate_is_described_even_when_it_is_refused() {
+async fn exposes_certificate_metrics_even_if_verification_fails() {
     let authority = Authority::new();
     let good = authority.server(SERVER.0, "http/1.1");
     let expired = authority.server(EXPIRED.0, "http/1.1");
-    let good = serve_secure(good, say_hello).await;
-    let expired = serve_secure(expired, say_hello).await;
+    let good = serve_secure(good, serve_hello).await;
+    let expired = serve_secure(expired, serve_hello).await;
     let trusted = authority.trusted();
     let anybody = "preferred_ip_protocol: ip4, tls_config: { insecure_skip_verify: true }";
     let no_time = -62_135_596_800.0;
@@ -160,9 +165,9 @@ async fn a_certificate_is_described_even_when_it_is_refused() {
 }
 
 #[tokio::test]
-async fn a_server_is_known_by_the_name_that_the_module_gives_it() {
+async fn host_header_sets_the_server_name() {
     let authority = Authority::new();
-    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), say_hello).await;
+    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), serve_hello).await;
     let trusted = authority.trusted();
     for (host, reason) in [("b.lan", ""), ("c.test", "not valid for name")] {
         let settings = format!("headers: {{ Host: {host} }}, {trusted}");
@@ -173,9 +178,9 @@ async fn a_server_is_known_by_the_name_that_the_module_gives_it() {
 }
 
 #[tokio::test]
-async fn a_name_that_a_module_gives_a_server_is_not_that_of_another() {
+async fn server_name_does_not_apply_after_redirect_to_another_host() {
     let authority = Authority::new();
-    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), send_elsewhere).await;
+    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), redirect_once).await;
     let trusted = authority.trusted();
     let trusted = trusted.replace("ca_file", "server_name: x.lan, ca_file");
     let module = format!("{{ prober: http, http: {{ {trusted} }} }}");
@@ -185,9 +190,9 @@ async fn a_name_that_a_module_gives_a_server_is_not_that_of_another() {
 }
 
 #[tokio::test]
-async fn a_tunnel_of_a_proxy_leads_to_the_server() {
+async fn tunnels_through_proxy() {
     let authority = Authority::new();
-    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), say_hello).await;
+    let port = serve_secure(authority.server(SERVER.0, "http/1.1"), serve_hello).await;
     let proxy = serve(async |mut stream: TcpStream| {
         let request = head(&mut stream).await;
         assert!(request.contains("x-who: probe\r\n"), "{request}");
@@ -208,7 +213,7 @@ async fn a_tunnel_of_a_proxy_leads_to_the_server() {
 }
 
 #[tokio::test]
-async fn http2_is_spoken_where_both_want_it() {
+async fn negotiates_http2() {
     let authority = Authority::new();
     let acceptor = authority.server(SERVER.0, "h2");
     let port = serve_secure(acceptor, async |stream| {
@@ -232,7 +237,7 @@ async fn http2_is_spoken_where_both_want_it() {
 }
 
 #[tokio::test]
-async fn a_connection_is_encrypted_when_the_server_is_ready() {
+async fn upgrades_with_starttls() {
     let authority = Authority::new();
     let acceptor = authority.server(SERVER.0, "smtp");
     let port = serve(move |stream| {
@@ -259,8 +264,8 @@ async fn a_connection_is_encrypted_when_the_server_is_ready() {
     found.has(&[("probe_ssl_earliest_cert_expiry", SERVER.1)]);
 }
 
-/// How a gRPC server answers: its health as a message, or none, and a status.
-async fn say_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static) {
+/// A gRPC health server whose response depends on the requested service.
+async fn serve_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static) {
     let answer = service_fn(async |request: http::Request<hyper::body::Incoming>| {
         let question = request.into_body().collect().await.unwrap().to_bytes();
         let (health, status): (&[u8], _) = match &question[5..] {
@@ -284,12 +289,12 @@ async fn say_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 's
 }
 
 #[tokio::test]
-async fn a_grpc_server_says_how_it_is() {
+async fn checks_grpc_health() {
     let authority = Authority::new();
-    let plain = serve(async |stream| say_health(TokioIo::new(stream)).await).await;
+    let plain = serve(async |stream| serve_health(TokioIo::new(stream)).await).await;
     let secure = authority.server(SERVER.0, "h2");
     let secure = serve_secure(secure, async |stream| {
-        say_health(TokioIo::new(stream)).await
+        serve_health(TokioIo::new(stream)).await
     })
     .await;
     let table = [
@@ -317,5 +322,22 @@ async fn a_grpc_server_says_how_it_is() {
                 found.has(&[(&*series, f64::from(u8::from(health == expected)))]);
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn server_certificate_marked_as_ca_is_verified() {
+    let authority = Authority::new();
+    let is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let port = serve_secure(
+        authority.server_with(is_ca, SERVER.0, "http/1.1"),
+        serve_hello,
+    )
+    .await;
+    for (trusted, error) in [(&authority, ""), (&Authority::new(), "UnknownIssuer")] {
+        let module = format!("{{prober: http, http: {{ {} }} }}", trusted.trusted());
+        probe(&module, &format!("https://localhost:{port}"))
+            .await
+            .fails_with(error);
     }
 }

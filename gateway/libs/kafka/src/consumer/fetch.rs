@@ -1,4 +1,4 @@
-//! Reading partitions: from each broker those that it leads, all at once.
+//! Fetches assigned partitions from all of their brokers concurrently.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,29 +18,30 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Reader,
     member::milliseconds,
-    session::{Place, Session},
+    session::{PartitionProgress, Session},
 };
 use crate::{
     Error,
     cluster::{Metadata, Partition, Topics, by_topic, lock, topic_name},
     records::{self, Read},
-    wire::Line,
+    wire::BrokerClient,
 };
 
-/// How long to wait before it is looked again who leads what.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The backoff before refreshing partition leaders.
+const BACKOFF: Duration = Duration::from_millis(500);
 
-/// What came of a partition.
+/// The fetch result for one partition.
 enum Outcome {
     Read(Read),
-    /// Another broker is to be asked.
+    /// Fetch from another broker: the preferred replica, or else the new leader.
     Elsewhere(Option<i32>),
-    /// What we want is not there any more.
+    /// The requested offset is out of range.
     OutOfRange,
 }
 
 impl<R: Reader> Session<'_, R> {
-    /// Reads all partitions until told to halt. What is taken by then is taken whole.
+    /// Fetches all partitions until `halt` is cancelled. Records already handed to the reader are
+    /// processed completely.
     pub(super) async fn read(&self, halt: &CancellationToken) -> Result<(), Error> {
         while !halt.is_cancelled() {
             let partitions: Vec<Partition> = lock(&self.places).keys().cloned().collect();
@@ -56,15 +57,15 @@ impl<R: Reader> Session<'_, R> {
             };
             match metadata {
                 Ok(metadata) => self.read_by_leader(&metadata, &partitions, halt).await?,
-                // The group hears of us, or does not: that decides.
-                Err(error) => tracing::debug!("the cluster does not say who leads what: {error}"),
+                // The heartbeats decide whether the session has failed.
+                Err(error) => tracing::debug!("failed to fetch partition leaders: {error}"),
             }
-            let _ = timeout(PAUSE, halt.cancelled()).await;
+            let _ = timeout(BACKOFF, halt.cancelled()).await;
         }
         Ok(())
     }
 
-    /// Reads until another broker is to be asked for one of the partitions.
+    /// Fetches until one of the partitions moves to another broker.
     async fn read_by_leader(
         &self,
         metadata: &Metadata,
@@ -84,13 +85,13 @@ impl<R: Reader> Session<'_, R> {
         }
         let (session, round) = (self, &round);
         let reads = places.into_iter().map(|(place, partitions)| async move {
-            let line = session.member.cluster.own_line(place);
-            let ended = session.read_from(&line, &partitions, round).await;
+            let client = session.member.cluster.dedicated_client(place);
+            let ended = session.read_from(&client, &partitions, round).await;
             if let Err(Error::Broken(why) | Error::Unreachable(why)) = &ended {
-                // The others go on meanwhile.
+                // The other brokers' fetches continue during the backoff.
                 let group = &*session.options().group;
-                tracing::warn!(group, "cannot read from a broker, trying again: {why}");
-                let _ = timeout(2 * PAUSE, round.cancelled()).await;
+                tracing::warn!(group, "failed to fetch from a broker, retrying: {why}");
+                let _ = timeout(2 * BACKOFF, round.cancelled()).await;
             }
             round.cancel();
             match ended {
@@ -102,9 +103,9 @@ impl<R: Reader> Session<'_, R> {
         let ended = match is_complete {
             true => all.await,
             false => {
-                // Partitions without a leader are looked for again.
+                // End the round soon, to look up the partitions that have no leader.
                 let look = async {
-                    sleep(2 * PAUSE).await;
+                    sleep(2 * BACKOFF).await;
                     round.cancel();
                 };
                 futures::join!(all, look).0
@@ -115,18 +116,18 @@ impl<R: Reader> Session<'_, R> {
 
     async fn read_from(
         &self,
-        line: &Line,
+        client: &BrokerClient,
         partitions: &[Partition],
         round: &CancellationToken,
     ) -> Result<(), Error> {
         let fetch = &self.options().fetch;
         let limit = fetch.wait_max + Duration::from_secs(30);
         while !round.is_cancelled() {
-            self.find_starts(line, partitions).await?;
+            self.find_starts(client, partitions).await?;
             let request = self.request(partitions);
             let answer = tokio::select! {
                 () = round.cancelled() => return Ok(()),
-                answer = line.ask_within(&request, limit) => answer?,
+                answer = client.send_with_timeout(&request, limit) => answer?,
             };
             Error::check(answer.error_code)?;
             let (read, has_moved) = self.sort(answer)?;
@@ -154,11 +155,17 @@ impl<R: Reader> Session<'_, R> {
 
     fn next(&self, partition: &Partition) -> Option<i64> {
         let places = lock(&self.places);
-        places.get(partition).and_then(|place: &Place| place.next)
+        places
+            .get(partition)
+            .and_then(|place: &PartitionProgress| place.next)
     }
 
-    /// Finds out where to begin in partitions of which nobody knows it.
-    async fn find_starts(&self, line: &Line, partitions: &[Partition]) -> Result<(), Error> {
+    /// Resolves the start offset of partitions that have none.
+    async fn find_starts(
+        &self,
+        client: &BrokerClient,
+        partitions: &[Partition],
+    ) -> Result<(), Error> {
         let unknown = partitions.iter();
         let unknown = unknown.filter(|partition| self.next(partition).is_none());
         let unknown: Vec<Partition> = unknown.cloned().collect();
@@ -166,7 +173,9 @@ impl<R: Reader> Session<'_, R> {
             return Ok(());
         }
         let cluster = self.member.cluster;
-        let ends = cluster.ends(line, &unknown, self.options().initial).await?;
+        let ends = cluster
+            .ends(client, &unknown, self.options().initial)
+            .await?;
         for (partition, start) in ends {
             self.set(&partition, Some(start));
         }
@@ -206,7 +215,7 @@ impl<R: Reader> Session<'_, R> {
             .with_rack_id(StrBytes::from_string(fetch.rack.clone()))
     }
 
-    /// What came, and whether another broker is to be asked for something.
+    /// Returns the fetched records and whether any partition has moved.
     fn sort(&self, answer: FetchResponse) -> Result<(Vec<(Partition, Read)>, bool), Error> {
         let (mut read, mut has_moved) = (Vec::new(), false);
         for topic in answer.responses {
@@ -230,7 +239,7 @@ impl<R: Reader> Session<'_, R> {
                         };
                     }
                     Outcome::OutOfRange if lock(&self.nearby).remove(&partition).is_some() => {
-                        // Who leads may have more than who is near.
+                        // The leader may have records that the nearby replica lacks.
                         has_moved = true;
                     }
                     Outcome::OutOfRange => {
@@ -239,7 +248,7 @@ impl<R: Reader> Session<'_, R> {
                             topic = &**topic,
                             partition = number,
                             offset = from,
-                            "what is to be read next is not there any more: beginning at the {:?} record",
+                            "offset out of range; resetting to the {:?} record",
                             self.options().initial
                         );
                         self.set(&partition, None);
@@ -258,7 +267,7 @@ fn outcome(partition: &Partition, data: PartitionData, from: i64) -> Result<Outc
         Err(Error::Answer(ResponseError::OffsetOutOfRange)) => return Ok(Outcome::OutOfRange),
         Err(Error::Answer(answer)) if answer.is_retriable() => return Ok(Outcome::Elsewhere(None)),
         Err(error) => {
-            let why = format!("cannot read partition {number} of {topic}: {error}");
+            let why = format!("failed to read partition {number} of {topic}: {error}");
             return Err(match error {
                 Error::Answer(ResponseError::TopicAuthorizationFailed) => {
                     Error::Unauthenticated(why)

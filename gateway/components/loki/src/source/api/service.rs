@@ -1,9 +1,9 @@
-//! The paths of Loki's push API.
+//! The HTTP routes of `loki.source.api`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{blocks::http_server::Receiver, sharding::ShardRouter};
+use common::{blocks::http_server::Receiver, identity::Identification, sharding::ShardRouter};
 use engine::{
     batch::{
         Batch, Codec, Context, Effects, Entry, Labels, Loki, MemoryBudget, Payload, Refusal,
@@ -15,7 +15,6 @@ use engine::{
         answer::{self, Answer, plain},
         body::{self, Pace},
         share::Share,
-        tenant::{self, TENANT_HEADER},
     },
     relabel::{Rules, Scratch},
 };
@@ -42,18 +41,19 @@ use crate::{
     relabel::relabel,
 };
 
-/// Why lines are refused that nobody could ever find.
+/// The error for a stream without labels, which could never be queried.
 const NO_LABELS: &str = "a stream has no labels, and needs at least one";
 
-/// What is done with requests.
+/// Handles requests.
 pub(super) struct Service {
+    pub(super) identification: Identification,
     pub(super) router: Option<ShardRouter>,
     pub(super) intake: Intake,
     pub(super) outputs: Fanout,
     pub(super) memory: MemoryBudget,
     pub(super) labels: Labels,
     pub(super) rules: Rules,
-    /// Whether the times in requests count.
+    /// Whether the timestamps in requests are kept.
     pub(super) keeps_time: bool,
     pub(super) body_max: u64,
     pub(super) read_timeout: Option<Duration>,
@@ -61,14 +61,14 @@ pub(super) struct Service {
     pub(super) written: Counter,
 }
 
-/// What a path takes.
+/// The request format of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// Push requests.
     Push,
-    /// Lines of text.
+    /// Plain text lines.
     Raw,
-    /// Log records of OpenTelemetry.
+    /// OTLP logs.
     Otlp,
 }
 
@@ -90,7 +90,7 @@ impl Receiver for Service {
                 *answer.status_mut() = StatusCode::NO_CONTENT;
                 answer
             }
-            // What was good is taken, as in Loki.
+            // As in Loki, the valid streams are accepted even though the response is an error.
             Ok(Accepted {
                 message: Some(message),
                 ..
@@ -107,9 +107,9 @@ impl Service {
         headers: &HeaderMap,
         body: B,
     ) -> Result<Accepted, Refusal> {
-        let tenant = tenant::read(headers, &TENANT_HEADER)
-            .map_err(|refusal| self.refuse(&Tenant::default(), refusal))?
-            .unwrap_or_default();
+        let sender = self.identification.identify_headers(headers).await;
+        let sender = sender.map_err(|refusal| self.refuse(&Tenant::default(), refusal))?;
+        let tenant = sender.tenant;
         let read = self.read(form, &tenant, headers, body).await;
         let (push, share) = read.map_err(|refusal| self.refuse(&tenant, refusal))?;
         let Push {
@@ -156,7 +156,7 @@ impl Service {
         Ok(accepted)
     }
 
-    /// Counts a request that was refused before its lines were known.
+    /// Counts a request that was refused before it was parsed.
     fn refuse(&self, tenant: &Tenant, refusal: Refusal) -> Refusal {
         self.intake.refused(Signal::Logs, tenant, refusal.reason, 1);
         refusal
@@ -170,25 +170,21 @@ impl Service {
         body: B,
     ) -> Result<(Push, Share), Refusal> {
         let codec = content_encoding(form, headers)?;
-        let mut share = Share::new(self.memory.clone());
-        let body = {
-            let mut pace = Pace::new(body, self.read_timeout);
-            let mut admit = |bytes| share.take(bytes);
-            body::read(&mut pace, self.body_max, &mut admit).await
-        };
-        let body = body.map_err(|error| share.unread(error))?;
+        let mut share = Share::for_tenant(self.memory.clone(), tenant);
+        let mut pace = Pace::new(body, self.read_timeout);
+        let body = share.read_body(&mut pace, self.body_max).await?;
         let kind = body::media_type(headers);
         let is_json = form != Form::Raw && kind.eq_ignore_ascii_case("application/json");
         let codecs: &[Codec] = match (form, is_json, codec) {
             (Form::Otlp, _, Codec::Identity) => &[],
             (Form::Otlp, ..) => &[codec],
-            // Protobuf is in snappy, whatever is around it.
+            // Protobuf is always Snappy-compressed, inside any other content encoding.
             (Form::Push, false, Codec::Identity | Codec::Snappy) => &[Codec::Snappy],
             (Form::Push, false, Codec::Gzip) => &[Codec::Gzip, Codec::Snappy],
             (Form::Push, false, _) => &[Codec::Deflate, Codec::Snappy],
             (_, _, Codec::Gzip) => &[Codec::Gzip],
             (_, _, Codec::Deflate) => &[Codec::Deflate],
-            // JSON and text that say so are not in snappy all the same, as in Alloy.
+            // As in Alloy, a declared Snappy encoding is ignored for JSON and text.
             _ => &[],
         };
         let mut plain = body;
@@ -198,10 +194,11 @@ impl Service {
         }
         let malformed = |message: String| Refusal::invalid("malformed", message);
         if (form, is_json) == (Form::Otlp, true) {
-            let weight = otlp::weigh_json(&plain);
-            let taken = share.take(weight);
-            taken.map_err(|exhausted| share.no_memory(exhausted))?;
-            plain = otlp::read_json(&plain).map_err(malformed)?.into();
+            let held = share.bytes();
+            let translated =
+                share.translate(plain.len(), |budget| otlp::read_json(&plain, budget))?;
+            share.shrink_to(held + translated.capacity() as u64);
+            plain = translated.into();
         }
         let mut invalid = None;
         if form == Form::Otlp {
@@ -212,21 +209,23 @@ impl Service {
         let weight = match (form, is_json) {
             (Form::Otlp, _) => otlp::weigh(&plain),
             (Form::Push, false) => push::weigh_protobuf(&plain).map_err(malformed)?,
-            _ => push::weigh_json(&plain),
+            (Form::Push, true) => push::weigh_json(&plain),
+            (Form::Raw, _) => push::weigh_raw(&plain),
         };
-        share
-            .take(weight)
-            .map_err(|exhausted| share.no_memory(exhausted))?;
+        share.reserve(weight)?;
         let mut times = Times::default();
         times.catch_up();
         let mut push = match (form, is_json) {
-            (Form::Raw, _) => self.raw(&plain, times),
-            (Form::Otlp, _) => self.finish(otlp::read(&plain, now()), tenant, times),
-            (Form::Push, true) => {
-                self.finish(push::read_json(&plain).map_err(malformed)?, tenant, times)
-            }
-            (Form::Push, false) => self.finish(push::read_protobuf(&plain), tenant, times),
+            (Form::Raw, _) => return Ok((self.raw(&plain, times), share)),
+            (Form::Otlp, _) => otlp::read(&plain, now()),
+            (Form::Push, true) => push::read_json(&plain).map_err(malformed)?,
+            (Form::Push, false) => push::read_protobuf(&plain),
         };
+        // Each stream gets a copy of the configured labels and of the tenant.
+        let added = self.labels.iter().chain([(TENANT, tenant.as_str())]);
+        let added = added.map(|(name, value)| (name.len() + value.len()) as u64 + push::PAIR_BYTES);
+        share.reserve(added.sum::<u64>() * push.streams.len() as u64)?;
+        push = self.finish(push, tenant, times);
         if let Some((records, reason)) = invalid {
             push.refused += records;
             push.fault = Some(reason.to_string());
@@ -234,7 +233,7 @@ impl Service {
         Ok((push, share))
     }
 
-    /// Gives streams their labels and times.
+    /// Adds the configured labels, applies relabeling, and sets timestamps.
     fn finish(&self, mut push: Push, tenant: &Tenant, mut times: Times) -> Push {
         let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
         let streams = std::mem::take(&mut push.streams);
@@ -250,7 +249,7 @@ impl Service {
                 }
                 continue;
             };
-            let mut labels = shown(&labels);
+            let mut labels = without_internal_labels(&labels);
             if !tenant.as_str().is_empty() {
                 labels.set(TENANT, tenant.as_str());
             }
@@ -263,7 +262,7 @@ impl Service {
         push
     }
 
-    /// Lines of text, each with the time at which it came.
+    /// Converts plain text to entries with the time of arrival.
     fn raw(&self, text: &[u8], mut times: Times) -> Push {
         let text = String::from_utf8_lossy(text);
         let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
@@ -286,15 +285,15 @@ impl Service {
     }
 }
 
-/// Labels without those that are for components alone.
-fn shown(labels: &Labels) -> Labels {
-    let shown = labels
+/// Removes the internal labels.
+fn without_internal_labels(labels: &Labels) -> Labels {
+    let without_internal_labels = labels
         .iter()
         .filter(|(name, _)| !name.starts_with(INTERNAL));
-    shown.collect()
+    without_internal_labels.collect()
 }
 
-/// Gives each line a time of its own.
+/// Gives each entry a distinct timestamp.
 fn stamp(entries: &mut [Entry], times: &mut Times) {
     for entry in entries {
         entry.timestamp_nanoseconds = times.next();
@@ -320,11 +319,11 @@ fn content_encoding(form: Form, headers: &HeaderMap) -> Result<Codec, Refusal> {
     }
 }
 
-/// A refusal as clients of the form read it.
+/// Builds the error response for a request format.
 fn refuse(form: Form, refusal: &Refusal) -> Answer {
     let mut answer = answer::refuse(refusal);
     if form == Form::Otlp {
-        // The code is in the answer's own status.
+        // The HTTP status carries the code.
         let words = Status::new(0, refusal.message.as_ref());
         *answer.body_mut() = Full::new(words.encode());
         let kind = HeaderValue::from_static("application/x-protobuf");
