@@ -804,7 +804,7 @@ async fn url_tokens_are_absent_from_metrics_status_and_logs() {
         .await
         .unwrap();
     let mut shown = gateway.log();
-    assert!(shown.contains("cannot scrape"), "{shown}");
+    assert!(shown.contains("failed to scrape"), "{shown}");
     for page in [
         "/metrics",
         "/api/v0/status",

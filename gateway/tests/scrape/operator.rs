@@ -115,7 +115,7 @@ async fn follows_monitors_and_their_secrets() {
     let id = "prometheus.operator.servicemonitors.operator";
     let info = graph.detail(id).await.1.to_string();
     assert!(
-        info.contains("the secret shop/login is not there"),
+        info.contains("the secret shop/login does not exist"),
         "{info}"
     );
     assert!(info.contains("relabelings[0]: regex"), "{info}");

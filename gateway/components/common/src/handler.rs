@@ -79,9 +79,9 @@ pub fn attribute_key(attribute: &str) -> String {
 
 /// A handler, as a value in the configuration language.
 #[derive(Clone)]
-pub struct Handler(Arc<Sides>);
+pub struct Handler(Arc<Capabilities>);
 
-struct Sides {
+struct Capabilities {
     component: Arc<str>,
     client: Option<Arc<dyn ClientAuth>>,
     server: Option<Arc<dyn ServerAuth>>,
@@ -98,7 +98,7 @@ impl Handler {
         client: Option<Arc<dyn ClientAuth>>,
         server: Option<Arc<dyn ServerAuth>>,
     ) -> Self {
-        Self(Arc::new(Sides {
+        Self(Arc::new(Capabilities {
             component: component.clone(),
             client,
             server,
@@ -109,7 +109,7 @@ impl Handler {
     /// Creates the handler of a storage component.
     pub fn of_storage(component: &Arc<str>, folder: Option<PathBuf>) -> Self {
         let component = component.clone();
-        Self(Arc::new(Sides {
+        Self(Arc::new(Capabilities {
             component,
             client: None,
             server: None,
