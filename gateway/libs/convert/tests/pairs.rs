@@ -17,7 +17,7 @@ fn read(name: &str) -> String {
 fn compare(name: &str, actual: &str) {
     if std::env::var_os("GOLDEN_UPDATE").is_some() {
         let path = format!("{}/tests/pairs/{name}", env!("CARGO_MANIFEST_DIR"));
-        fs::write(path, actual).expect("the golden file is writable");
+        fs::write(&path, actual).unwrap_or_else(|error| panic!("{path}: {error}"));
     }
     assert_eq!(actual, read(name), "{name}");
 }
