@@ -313,7 +313,7 @@ fn ignored_arguments_warn_with_reason() {
                 .to_owned(),
             &[
                 "3 warning endpoint has a path, which is left out",
-                "6 warning TLS 1.2 is the oldest that is spoken",
+                "6 warning the oldest supported version is TLS 1.2",
             ],
         ),
         (

@@ -1,7 +1,6 @@
-//! InfluxDB's line protocol as metrics of OTLP, as the Collector's receiver translates them.
-//!
-//! A field that is a number becomes a gauge with the names of the measurement and of itself. What Telegraf has read from
-//! Prometheus becomes what it was, in both of the forms in which Telegraf writes it.
+//! Translates InfluxDB line protocol to OTLP metrics, matching the Collector's receiver.
+//! A numeric field becomes a gauge named `<measurement>_<field>`. Prometheus metrics scraped by
+//! Telegraf regain their original types, in both of Telegraf's metric versions.
 
 use std::{borrow::Cow, collections::HashMap};
 
@@ -17,14 +16,14 @@ use opentelemetry_proto::tonic::{
 
 use crate::{
     Budget, Translated, lenient,
-    spans::{Elements, FormatError, ScopeId, Spans},
+    translate::{ElementCounter, FormatError, RequestBuilder, ScopeId},
 };
 
-/// The measurement that holds metrics of Prometheus under their own names.
+/// The measurement whose fields are Prometheus metric names (Telegraf's `metric_version = 2`).
 const PROMETHEUS: &str = "prometheus";
 
-/// How the names of tags begin that describe a resource.
-const OF_RESOURCES: [&str; 17] = [
+/// Prefixes of tags that become resource attributes.
+const RESOURCE_PREFIXES: [&str; 17] = [
     "service.",
     "telemetry.",
     "container.",
@@ -44,14 +43,14 @@ const OF_RESOURCES: [&str; 17] = [
     "faas.max_memory",
 ];
 
-/// How times are read.
+/// Options for reading timestamps.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
-    /// The nanoseconds that a time counts in.
+    /// Nanoseconds per timestamp unit.
     pub unit: u64,
-    /// The time of lines that have none, in nanoseconds since 1970.
+    /// Timestamp for lines without one, in Unix nanoseconds.
     pub now: u64,
-    /// Reads a date and time of RFC 3339 as nanoseconds since 1970.
+    /// Parses an RFC 3339 timestamp into Unix nanoseconds.
     pub date: fn(&str) -> Option<u64>,
 }
 
@@ -73,11 +72,11 @@ pub fn to_otlp(
 /// Fails if every line is invalid or `budget` is exceeded.
 pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translated, FormatError> {
     let text = &*String::from_utf8_lossy(body);
-    let mut elements = Elements::new(budget);
+    let mut elements = ElementCounter::new(budget);
     let mut metrics = Metrics::new(times, budget);
     let mut reader = Reader { text, at: 0 };
     let (mut first, mut has_lines, mut dropped) = (None, false, 0);
-    while reader.is_there() {
+    while reader.next_line() {
         let start = reader.at;
         elements.release();
         match reader.line(&mut elements, times.unit) {
@@ -85,8 +84,8 @@ pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translate
                 metrics.add(&line)?;
                 has_lines = true;
             }
-            Err(Wrong::Budget(error)) => return Err(error),
-            Err(Wrong::Line(what)) => {
+            Err(LineError::Budget(error)) => return Err(error),
+            Err(LineError::Line(what)) => {
                 let number = || text[..start].matches('\n').count() + 1;
                 first.get_or_insert_with(|| FormatError::new(format!("line {}: {what}", number())));
                 dropped += 1;
@@ -106,20 +105,20 @@ pub fn translate(body: &[u8], times: Times, budget: &Budget) -> Result<Translate
     }
 }
 
-/// Why a line is not taken.
-enum Wrong {
+/// Why a line cannot be parsed.
+enum LineError {
     Line(&'static str),
-    /// There are too many things in all lines together.
+    /// The request exceeds its budget.
     Budget(FormatError),
 }
 
-impl From<FormatError> for Wrong {
+impl From<FormatError> for LineError {
     fn from(error: FormatError) -> Self {
         Self::Budget(error)
     }
 }
 
-/// The nanoseconds of a unit of time, by the names that clients use.
+/// Returns the nanoseconds per unit for a `precision` parameter.
 pub fn unit(name: &str) -> Option<u64> {
     Some(match name {
         "" | "ns" | "n" => 1,
@@ -173,8 +172,8 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Goes to the next line that is neither empty nor a comment. Whether there is one.
-    fn is_there(&mut self) -> bool {
+    /// Skips blank lines and comments. Returns whether a line follows.
+    fn next_line(&mut self) -> bool {
         loop {
             self.skip(|byte| byte.is_ascii_whitespace() || byte == 0);
             match self.peek() {
@@ -185,8 +184,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn line(&mut self, elements: &mut Elements, unit: u64) -> Result<Line<'a>, Wrong> {
-        let wrong = Wrong::Line;
+    fn line(&mut self, elements: &mut ElementCounter, unit: u64) -> Result<Line<'a>, LineError> {
+        let wrong = LineError::Line;
         let mut line = Line {
             measurement: self.name(b", "),
             tags: Vec::new(),
@@ -200,7 +199,7 @@ impl<'a> Reader<'a> {
             elements.count()?;
             let key = self.name(b"=, ");
             if key.is_empty() || !self.take(b'=') {
-                return Err(wrong("a tag is no pair of a key and a value"));
+                return Err(wrong("a tag is not a key=value pair"));
             }
             line.tags.push((key, self.name(b", ")));
         }
@@ -209,7 +208,7 @@ impl<'a> Reader<'a> {
             elements.count()?;
             let key = self.name(b"=, ");
             if key.is_empty() || !self.take(b'=') {
-                return Err(wrong("a field is no pair of a key and a value"));
+                return Err(wrong("a field is not a key=value pair"));
             }
             let value = self.value().ok_or_else(|| wrong("a field has no value"))?;
             line.fields.push((key, value));
@@ -225,11 +224,11 @@ impl<'a> Reader<'a> {
                 .parse::<u64>()
                 .ok()
                 .map(|time| lenient::timestamp(time, unit));
-            line.time = Some(time.ok_or_else(|| wrong("the time is no number"))?);
+            line.time = Some(time.ok_or_else(|| wrong("the timestamp is not a number"))?);
         }
         match self.peek() {
             None | Some(b'\n') => Ok(line),
-            Some(_) => Err(wrong("there is something behind the time")),
+            Some(_) => Err(wrong("unexpected data after the timestamp")),
         }
     }
 
@@ -238,9 +237,9 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, byte: u8) -> bool {
-        let is_there = self.peek() == Some(byte);
-        self.at += usize::from(is_there);
-        is_there
+        let next_line = self.peek() == Some(byte);
+        self.at += usize::from(next_line);
+        next_line
     }
 
     fn until(&mut self, is_end: impl Fn(u8) -> bool) -> &'a str {
@@ -254,7 +253,7 @@ impl<'a> Reader<'a> {
         self.until(|byte| !is_skipped(byte));
     }
 
-    /// What stands before one of these, if there is no backslash before it.
+    /// Reads a name up to an unescaped delimiter.
     fn name(&mut self, ends: &[u8]) -> Cow<'a, str> {
         let start = self.at;
         let mut is_escaped = false;
@@ -289,7 +288,7 @@ impl<'a> Reader<'a> {
                     b'"' => break,
                     _ => self.at += 1,
                 }
-                // Whatever follows a backslash, it ends no text.
+                // An escaped character never ends the string.
                 self.at += self.text[self.at..].chars().next()?.len_utf8();
             }
             let text = &self.text[start..self.at];
@@ -314,9 +313,9 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Where a metric belongs, and the attributes of its points.
+/// The scope and point attributes derived from a line's tags.
 #[derive(Clone, Debug)]
-struct Place {
+struct SeriesContext {
     scope: ScopeId,
     /// The value of the `start_time` field in nanoseconds, or zero.
     start_time: u64,
@@ -324,8 +323,8 @@ struct Place {
     is_delta: bool,
 }
 
-impl Place {
-    fn of(line: &Line<'_>, times: Times, items: &mut Spans) -> Result<Self, FormatError> {
+impl SeriesContext {
+    fn of(line: &Line<'_>, times: Times, items: &mut RequestBuilder) -> Result<Self, FormatError> {
         let (mut resource, mut scope) = (Resource::default(), InstrumentationScope::default());
         let (mut point_attributes, mut is_delta) = (Vec::new(), false);
         for (key, value) in &line.tags {
@@ -343,7 +342,7 @@ impl Place {
                     is_delta = true;
                     continue;
                 }
-                key if OF_RESOURCES.iter().any(|start| key.starts_with(start)) => {
+                key if RESOURCE_PREFIXES.iter().any(|start| key.starts_with(start)) => {
                     &mut resource.attributes
                 }
                 _ => &mut point_attributes,
@@ -375,15 +374,15 @@ impl Place {
     }
 }
 
-/// What comes of a histogram or a summary in several lines.
+/// A histogram or summary, which may be assembled from several lines.
 #[derive(Debug)]
-struct Whole {
+struct Distribution {
     name: String,
-    place: Place,
+    context: SeriesContext,
     time: u64,
     count: Option<f64>,
     sum: Option<f64>,
-    /// By their upper bounds, with those below them.
+    /// Upper bounds with cumulative counts.
     buckets: Vec<(f64, f64)>,
     quantiles: Vec<(f64, f64)>,
 }
@@ -391,37 +390,37 @@ struct Whole {
 #[derive(Debug)]
 struct Metrics {
     times: Times,
-    items: Spans,
-    wholes: Vec<Whole>,
-    places: HashMap<String, usize>,
+    items: RequestBuilder,
+    distributions: Vec<Distribution>,
+    indexes: HashMap<String, usize>,
     /// Memory held by `wholes` and `places`.
-    retained: Elements,
+    retained: ElementCounter,
 }
 
 impl Metrics {
     fn new(times: Times, budget: &Budget) -> Self {
         Self {
             times,
-            items: Spans::new(budget),
-            retained: Elements::new(budget),
-            wholes: Vec::new(),
-            places: HashMap::new(),
+            items: RequestBuilder::new(budget),
+            retained: ElementCounter::new(budget),
+            distributions: Vec::new(),
+            indexes: HashMap::new(),
         }
     }
 
     fn add(&mut self, line: &Line<'_>) -> Result<(), FormatError> {
         let time = line.time.unwrap_or(self.times.now);
-        let place = Place::of(line, self.times, &mut self.items)?;
-        let retained = self.wholes.len();
+        let context = SeriesContext::of(line, self.times, &mut self.items)?;
+        let retained = self.distributions.len();
         let is_done = match &*line.measurement {
-            PROMETHEUS => self.add_prometheus(line, &place, time)?,
-            _ => self.add_telegraf(line, &place, time)?,
+            PROMETHEUS => self.add_prometheus(line, &context, time)?,
+            _ => self.add_telegraf(line, &context, time)?,
         };
-        if self.wholes.len() > retained {
+        if self.distributions.len() > retained {
             let tags = line.tags.iter();
             let tags = tags.map(|(key, value)| size_of::<KeyValue>() + key.len() + value.len());
             self.retained
-                .count_copy(size_of::<Whole>() + tags.sum::<usize>())?;
+                .count_copy(size_of::<Distribution>() + tags.sum::<usize>())?;
         }
         if is_done {
             return Ok(());
@@ -429,17 +428,18 @@ impl Metrics {
         for (name, value) in &line.fields {
             if let Some(value) = value.number() {
                 let name = format!("{}_{name}", line.measurement);
-                self.add_number(name, &place, (time, value, false))?;
+                self.add_number(name, &context, (time, value, false))?;
             }
         }
         Ok(())
     }
 
-    /// A metric of Prometheus whose fields say what it is. False if it is none.
+    /// Adds a Prometheus metric in Telegraf's version 1 layout. Returns false if the line is not
+    /// one.
     fn add_telegraf(
         &mut self,
         line: &Line<'_>,
-        place: &Place,
+        context: &SeriesContext,
         time: u64,
     ) -> Result<bool, FormatError> {
         let get = |wanted: &str| {
@@ -450,7 +450,7 @@ impl Metrics {
         for (field, is_sum) in [("gauge", false), ("counter", true)] {
             if is_single && let Some(value) = get(field).and_then(Field::number) {
                 let name = line.measurement.clone().into_owned();
-                self.add_number(name, place, (time, value, is_sum))?;
+                self.add_number(name, context, (time, value, is_sum))?;
                 return Ok(true);
             }
         }
@@ -468,10 +468,10 @@ impl Metrics {
             .iter()
             .filter_map(|(name, value)| Some((name.parse::<f64>().ok()?, value.double()?)));
         let bounds: Vec<(f64, f64)> = bounds.collect();
-        let is_whole = count.is_some() && sum.is_some();
-        let others = line.fields.len() - bounds.len() - 2 * usize::from(is_whole);
+        let has_count_and_sum = count.is_some() && sum.is_some();
+        let others = line.fields.len() - bounds.len() - 2 * usize::from(has_count_and_sum);
         // Many measurements have a count and a sum among other fields.
-        if !is_whole || others > usize::from(get("start_time").is_some()) {
+        if !has_count_and_sum || others > usize::from(get("start_time").is_some()) {
             return Ok(false);
         }
         let (buckets, quantiles) = if are_quantiles(&bounds) {
@@ -479,9 +479,9 @@ impl Metrics {
         } else {
             (bounds, Vec::new())
         };
-        self.wholes.push(Whole {
+        self.distributions.push(Distribution {
             name: line.measurement.clone().into_owned(),
-            place: place.clone(),
+            context: context.clone(),
             time,
             count,
             sum,
@@ -491,11 +491,12 @@ impl Metrics {
         Ok(true)
     }
 
-    /// A part of a metric of Prometheus that has its own name. False if it is none.
+    /// Adds part of a Prometheus metric in Telegraf's version 2 layout. Returns false if the line
+    /// is not one.
     fn add_prometheus(
         &mut self,
         line: &Line<'_>,
-        place: &Place,
+        context: &SeriesContext,
         time: u64,
     ) -> Result<bool, FormatError> {
         let tag = |wanted: &str| {
@@ -508,13 +509,13 @@ impl Metrics {
         };
         if let (Some(bound), Some((name, count))) = (tag("le"), single) {
             let name = name.strip_suffix("_bucket").unwrap_or(name);
-            self.whole(name, line, place, time)
+            self.distribution(name, line, context, time)
                 .buckets
                 .push((bound, count));
             return Ok(true);
         }
         if let (Some(quantile), Some((name, value))) = (tag("quantile"), single) {
-            self.whole(name, line, place, time)
+            self.distribution(name, line, context, time)
                 .quantiles
                 .push((quantile, value));
             return Ok(true);
@@ -527,32 +528,38 @@ impl Metrics {
             && name == other
             && line.fields.len() == 2
         {
-            let whole = self.whole(name, line, place, time);
-            (whole.count, whole.sum) = (Some(count), Some(sum));
+            let distribution = self.distribution(name, line, context, time);
+            (distribution.count, distribution.sum) = (Some(count), Some(sum));
             return Ok(true);
         }
         let [(name, value)] = &line.fields[..] else {
             return Ok(false);
         };
         if let Some(value) = value.number() {
-            self.add_number(name.clone().into_owned(), place, (time, value, false))?;
+            self.add_number(name.clone().into_owned(), context, (time, value, false))?;
         }
         Ok(true)
     }
 
-    fn whole(&mut self, name: &str, line: &Line<'_>, place: &Place, time: u64) -> &mut Whole {
+    fn distribution(
+        &mut self,
+        name: &str,
+        line: &Line<'_>,
+        context: &SeriesContext,
+        time: u64,
+    ) -> &mut Distribution {
         let mut key = format!("{name}\n{time}");
         for (name, value) in &line.tags {
             if !matches!(&**name, "le" | "quantile") {
                 key.extend(["\n", &**name, "\n", &**value]);
             }
         }
-        let next = self.wholes.len();
-        let at = *self.places.entry(key).or_insert(next);
+        let next = self.distributions.len();
+        let at = *self.indexes.entry(key).or_insert(next);
         if at == next {
-            self.wholes.push(Whole {
+            self.distributions.push(Distribution {
                 name: name.to_owned(),
-                place: place.clone(),
+                context: context.clone(),
                 time,
                 count: None,
                 sum: None,
@@ -560,18 +567,18 @@ impl Metrics {
                 quantiles: Vec::new(),
             });
         }
-        &mut self.wholes[at]
+        &mut self.distributions[at]
     }
 
     fn add_number(
         &mut self,
         name: String,
-        place: &Place,
+        context: &SeriesContext,
         (time, value, is_sum): (u64, number_data_point::Value, bool),
     ) -> Result<(), FormatError> {
         let data_points = vec![NumberDataPoint {
-            attributes: place.attributes.clone(),
-            start_time_unix_nano: place.start_time,
+            attributes: context.attributes.clone(),
+            start_time_unix_nano: context.start_time,
             time_unix_nano: time,
             value: Some(value),
             ..NumberDataPoint::default()
@@ -579,27 +586,32 @@ impl Metrics {
         let data = match is_sum {
             true => Data::Sum(Sum {
                 data_points,
-                aggregation_temporality: place.temporality(),
+                aggregation_temporality: context.temporality(),
                 is_monotonic: true,
             }),
             false => Data::Gauge(Gauge { data_points }),
         };
-        self.push(name, place, data)
+        self.push(name, context, data)
     }
 
-    fn push(&mut self, name: String, place: &Place, data: Data) -> Result<(), FormatError> {
+    fn push(
+        &mut self,
+        name: String,
+        context: &SeriesContext,
+        data: Data,
+    ) -> Result<(), FormatError> {
         let metric = Metric {
             name,
             data: Some(data),
             ..Metric::default()
         };
-        self.items.push(place.scope, &metric)
+        self.items.push(context.scope, &metric)
     }
 
     fn finish(mut self) -> Result<Vec<u8>, FormatError> {
-        for whole in std::mem::take(&mut self.wholes) {
-            let data = whole.data();
-            self.push(whole.name, &whole.place, data)?;
+        for distribution in std::mem::take(&mut self.distributions) {
+            let data = distribution.data();
+            self.push(distribution.name, &distribution.context, data)?;
         }
         Ok(self.items.finish())
     }
@@ -614,9 +626,9 @@ fn are_quantiles(fields: &[(f64, f64)]) -> bool {
     fields.iter().all(|(name, _)| (0.0..=1.0).contains(name)) && (has(0.0) || !has(1.0))
 }
 
-impl Whole {
+impl Distribution {
     fn data(&self) -> Data {
-        let attributes = self.place.attributes.clone();
+        let attributes = self.context.attributes.clone();
         if !self.quantiles.is_empty() {
             let quantiles = self.quantiles.iter();
             let quantile_values = quantiles.map(|(quantile, value)| ValueAtQuantile {
@@ -661,7 +673,7 @@ impl Whole {
         };
         Data::Histogram(Histogram {
             data_points: vec![point],
-            aggregation_temporality: self.place.temporality(),
+            aggregation_temporality: self.context.temporality(),
         })
     }
 }
@@ -685,14 +697,14 @@ mod tests {
         let show = |attributes: &[KeyValue]| {
             let pairs = attributes.iter().map(|found| {
                 let Some(Value::StringValue(text)) = found.value.clone().unwrap().value else {
-                    panic!("no text");
+                    panic!("expected a string");
                 };
                 format!("{}={text}", found.key)
             });
             pairs.collect::<Vec<_>>().join(",")
         };
         for resource in request.resource_metrics {
-            let place = show(&resource.resource.unwrap().attributes);
+            let context = show(&resource.resource.unwrap().attributes);
             for metric in resource
                 .scope_metrics
                 .into_iter()
@@ -732,7 +744,7 @@ mod tests {
                     other => panic!("{other:?}"),
                 };
                 shown.push(format!(
-                    "{place}|{}{{{}}} {rest}",
+                    "{context}|{}{{{}}} {rest}",
                     metric.name,
                     show(&attributes)
                 ));
@@ -757,7 +769,7 @@ mod tests {
     }
 
     #[test]
-    fn metrics_of_prometheus_become_what_they_were() {
+    fn prometheus_metrics_regain_their_types() {
         let one = "cache,engine=0 gauge=23.9\nrequests,temporality=delta counter=3,start_time=\"then\"\n\
                    took 0.05=24054,0.1=33444,0.2=100392,0.5=129389,1=133988,count=144320,sum=53423\n\
                    rpc 0.01=3102,0.05=3272,0.5=4773,0.9=9001,0.99=76656,count=2693,sum=17560473";
@@ -788,7 +800,7 @@ mod tests {
     }
 
     #[test]
-    fn one_malformed_line_costs_no_other() {
+    fn malformed_line_does_not_affect_others() {
         let lines = b"a b=1\nc d=\"open\ne\nf g=2";
         let times = Times {
             unit: 1,
@@ -807,16 +819,16 @@ mod tests {
     }
 
     #[test]
-    fn malformed_lines_are_named() {
+    fn errors_name_the_line() {
         for (lines, expected) in [
-            ("\nc", "line 2: a field is no pair"),
+            ("\nc", "line 2: a field is not a key=value pair"),
             (",a=b c=1", "line 1: the measurement has no name"),
-            ("a,b c=1", "line 1: a tag is no pair"),
+            ("a,b c=1", "line 1: a tag is not a key=value pair"),
             ("a b=", "line 1: a field has no value"),
             ("a b=\"open", "line 1: a field has no value"),
             ("a b=x", "line 1: a field has no value"),
-            ("a b=1 now", "line 1: the time is no number"),
-            ("a b=1 2 3", "line 1: there is something behind"),
+            ("a b=1 now", "line 1: the timestamp is not a number"),
+            ("a b=1 2 3", "line 1: unexpected data after"),
         ] {
             let wrong = read(lines).unwrap_err().to_string();
             assert!(wrong.starts_with(expected), "{lines}: {wrong}");

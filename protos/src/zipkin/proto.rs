@@ -1,4 +1,4 @@
-//! The second version in protobuf: `zipkin.proto3.ListOfSpans`.
+//! Reads Zipkin v2 protobuf: `zipkin.proto3.ListOfSpans`.
 
 use std::net::IpAddr;
 
@@ -7,15 +7,15 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use super::{Endpoint, ZipkinSpan};
 use crate::{
     Fields, Value,
-    spans::{Elements, FormatError},
+    translate::{ElementCounter, FormatError},
 };
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// Reads spans, one after the other.
+/// Passes each span, or the reason why it is invalid, to `take`.
 pub(super) fn v2(
     body: &[u8],
-    elements: &mut Elements,
+    elements: &mut ElementCounter,
     mut take: impl FnMut(Result<ZipkinSpan>) -> Result<()>,
 ) -> Result<()> {
     let mut fields = Fields::new(body);
@@ -32,14 +32,14 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn span(message: &[u8], elements: &mut Elements) -> Result<ZipkinSpan> {
+fn span(message: &[u8], elements: &mut ElementCounter) -> Result<ZipkinSpan> {
     elements.count()?;
     let mut span = ZipkinSpan::default();
     let mut fields = Fields::new(message);
     for field in fields.by_ref() {
         match (field.number, field.value) {
             (1, Value::Bytes(id)) => {
-                // One of 64 bits is the lower half.
+                // A 64-bit trace ID is the lower half.
                 let missing = if id.len() == 8 { 8 } else { 0 };
                 span.trace_id = [&[0; 8][..missing], id].concat();
             }

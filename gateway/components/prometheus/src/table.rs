@@ -1,4 +1,4 @@
-//! The components of Prometheus's family, by name.
+//! Registry of the `prometheus.*` components.
 
 use engine::graph::{Definition, Stability, component};
 
@@ -8,7 +8,7 @@ use crate::{
     operator, receive_http, relabel, remote_write, scrape,
 };
 
-/// A row for each.
+/// The definition of each component.
 pub static TABLE: &[Definition] = &[
     component::<echo::Component>("prometheus.echo"),
     Definition::component::<enrich::Component>("prometheus.enrich", Stability::PublicPreview)
@@ -31,7 +31,7 @@ pub static TABLE: &[Definition] = &[
     exporter::<exporter::oracledb::Databases>("prometheus.exporter.oracledb"),
     #[cfg(feature = "postgres")]
     exporter::<exporter::postgres::Servers>("prometheus.exporter.postgres"),
-    exporter::<exporter::process::Machine>("prometheus.exporter.process"),
+    exporter::<exporter::process::ProcessSource>("prometheus.exporter.process"),
     exporter::<exporter::redis::Server>("prometheus.exporter.redis"),
     component::<exporter::own::Component>("prometheus.exporter.self"),
     exporter::<exporter::snmp::Network>("prometheus.exporter.snmp"),
@@ -41,7 +41,7 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     ),
     exporter::<exporter::statsd::Server>("prometheus.exporter.statsd"),
-    exporter::<exporter::unix::Machine>("prometheus.exporter.unix"),
+    exporter::<exporter::unix::HostSource>("prometheus.exporter.unix"),
     component::<operator::podmonitors::Component>("prometheus.operator.podmonitors"),
     component::<operator::probes::Component>("prometheus.operator.probes"),
     Definition::component::<operator::scrapeconfigs::Component>(
@@ -55,7 +55,7 @@ pub static TABLE: &[Definition] = &[
     component::<scrape::Component>("prometheus.scrape").patient(),
 ];
 
-/// A component that shows the metrics of something else.
+/// Defines an exporter component.
 const fn exporter<S: MetricsSource>(name: &'static str) -> Definition {
     component::<Exporter<S>>(name)
 }

@@ -1,6 +1,8 @@
 //! Converts the scrape and remote write sections of a Prometheus configuration. Rules, alerting and
 //! local storage have no equivalent.
 
+mod target_labels;
+
 use std::time::Duration;
 
 use crate::{
@@ -13,7 +15,7 @@ use crate::{
     scalar::{self, Variables},
     table::{
         Converter, Field, Kind, also, block, boolean, bytes, custom, duration, elsewhere, group,
-        ignored, map, moved, number, refused, text, texts, texts_map,
+        ignored, map, moved, number, text, texts, texts_map, unsupported,
     },
     yaml::{Entry, Node},
 };
@@ -24,21 +26,21 @@ const FILE: &[Field] = &[
     group("global", GLOBALS),
     elsewhere("scrape_configs"),
     elsewhere("remote_write"),
-    refused(
+    unsupported(
         "scrape_config_files",
         "inline the jobs from these files in `scrape_configs`",
     ),
-    refused("rule_files", RULES),
-    refused("alerting", RULES),
-    refused(
+    unsupported("rule_files", RULES),
+    unsupported("alerting", RULES),
+    unsupported(
         "remote_read",
         "Corten does not serve queries; query the backend directly",
     ),
-    refused(
+    unsupported(
         "storage",
         "Corten forwards series instead of storing them; its WAL is set with `--storage.path`",
     ),
-    refused(
+    unsupported(
         "otlp",
         "add an `otelcol.receiver.otlp` and an `otelcol.exporter.prometheus`",
     ),
@@ -179,7 +181,7 @@ const ENDPOINT: &[Field] = &[
                     text("token_file_path"),
                 ],
             ),
-            refused(
+            unsupported(
                 "certificate",
                 "certificate authentication with Microsoft Entra is not supported; use a \
                  client secret",
@@ -304,7 +306,8 @@ pub(crate) fn job(
             .push(Block::new("prometheus.relabel", label, relabel));
         receiver = format!("prometheus.relabel.{label}.receiver");
     }
-    let targets = self::targets(converter, job, label, targets, parts);
+    let presets = target_labels::preset_rules(converter, job);
+    let targets = self::targets(converter, job, label, targets, presets, parts);
     let mut scrape = Body::default();
     scrape.set("targets", targets);
     scrape.set("forward_to", list(&[receiver]));
@@ -314,12 +317,13 @@ pub(crate) fn job(
         .push(Block::new("prometheus.scrape", label, scrape));
 }
 
-/// Returns an expression for a job's targets after relabeling.
+/// Returns an expression for a job's targets after relabeling. `presets` are rules that precede the job's own.
 pub(crate) fn targets(
     converter: &mut Converter,
     job: &Node,
     label: &str,
     mut targets: Vec<String>,
+    presets: Body,
     parts: &mut Parts,
 ) -> String {
     let (blocks, found) = discovery::components(converter, job, label, None, |_, _, _| {});
@@ -332,6 +336,7 @@ pub(crate) fn targets(
     if let Some(rules) = rules.filter(|rules| !rules.elements().is_empty()) {
         let mut relabel = Body::default();
         relabel.set("targets", targets);
+        relabel.append(presets);
         relabel::rules(converter, rules, &mut relabel);
         parts
             .rules

@@ -1,4 +1,4 @@
-//! What groups there are, who is in them, and how far they have read.
+//! Lists consumer groups, their members and their committed offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,26 +14,29 @@ use crate::{
     Error, boxed,
     cluster::{Partition, by_topic, topic_name},
     consumer::assignment,
-    wire::Line,
+    wire::BrokerClient,
 };
 
-/// A group of readers.
+/// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// Its name.
+    /// The group ID.
     pub name: String,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
-    /// What they read at the moment.
+    /// The partitions currently assigned to its members.
     pub reads: BTreeSet<Partition>,
 }
 
-/// The groups that a broker keeps and that are wanted.
+/// Describes the selected groups that a broker coordinates.
 ///
 /// # Errors
-/// If it does not answer.
-pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Group>, Error> {
-    let listed = line.ask(&ListGroupsRequest::default()).await?;
+/// If the broker does not respond.
+pub async fn coordinated_by(
+    client: &BrokerClient,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<Group>, Error> {
+    let listed = client.send(&ListGroupsRequest::default()).await?;
     Error::check(listed.error_code)?;
     let names = listed.groups.iter().map(|group| group.group_id.clone());
     let names: Vec<GroupId> = names.filter(|name| is_wanted(name)).collect();
@@ -41,7 +44,7 @@ pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Ve
         return Ok(Vec::new());
     }
     let request = DescribeGroupsRequest::default().with_groups(names.clone());
-    let described = line.ask(&request).await?;
+    let described = client.send(&request).await?;
     let described = described.groups.iter();
     let described = described.filter(|group| Error::check(group.error_code).is_ok());
     let mut found: BTreeMap<&str, Group> = described
@@ -58,8 +61,8 @@ pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Ve
             (&**group.group_id, described)
         })
         .collect();
-    // Groups of the newer kind are listed, too, and described by another request; how far they are is known all the
-    // same.
+    // Groups that use the new consumer protocol (KIP-848) are listed but need another describe
+    // request. Their offsets are still available.
     let groups = names.iter().map(|name| {
         let known = found.remove(&***name);
         known.unwrap_or_else(|| Group {
@@ -70,13 +73,13 @@ pub async fn kept_by(line: &Line, is_wanted: impl Fn(&str) -> bool) -> Result<Ve
     Ok(groups.collect())
 }
 
-/// How far a group has read; those are missing of which it has noted nothing.
+/// Fetches a group's committed offsets, omitting partitions that have none.
 ///
 /// # Errors
-/// If the broker that keeps it does not answer.
+/// If the coordinator does not respond.
 #[boxed]
 pub async fn committed(
-    line: &Line,
+    client: &BrokerClient,
     group: &str,
     partitions: &[Partition],
 ) -> Result<BTreeMap<Partition, i64>, Error> {
@@ -88,7 +91,7 @@ pub async fn committed(
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
         .with_topics(Some(topics.collect()));
-    let answer = line.ask(&request).await?;
+    let answer = client.send(&request).await?;
     Error::check(answer.error_code)?;
     let mut committed = BTreeMap::new();
     for topic in &answer.topics {

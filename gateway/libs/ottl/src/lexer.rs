@@ -1,10 +1,10 @@
-//! The words and signs of a statement.
+//! The OTTL lexer.
 
 use std::fmt;
 
-use crate::Error;
+use crate::CompileError;
 
-/// A word or sign, and where it begins.
+/// A token and its byte offset.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Token<'t> {
     pub(crate) at: usize,
@@ -37,14 +37,14 @@ impl fmt::Display for Kind<'_> {
     }
 }
 
-/// Longer ones first.
+/// Longer operators precede their prefixes.
 const SIGNS: [&str; 22] = [
     "==", "!=", ">=", "<=", "=>", ">", "<", "=", "+", "-", "/", "*", "(", ")", "{", "}", "[", "]",
     ":", ",", ".", "_",
 ];
 
-/// The tokens of `text`. The last one is the end.
-pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, Error> {
+/// Splits `text` into tokens. The last token is `End`.
+pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
     let mut tokens = Vec::new();
     let mut at = 0;
     loop {
@@ -68,7 +68,12 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, Error> {
             }
             _ => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
                 Some(sign) => (Kind::Sign(sign), sign.len()),
-                None => return Err(Error::new(at, format!("unexpected character {first:?}"))),
+                None => {
+                    return Err(CompileError::new(
+                        at,
+                        format!("unexpected character {first:?}"),
+                    ));
+                }
             },
         };
         tokens.push(Token { at, kind });
@@ -80,12 +85,17 @@ fn length_of(text: &str, belongs: impl Fn(u8) -> bool) -> usize {
     text.bytes().take_while(|byte| belongs(*byte)).count()
 }
 
-fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
+fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError> {
     if let Some(digits) = rest.strip_prefix("0x") {
         let digits = &digits[..length_of(digits, |byte| byte.is_ascii_hexdigit())];
         if !digits.is_empty() {
             let bytes = unhex(digits.as_bytes());
-            let bytes = bytes.ok_or_else(|| Error::new(at, "bytes need two digits each"))?;
+            let bytes = bytes.ok_or_else(|| {
+                CompileError::new(
+                    at,
+                    "a bytes literal needs an even number of hexadecimal digits",
+                )
+            })?;
             return Ok((Kind::Bytes(bytes), digits.len() + 2));
         }
     }
@@ -93,7 +103,7 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
     let mut length = digits(rest);
     if !rest[length..].starts_with('.') {
         let number = rest[..length].parse();
-        let number = number.map_err(|_| Error::new(at, "the number is too large"))?;
+        let number = number.map_err(|_| CompileError::new(at, "the number is too large"))?;
         return Ok((Kind::Int(number), length));
     }
     length += 1;
@@ -107,11 +117,11 @@ fn number(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
     }
     match rest[..length].parse::<f64>() {
         Ok(number) if number.is_finite() => Ok((Kind::Double(number), length)),
-        _ => Err(Error::new(at, "the number is too large")),
+        _ => Err(CompileError::new(at, "the number is too large")),
     }
 }
 
-/// The bytes that hexadecimal digits stand for.
+/// Decodes hexadecimal digits.
 pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     let pairs = digits.chunks(2).map(|pair| match pair {
@@ -121,21 +131,30 @@ pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
     pairs.collect()
 }
 
-/// A text in quotes, with the escapes of Go.
-fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
+/// Parses a string literal with Go's escape sequences.
+fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), CompileError> {
     let mut bytes = Vec::new();
     let mut letters = rest.char_indices().skip(1);
     while let Some((index, letter)) = letters.next() {
         match letter {
             '"' => {
                 let text = String::from_utf8(bytes);
-                let text = text.map_err(|_| Error::new(at, "the text is not UTF-8"))?;
+                let text =
+                    text.map_err(|_| CompileError::new(at, "the string is not valid UTF-8"))?;
                 return Ok((Kind::Text(text), index + 1));
             }
-            '\n' => return Err(Error::new(at + index, "a text ends in its line")),
+            '\n' => {
+                return Err(CompileError::new(
+                    at + index,
+                    "a string must not contain a line break",
+                ));
+            }
             '\\' => {
                 let (escaped, taken) = escape(&rest[index + 1..]).ok_or_else(|| {
-                    Error::new(at + index, "unknown escape, a \\ is written \\\\")
+                    CompileError::new(
+                        at + index,
+                        "unknown escape sequence; write a backslash as \\\\",
+                    )
                 })?;
                 bytes.extend_from_slice(&escaped);
                 for _ in 0..taken {
@@ -145,10 +164,10 @@ fn string(rest: &str, at: usize) -> Result<(Kind<'static>, usize), Error> {
             _ => bytes.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    Err(Error::new(at, "the text has no end"))
+    Err(CompileError::new(at, "unterminated string"))
 }
 
-/// What stands behind a backslash, and how many letters it takes.
+/// Decodes the escape sequence after a backslash. Returns its bytes and its length in characters.
 fn escape(rest: &str) -> Option<(Vec<u8>, usize)> {
     let code = |from: usize, digits: usize, radix: u32| {
         let digits = rest.get(from..from + digits)?;
@@ -189,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_is_read() {
+    fn all_token_kinds_are_recognized() {
         assert_eq!(
             kinds(r#"x1 0x0aF1 12 1. .5 1.5e-3 => "a\"\\\n\x41\u00e9\101""#),
             [
@@ -206,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_has_a_place() {
+    fn errors_report_their_offset() {
         for (text, offset) in [
             ("a #", 2),
             ("0x123", 0),

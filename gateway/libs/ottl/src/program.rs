@@ -1,4 +1,4 @@
-//! Statements and conditions that belong together, applied to whole requests.
+//! Groups of statements and conditions that are applied to whole requests.
 
 use protos::Signal;
 
@@ -8,57 +8,50 @@ use crate::eval::{Condition, Scope};
 use crate::functions::{Compile, Functions};
 use crate::path::Names;
 use crate::walk::{Visitor, walk};
-use crate::{Error, Failure};
+use crate::{CompileError, Failure};
 
-/// What happens when a statement or condition fails for an item.
+/// How an error in a statement or condition is handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ErrorMode {
-    /// The request is refused.
+    /// The request fails.
     Propagate,
-    /// The next statement is applied, and the failure is reported.
+    /// The error is reported, and the next statement runs.
     #[default]
     Ignore,
-    /// The next statement is applied.
+    /// The next statement runs.
     Silent,
 }
 
-/// Takes failures that are passed over: the statement or condition, and why it failed.
+/// Receives each ignored error, with the source of the statement or condition.
 pub type Report<'r> = &'r mut dyn FnMut(&str, &Failure);
 
-/// A statement or condition that cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// An invalid statement or condition.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", error.explain(text))]
 pub struct Wrong {
-    /// The text as it was given.
+    /// Its source.
     pub text: String,
-    /// What is wrong with it.
-    pub error: Error,
+    /// The error.
+    pub error: CompileError,
 }
 
-impl std::fmt::Display for Wrong {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.error.explain(&self.text))
-    }
-}
-
-impl std::error::Error for Wrong {}
-
-/// Statements about one kind of item, in their order.
+/// Statements that run in order in one context.
 #[derive(Clone, Debug)]
 pub struct Statements {
     signal: Signal,
     level: Level,
     mode: ErrorMode,
-    /// An item must meet one of them. All do if there are none.
+    /// An item must meet one of these. If empty, every item matches.
     conditions: Vec<(String, Condition)>,
     statements: Vec<Statement>,
 }
 
 impl Statements {
-    /// Reads statements about `level`, or about what their paths begin with. With `conditions` they apply
-    /// only to items that meet one of these.
+    /// Compiles statements for the context `level`, or for the context that their paths imply. If
+    /// there are `conditions`, the statements run only on items that meet one of them.
     ///
     /// # Errors
-    /// All that are wrong.
+    /// Returns every invalid statement and condition.
     pub fn new(
         signal: Signal,
         level: Option<Level>,
@@ -103,22 +96,23 @@ impl Statements {
         }
     }
 
-    /// What they are about.
+    /// The context that the statements run in.
     pub fn level(&self) -> Level {
         self.level
     }
 
-    /// Applies them to a request, which must have passed [`protos::check`]. None if it stays as it is.
+    /// Applies the statements to a request that has passed [`protos::check`]. Returns `None` if
+    /// nothing changed.
     ///
     /// # Errors
-    /// With [`ErrorMode::Propagate`], the first failure.
+    /// With [`ErrorMode::Propagate`], returns the first error.
     pub fn apply(
         &self,
         body: &[u8],
         client: &Client,
         report: Report<'_>,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let mut applied = Applied {
+        let mut applied = StatementVisitor {
             statements: self,
             report,
         };
@@ -126,7 +120,7 @@ impl Statements {
     }
 }
 
-/// The context of statements, and how their paths are written.
+/// Determines the context, and whether paths need a context prefix.
 fn find_level(
     signal: Signal,
     level: Option<Level>,
@@ -154,18 +148,21 @@ fn find_level(
     let message = format!("{signal} have no context {}", level.name());
     Err(vec![Wrong {
         text: text.to_owned(),
-        error: Error::new(0, message),
+        error: CompileError::new(0, message),
     }])
 }
 
-pub(crate) fn read<T>(text: &str, read: impl Fn(&str) -> Result<T, Error>) -> Result<T, Wrong> {
+pub(crate) fn read<T>(
+    text: &str,
+    read: impl Fn(&str) -> Result<T, CompileError>,
+) -> Result<T, Wrong> {
     read(text).map_err(|error| Wrong {
         text: text.to_owned(),
         error,
     })
 }
 
-/// What could be read. What could not goes to `wrong`.
+/// Returns the successes and appends the errors to `wrong`.
 pub(crate) fn keep<T>(
     read: impl Iterator<Item = Result<T, Wrong>>,
     wrong: &mut Vec<Wrong>,
@@ -174,15 +171,15 @@ pub(crate) fn keep<T>(
         .collect()
 }
 
-/// Whether an item meets one of several conditions.
-pub(crate) fn meets_one(
+/// Whether the current item meets any of the conditions.
+pub(crate) fn matches_any(
     conditions: &[(String, Condition)],
     mode: ErrorMode,
     context: &Context<'_>,
     report: &mut dyn FnMut(&str, &Failure),
 ) -> Result<bool, Failure> {
     for (text, condition) in conditions {
-        match condition.is_met(Scope::of(context)) {
+        match condition.is_true(Scope::of(context)) {
             Ok(true) => return Ok(true),
             Ok(false) => {}
             Err(failure) => match mode {
@@ -197,12 +194,12 @@ pub(crate) fn meets_one(
     Ok(false)
 }
 
-struct Applied<'s, 'r> {
+struct StatementVisitor<'s, 'r> {
     statements: &'s Statements,
     report: Report<'r>,
 }
 
-impl Visitor for Applied<'_, '_> {
+impl Visitor for StatementVisitor<'_, '_> {
     fn wants(&self, level: Level) -> bool {
         level == self.statements.level
     }
@@ -218,7 +215,7 @@ impl Visitor for Applied<'_, '_> {
             statements,
             ..
         } = self.statements;
-        if !conditions.is_empty() && !meets_one(conditions, *mode, context, self.report)? {
+        if !conditions.is_empty() && !matches_any(conditions, *mode, context, self.report)? {
             return Ok(true);
         }
         for statement in statements {
@@ -237,7 +234,7 @@ impl Visitor for Applied<'_, '_> {
     }
 }
 
-/// Conditions about one kind of item, of which one is enough.
+/// Conditions in one context, combined with OR.
 #[derive(Clone, Debug)]
 pub struct Conditions {
     level: Level,
@@ -245,10 +242,10 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Reads conditions about `level`.
+    /// Compiles conditions for the context `level`.
     ///
     /// # Errors
-    /// All that are wrong.
+    /// Returns every invalid condition.
     pub fn new(
         signal: Signal,
         level: Level,
@@ -260,10 +257,10 @@ impl Conditions {
         Self::read(level, names, conditions, compile)
     }
 
-    /// Reads conditions that say with their paths what they are about. They come by what that is.
+    /// Compiles conditions, inferring the context of each from its paths.
     ///
     /// # Errors
-    /// All that are wrong.
+    /// Returns every invalid condition.
     pub fn infer(
         signal: Signal,
         conditions: &[impl AsRef<str>],
@@ -309,7 +306,7 @@ impl Conditions {
     }
 }
 
-/// Conditions about items of several kinds.
+/// Conditions in any number of contexts.
 #[derive(Clone, Debug)]
 pub struct Filter {
     signal: Signal,
@@ -318,7 +315,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Puts conditions together.
+    /// Combines conditions into a filter.
     pub fn new(signal: Signal, mode: ErrorMode, conditions: Vec<Conditions>) -> Self {
         Self {
             signal,
@@ -327,35 +324,36 @@ impl Filter {
         }
     }
 
-    /// Removes what meets a condition, and what then holds nothing. None if everything stays.
+    /// Removes matching items, and any metric, scope or resource that becomes empty. Returns `None`
+    /// if nothing was removed.
     ///
     /// # Errors
-    /// With [`ErrorMode::Propagate`], the first failure.
+    /// With [`ErrorMode::Propagate`], returns the first error.
     pub fn remove(
         &self,
         body: &[u8],
         client: &Client,
         report: Report<'_>,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let mut removal = Removal {
+        let mut removal = RemovalVisitor {
             filter: self,
             report,
         };
         walk(self.signal, body, client, &mut removal)
     }
 
-    /// Which log records, metrics or spans meet a condition, by themselves, with a part of them or with
-    /// what they are in.
+    /// Returns whether each log record, metric or span matches. An item also matches if its
+    /// resource, its scope, or one of its events or data points does.
     ///
     /// # Errors
-    /// With [`ErrorMode::Propagate`], the first failure.
+    /// With [`ErrorMode::Propagate`], returns the first error.
     pub fn find(
         &self,
         body: &[u8],
         client: &Client,
         report: Report<'_>,
     ) -> Result<Vec<bool>, Failure> {
-        let mut search = Search {
+        let mut search = SearchVisitor {
             filter: self,
             report,
             around: [false; 2],
@@ -373,27 +371,27 @@ impl Filter {
     ) -> Result<bool, Failure> {
         let of_level = self.conditions.iter().filter(|some| some.level == level);
         for conditions in of_level {
-            if meets_one(&conditions.conditions, self.mode, context, report)? {
+            if matches_any(&conditions.conditions, self.mode, context, report)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    fn asks_about(&self, level: Level) -> bool {
+    fn has_conditions_for(&self, level: Level) -> bool {
         let mut conditions = self.conditions.iter();
         conditions.any(|some| some.level == level && !some.conditions.is_empty())
     }
 }
 
-struct Removal<'s, 'r> {
+struct RemovalVisitor<'s, 'r> {
     filter: &'s Filter,
     report: Report<'r>,
 }
 
-impl Visitor for Removal<'_, '_> {
+impl Visitor for RemovalVisitor<'_, '_> {
     fn wants(&self, level: Level) -> bool {
-        self.filter.asks_about(level)
+        self.filter.has_conditions_for(level)
     }
 
     fn drops(&self) -> bool {
@@ -401,22 +399,22 @@ impl Visitor for Removal<'_, '_> {
     }
 
     fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, Failure> {
-        let is_met = self.filter.meets(level, context, self.report)?;
-        Ok(!is_met)
+        let is_true = self.filter.meets(level, context, self.report)?;
+        Ok(!is_true)
     }
 }
 
-struct Search<'s, 'r> {
+struct SearchVisitor<'s, 'r> {
     filter: &'s Filter,
     report: Report<'r>,
-    /// Whether the present resource and the present scope do.
+    /// Whether the current resource and the current scope match.
     around: [bool; 2],
     found: Vec<bool>,
 }
 
-impl Visitor for Search<'_, '_> {
+impl Visitor for SearchVisitor<'_, '_> {
     fn wants(&self, level: Level) -> bool {
-        is_item(level) || self.filter.asks_about(level)
+        is_item(level) || self.filter.has_conditions_for(level)
     }
 
     fn drops(&self) -> bool {
@@ -429,18 +427,20 @@ impl Visitor for Search<'_, '_> {
             _ if is_item(level) => self.around.contains(&true),
             _ => self.found.last() == Some(&true),
         };
-        let is_met = is_known || self.filter.meets(level, context, self.report)?;
+        let is_true = is_known || self.filter.meets(level, context, self.report)?;
         match (level, self.found.last_mut()) {
-            (Level::Resource, _) => self.around = [is_met, false],
-            (Level::Scope, _) => self.around[1] = is_met,
-            (Level::SpanEvent | Level::DataPoint | Level::Exemplar, Some(found)) => *found = is_met,
-            _ => self.found.push(is_met),
+            (Level::Resource, _) => self.around = [is_true, false],
+            (Level::Scope, _) => self.around[1] = is_true,
+            (Level::SpanEvent | Level::DataPoint | Level::Exemplar, Some(found)) => {
+                *found = is_true
+            }
+            _ => self.found.push(is_true),
         }
         Ok(true)
     }
 }
 
-/// Whether it is what requests consist of.
+/// Whether the context is that of a log record, span or metric.
 fn is_item(level: Level) -> bool {
     matches!(level, Level::Log | Level::Span | Level::Metric)
 }

@@ -1,9 +1,9 @@
-//! Messages of syslog, for operators and for listeners.
+//! Syslog framing and parsing, shared by operators and listeners.
 
 mod frames;
 mod message;
-mod stamp;
+mod time;
 
 pub use frames::{Frames, Framing};
 pub use message::{Cisco, Message, Priority};
-pub use stamp::Stamp;
+pub use time::SyslogTime;

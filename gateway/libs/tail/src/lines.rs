@@ -1,56 +1,56 @@
-//! From the bytes of a text to its lines.
+//! Splits and decodes a byte stream into lines.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use memchr::memchr;
 
 use crate::{
-    archive::Around,
+    archive::Fingerprint,
     place::{self, HEAD_BYTES, TAIL_BYTES},
 };
 
-/// Bytes of a line above which it is cut in two where nothing else is said.
+/// The default length in bytes above which a line is split.
 pub const LINE_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of a letter in any encoding: a line is not cut in one.
-const LETTER_BYTES_MAX: usize = 4;
+/// The longest character in any encoding. Lines are never split inside a character.
+const CHAR_BYTES_MAX: usize = 4;
 
-/// Letters at the beginning of a text that tell UTF-16 without a mark.
-const LETTERS_LOOKED_AT: usize = 8;
+/// Number of leading characters inspected to detect UTF-16 without a byte order mark.
+const DETECTION_CHARS: usize = 8;
 
-/// Bytes that were read and are no whole line yet.
-pub(crate) struct Lines {
-    /// The encoding where no mark says another.
-    usual: &'static Encoding,
-    /// Nothing until the first bytes have come.
+/// Buffers bytes until they form complete lines.
+pub(crate) struct LineSplitter {
+    /// The encoding to use without a byte order mark.
+    default_encoding: &'static Encoding,
+    /// `None` until the first bytes arrive.
     encoding: Option<&'static Encoding>,
-    /// The first bytes of the text; none once their sum is known.
+    /// The first bytes of the file. Cleared once their hash is known.
     head: Vec<u8>,
     head_sum: Option<u64>,
-    /// Some bytes before the next line, then the line.
+    /// Some bytes before the next line, followed by that line.
     buffer: Vec<u8>,
-    /// Where in the buffer the next line begins.
+    /// The start of the next line in the buffer.
     start: usize,
-    /// How far the buffer was looked through.
+    /// How far the buffer was scanned for a newline.
     looked: usize,
-    /// Where in the text the next line begins.
+    /// The start of the next line in the file.
     offset: u64,
-    /// Where the last line has ended.
-    last: Spot,
-    /// Bytes above which a line is cut in two.
+    /// The end of the last line.
+    last: ContentPosition,
+    /// The length above which a line is split.
     bytes_max: usize,
 }
 
-/// The numbers of a [`crate::Place`] that a text tells: `offset`, `text` and `line`.
-pub(crate) type Spot = (u64, u64, u64);
+/// The fields of a [`crate::Place`] that depend only on the contents: `offset`, `text` and `line`.
+pub(crate) type ContentPosition = (u64, u64, u64);
 
-/// A line, and the place behind it.
-pub(crate) type Found = (String, Spot);
+/// A line and the position after it.
+pub(crate) type SplitLine = (String, ContentPosition);
 
-impl Lines {
-    /// The lines of a text from its beginning on.
-    pub(crate) fn new(usual: &'static Encoding) -> Self {
+impl LineSplitter {
+    /// Starts at the beginning of a file.
+    pub(crate) fn new(default_encoding: &'static Encoding) -> Self {
         Self {
-            usual,
+            default_encoding,
             encoding: None,
             head: Vec::new(),
             head_sum: None,
@@ -63,23 +63,27 @@ impl Lines {
         }
     }
 
-    /// Cuts lines that have more bytes.
+    /// Sets the length above which lines are split.
     pub(crate) fn cut_at(&mut self, bytes_max: usize) {
-        // Letters of UTF-16 have two.
-        self.bytes_max = bytes_max.max(LETTER_BYTES_MAX) & !1;
+        // Round down to whole UTF-16 code units.
+        self.bytes_max = bytes_max.max(CHAR_BYTES_MAX) & !1;
     }
 
     pub(crate) fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
-    /// The lines of a text from an offset on.
-    pub(crate) fn from(usual: &'static Encoding, offset: u64, around: Around) -> Self {
-        let mut lines = Self::new(usual);
+    /// Starts at `offset`.
+    pub(crate) fn from(
+        default_encoding: &'static Encoding,
+        offset: u64,
+        around: Fingerprint,
+    ) -> Self {
+        let mut lines = Self::new(default_encoding);
         if offset == 0 {
             return lines;
         }
-        lines.see_head(&around.head);
+        lines.extend_head(&around.head);
         lines.find_encoding(true);
         lines.start = around.tail.len();
         lines.looked = lines.start;
@@ -89,31 +93,31 @@ impl Lines {
         lines
     }
 
-    /// Where in the text the next line begins.
-    pub(crate) fn place(&self) -> Spot {
+    /// Returns the start of the next line.
+    pub(crate) fn place(&self) -> ContentPosition {
         match self.last {
             (offset, ..) if offset == self.offset && offset > 0 => self.last,
             _ => (self.offset, self.sum(self.start, self.offset), 0),
         }
     }
 
-    /// How far the text was read.
-    pub(crate) fn end(&self) -> Spot {
+    /// Returns the end of the data read so far.
+    pub(crate) fn end(&self) -> ContentPosition {
         let end = self.offset + self.waiting() as u64;
         (end, self.sum(self.buffer.len(), end), 0)
     }
 
-    /// The last bytes that were read.
+    /// Returns the last bytes read.
     pub(crate) fn tail(&self) -> &[u8] {
         &self.buffer[self.buffer.len().saturating_sub(TAIL_BYTES)..]
     }
 
-    /// Bytes that are no whole line yet.
+    /// Returns the length of the incomplete line.
     pub(crate) fn waiting(&self) -> usize {
         self.buffer.len() - self.start
     }
 
-    /// The encoding of the text, if it is known by now.
+    /// Returns the encoding, if it has been detected.
     pub(crate) fn encoding(&self) -> Option<&'static Encoding> {
         self.encoding
     }
@@ -126,7 +130,7 @@ impl Lines {
         place::sum(head, &self.buffer[at.saturating_sub(TAIL_BYTES)..at])
     }
 
-    fn see_head(&mut self, bytes: &[u8]) {
+    fn extend_head(&mut self, bytes: &[u8]) {
         if self.head_sum.is_none() {
             let missing = HEAD_BYTES - self.head.len();
             self.head
@@ -134,9 +138,9 @@ impl Lines {
         }
     }
 
-    /// Adds bytes that were read.
+    /// Appends bytes to the buffer.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
-        self.see_head(bytes);
+        self.extend_head(bytes);
         if self.head_sum.is_none() && self.offset >= HEAD_BYTES as u64 {
             self.head_sum = Some(place::head_sum(&self.head));
             self.head = Vec::new();
@@ -148,13 +152,13 @@ impl Lines {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Gives memory back that is not needed until more comes.
+    /// Releases unused buffer memory.
     pub(crate) fn shrink(&mut self) {
         self.push(&[]);
         self.buffer.shrink_to_fit();
     }
 
-    /// Finds out what the first bytes say about the encoding. Whether that is known now.
+    /// Detects the encoding from the first bytes and returns whether it is known.
     fn find_encoding(&mut self, is_all: bool) -> bool {
         if self.encoding.is_some() {
             return true;
@@ -162,12 +166,12 @@ impl Lines {
         let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
         let may_be_mark =
             |mark: &&[u8]| mark.len() > self.head.len() && mark.starts_with(&self.head);
-        // Half a letter tells nothing, unless it is a whole line.
+        // One byte cannot reveal the encoding, unless it is a complete line.
         let is_half = self.head.len() == 1 && self.head != b"\n";
         if !is_all && (is_half || marks.iter().any(may_be_mark)) {
             return false;
         }
-        let (encoding, length) = encoding_of(self.usual, &self.head);
+        let (encoding, length) = encoding_of(self.default_encoding, &self.head);
         self.encoding = Some(encoding);
         if self.offset == 0 {
             self.skip(length.min(self.waiting()));
@@ -181,8 +185,8 @@ impl Lines {
         self.looked = self.looked.max(self.start);
     }
 
-    /// Passes zero bytes by where a line begins. A program that does not append leaves them when its file is cut
-    /// off, and there can be gigabytes of them.
+    /// Skips NUL bytes at the start of a line. A writer without `O_APPEND` leaves them after its
+    /// file is truncated, sometimes gigabytes of them.
     fn skip_zeros(&mut self) {
         let unit = self.unit();
         let line = &self.buffer[self.start..];
@@ -190,7 +194,7 @@ impl Lines {
         self.skip(zeros - zeros % unit);
     }
 
-    /// Passes zero bytes by that need not be read: they go on up to an offset.
+    /// Skips a run of NUL bytes up to `end` without reading it.
     pub(crate) fn pass_zeros(&mut self, end: u64) {
         let end = end - end % self.unit() as u64;
         let is_known = self.offset >= HEAD_BYTES as u64 && self.waiting() == 0;
@@ -201,8 +205,8 @@ impl Lines {
         }
     }
 
-    /// The next whole line.
-    pub(crate) fn next(&mut self) -> Option<Found> {
+    /// Returns the next complete line.
+    pub(crate) fn next(&mut self) -> Option<SplitLine> {
         if !self.find_encoding(false) {
             return None;
         }
@@ -215,7 +219,7 @@ impl Lines {
             };
             match end {
                 Some((end, next)) if next <= self.buffer.len() => return Some(self.cut(end, next)),
-                // The second byte of the line feed has not come yet.
+                // The second byte of the newline has not arrived yet.
                 Some(_) => return None,
                 None => self.looked = at + 1,
             }
@@ -227,28 +231,29 @@ impl Lines {
         })
     }
 
-    /// What is left, when no more will come.
-    pub(crate) fn rest(&mut self) -> Option<Found> {
+    /// Returns the incomplete last line, once no more data will arrive.
+    pub(crate) fn rest(&mut self) -> Option<SplitLine> {
         self.find_encoding(true);
         self.skip_zeros();
         let end = self.buffer.len();
         (end > self.start).then(|| self.cut(end, end))
     }
 
-    /// Bytes of a letter.
+    /// Returns the size of a code unit.
     fn unit(&self) -> usize {
         self.encoding.map_or(1, unit)
     }
 
-    /// Bytes of a letter in text that goes on, or begins, with these.
+    /// Returns the size of a code unit, detecting the encoding from `more` if necessary.
     pub(crate) fn unit_of(&self, more: &[u8]) -> usize {
         unit(
             self.encoding
-                .unwrap_or_else(|| encoding_of(self.usual, more).0),
+                .unwrap_or_else(|| encoding_of(self.default_encoding, more).0),
         )
     }
 
-    /// Where a line ends and the next begins, if the byte is half of a line feed.
+    /// Returns the end of this line and the start of the next, if the byte at `at` is part of a
+    /// UTF-16 newline.
     fn wide_end(&self, at: usize) -> Option<(usize, usize)> {
         let is_first = (at - self.start).is_multiple_of(2);
         if self.encoding == Some(UTF_16LE) {
@@ -259,7 +264,7 @@ impl Lines {
         }
     }
 
-    /// The place at an index or a little before it that does not cut a letter in two.
+    /// Returns the closest character boundary at or before `end`.
     fn boundary(&self, end: usize) -> usize {
         match self.encoding {
             Some(encoding) if encoding == UTF_8 => {
@@ -269,7 +274,7 @@ impl Lines {
                 before.unwrap_or(end)
             }
             _ if self.unit() == 2 => {
-                // The first half of a pair ends with the second one.
+                // Keep a surrogate pair together.
                 let high = end - 2 + usize::from(self.encoding == Some(UTF_16LE));
                 end - if self.buffer[high] & 0xfc == 0xd8 {
                     2
@@ -281,9 +286,9 @@ impl Lines {
         }
     }
 
-    fn cut(&mut self, end: usize, next: usize) -> Found {
+    fn cut(&mut self, end: usize, next: usize) -> SplitLine {
         let bytes = &self.buffer[self.start..end];
-        let encoding = self.encoding.unwrap_or(self.usual);
+        let encoding = self.encoding.unwrap_or(self.default_encoding);
         let line = match encoding == UTF_8 {
             true => utf8(bytes),
             false => encoding.decode_without_bom_handling(bytes).0.into_owned(),
@@ -307,47 +312,53 @@ fn unit(encoding: &Encoding) -> usize {
     }
 }
 
-/// The encoding of a text with these first bytes, and how many of them are a mark that says it.
-pub(crate) fn encoding_of(usual: &'static Encoding, head: &[u8]) -> (&'static Encoding, usize) {
-    Encoding::for_bom(head).unwrap_or_else(|| (likely(usual, head), 0))
+/// Detects the encoding from the first bytes and returns it with the length of the byte order mark.
+pub(crate) fn encoding_of(
+    default_encoding: &'static Encoding,
+    head: &[u8],
+) -> (&'static Encoding, usize) {
+    Encoding::for_bom(head).unwrap_or_else(|| (likely(default_encoding, head), 0))
 }
 
-/// The encoding of a text without a mark. Programs that write UTF-16 leave the mark out where they go on in
-/// a new file, and others are made to write UTF-8 one day.
-fn likely(usual: &'static Encoding, head: &[u8]) -> &'static Encoding {
-    let (letters, _) = head.as_chunks::<2>();
-    let mut first = letters.iter().take(LETTERS_LOOKED_AT).peekable();
-    let is_wide = usual == UTF_16LE || usual == UTF_16BE;
+/// Guesses the encoding of a file without a byte order mark. Some UTF-16 writers omit the mark
+/// after rotation, and others get reconfigured to write UTF-8.
+fn likely(default_encoding: &'static Encoding, head: &[u8]) -> &'static Encoding {
+    let (characters, _) = head.as_chunks::<2>();
+    let mut first = characters.iter().take(DETECTION_CHARS).peekable();
+    let is_wide = default_encoding == UTF_16LE || default_encoding == UTF_16BE;
     let is_plain = || !head.contains(&0) && head.contains(&b'\n') && str::from_utf8(head).is_ok();
     if is_wide {
-        return if is_plain() { UTF_8 } else { usual };
+        return if is_plain() { UTF_8 } else { default_encoding };
     }
-    if usual != UTF_8 || first.peek().is_none() {
-        return usual;
+    if default_encoding != UTF_8 || first.peek().is_none() {
+        return default_encoding;
     }
-    if first.clone().all(|letter| letter[0] != 0 && letter[1] == 0) {
+    if first
+        .clone()
+        .all(|character| character[0] != 0 && character[1] == 0)
+    {
         UTF_16LE
-    } else if first.all(|letter| letter[0] == 0 && letter[1] != 0) {
+    } else if first.all(|character| character[0] == 0 && character[1] != 0) {
         UTF_16BE
     } else {
         UTF_8
     }
 }
 
-/// Text that is UTF-8, with a mark in place of what is not: a line is not lost for a broken byte.
+/// Decodes UTF-8 with replacement characters, so that an invalid byte does not lose the line.
 fn utf8(bytes: &[u8]) -> String {
-    // Good text, which nearly all is, is looked through much faster this way.
+    // Strict validation is much faster, and almost all lines are valid.
     match str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => String::from_utf8_lossy(bytes).into_owned(),
     }
 }
 
-/// Where the last whole line of some bytes ends; nothing if there is none. They begin at a letter.
+/// Returns the end of the last complete line in `bytes`, which must start at a character boundary.
 pub(crate) fn last_end(encoding: &'static Encoding, bytes: &[u8]) -> Option<usize> {
     let ends = |feed: [u8; 2]| {
-        let (letters, _) = bytes.as_chunks::<2>();
-        let last = letters.iter().rposition(|letter| *letter == feed);
+        let (characters, _) = bytes.as_chunks::<2>();
+        let last = characters.iter().rposition(|character| *character == feed);
         last.map(|at| 2 * at + 2)
     };
     if encoding == UTF_16LE {
@@ -363,9 +374,9 @@ pub(crate) fn last_end(encoding: &'static Encoding, bytes: &[u8]) -> Option<usiz
 mod tests {
     use super::*;
 
-    /// The lines of bytes that come in pieces of some size, and where the last one ends.
-    fn read(usual: &'static Encoding, bytes: &[u8], size: usize) -> (Vec<String>, u64) {
-        let mut lines = Lines::new(usual);
+    /// Feeds `bytes` in chunks of `size` and returns the lines and the end of the last one.
+    fn read(default_encoding: &'static Encoding, bytes: &[u8], size: usize) -> (Vec<String>, u64) {
+        let mut lines = LineSplitter::new(default_encoding);
         let mut found = Vec::new();
         for piece in bytes.chunks(size) {
             lines.push(piece);
@@ -377,12 +388,12 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_the_same_however_their_bytes_come() {
+    fn lines_do_not_depend_on_chunk_size() {
         let text = "one\ntwo\r\n\nä\u{a0a}b\nrest";
         let expected = ["one", "two\r", "", "ä\u{a0a}b", "rest"];
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        for (usual, mark, text) in [
+        for (default_encoding, mark, text) in [
             (UTF_8, &b""[..], text.as_bytes()),
             (UTF_8, b"\xef\xbb\xbf", text.as_bytes()),
             (UTF_16LE, b"", &little),
@@ -392,15 +403,20 @@ mod tests {
         ] {
             let bytes = [mark, text].concat();
             for size in 1..bytes.len() {
-                let (lines, end) = read(usual, &bytes, size);
-                assert_eq!(lines, expected, "{} in pieces of {size}", usual.name());
+                let (lines, end) = read(default_encoding, &bytes, size);
+                assert_eq!(
+                    lines,
+                    expected,
+                    "{} in pieces of {size}",
+                    default_encoding.name()
+                );
                 assert_eq!(end, bytes.len() as u64);
             }
         }
     }
 
     #[test]
-    fn encodings_are_known_by_the_first_bytes() {
+    fn detects_encoding_from_first_bytes() {
         let wide: Vec<u8> = "log\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(read(UTF_8, &wide, 99).0, ["log"]);
         assert_eq!(read(UTF_16LE, b"plain\ntext\n", 99).0, ["plain", "text"]);
@@ -411,15 +427,15 @@ mod tests {
     }
 
     #[test]
-    fn zero_bytes_before_a_line_are_passed_by() {
+    fn skips_nul_bytes_before_a_line() {
         let mut bytes = vec![0; 100_000];
         bytes.extend(b"one\n\0\0two\n");
         assert_eq!(read(UTF_8, &bytes, 999).0, ["one", "two"]);
     }
 
     #[test]
-    fn a_hole_need_not_be_read() {
-        let mut lines = Lines::new(UTF_8);
+    fn skips_holes_without_reading() {
+        let mut lines = LineSplitter::new(UTF_8);
         lines.push(&[b"one\n".as_slice(), &[0; 2000]].concat());
         assert_eq!(lines.next().unwrap().0, "one");
         assert_eq!(lines.next(), None);
@@ -433,11 +449,11 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_does_not_end_is_cut_between_letters() {
+    fn splits_long_lines_at_character_boundaries() {
         let long = "a\u{1f600}".repeat(LINE_BYTES_MAX / 4);
         let wide: Vec<u8> = long.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for (usual, bytes) in [(UTF_8, long.as_bytes()), (UTF_16LE, &wide)] {
-            let (lines, _) = read(usual, bytes, 1 << 16);
+        for (default_encoding, bytes) in [(UTF_8, long.as_bytes()), (UTF_16LE, &wide)] {
+            let (lines, _) = read(default_encoding, bytes, 1 << 16);
             assert!(lines.len() > 1);
             assert_eq!(lines.concat(), long);
         }

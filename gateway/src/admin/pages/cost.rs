@@ -1,20 +1,20 @@
-//! What brings most data, from samples of what destinations take.
+//! The cost page: the largest sources of data, estimated by sampling what destinations accept.
 
 use std::collections::HashMap;
 
 use axum::response::Response;
-use ui::{Cost, Part, Spender};
+use ui::{Cost, CostEntry, CostTable};
 
-use super::Visit;
+use super::PageRequest;
 use crate::{
     admin::redact,
     usage::{Key, Kind, Sum, rule},
 };
 
-/// Rows of a table.
+/// Maximum number of rows per table.
 const SHOWN: usize = 20;
 
-pub(super) async fn page(visit: Visit) -> Response {
+pub(super) async fn page(visit: PageRequest) -> Response {
     let totals = visit.app.usage().totals();
     let cost = Cost {
         lasted: totals.lasted,
@@ -23,17 +23,26 @@ pub(super) async fn page(visit: Visit) -> Response {
     visit.answer(cost.render(&visit.frame))
 }
 
-fn parts(sums: &HashMap<Key, Sum>) -> Vec<Part> {
+fn parts(sums: &HashMap<Key, Sum>) -> Vec<CostTable> {
     let of_tenants = sums.iter().filter(|(key, _)| key.kind == Kind::Tenant);
     let (tenants, whole) = of_tenants.fold((0, 0.0), |(tenants, bytes), (_, sum)| {
         (tenants + 1, bytes + sum.bytes)
     });
-    let part = |title: &str, is_meant: &dyn Fn(Kind) -> bool| {
-        let meant = sums.iter().filter(|(key, _)| is_meant(key.kind));
+    let part = |title: &str, count_heading: &str, is_meant: &dyn Fn(Kind) -> bool| {
+        let meant = sums
+            .iter()
+            .filter(|(key, _)| is_meant(key.kind) && &*key.name != protos::prometheus::NAME);
         let mut meant: Vec<(&Key, &Sum)> = meant.collect();
-        meant.sort_by(|(one, a), (other, b)| b.bytes.total_cmp(&a.bytes).then(one.cmp(other)));
-        Part {
+        // Metrics are billed by series, so cardinality ranks above size.
+        meant.sort_by(|(one, a), (other, b)| {
+            let by_count = b.values.estimate().cmp(&a.values.estimate());
+            by_count
+                .then(b.bytes.total_cmp(&a.bytes))
+                .then(one.cmp(other))
+        });
+        CostTable {
             title: title.to_owned(),
+            count_heading: count_heading.to_owned(),
             more: meant.len().saturating_sub(SHOWN),
             spenders: meant
                 .into_iter()
@@ -43,12 +52,12 @@ fn parts(sums: &HashMap<Key, Sum>) -> Vec<Part> {
         }
     };
     let mut parts = vec![
-        part("Services", &|kind| matches!(kind, Kind::Service(_))),
-        part("Metrics", &|kind| kind == Kind::Metric),
-        part("Labels", &is_label),
+        part("Services", "", &|kind| matches!(kind, Kind::Service(_))),
+        part("Metrics", "Series", &|kind| kind == Kind::Metric),
+        part("Labels", "Values", &is_label),
     ];
     if tenants > 1 {
-        parts.push(part("Tenants", &|kind| kind == Kind::Tenant));
+        parts.push(part("Tenants", "", &|kind| kind == Kind::Tenant));
     }
     parts.retain(|part| !part.spenders.is_empty());
     parts
@@ -58,15 +67,15 @@ fn is_label(kind: Kind) -> bool {
     matches!(kind, Kind::Label | Kind::Resource)
 }
 
-fn spender(key: &Key, sum: &Sum, whole: f64) -> Spender {
+fn spender(key: &Key, sum: &Sum, whole: f64) -> CostEntry {
     let rule = rule(key);
-    Spender {
+    CostEntry {
         name: redact::text(&key.name).into_owned(),
         signal: key.signal.to_string(),
         items: sum.items as u64,
         bytes: sum.bytes as u64,
         share: if whole > 0.0 { sum.bytes / whole } else { 0.0 },
-        values: is_label(key.kind).then_some(sum.values.len()),
+        values: Some(sum.values.estimate()),
         component: rule.as_ref().map(|rule| rule.component.to_owned()),
         rule: rule.map(|rule| redact::text(&rule.text).into_owned()),
     }

@@ -1,11 +1,12 @@
-//! The first page, from the ledger, the graph, the log and the cluster.
+//! The overview page, built from the ledger, the graph, the WAL and the cluster.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use axum::response::Response;
-use ui::{Account, Flow, History, Overview, Room, State, Trouble};
+use axum::{extract::Query, response::Response};
+use serde::Deserialize;
+use ui::{Account, DiskCapacity, Flow, History, Overview, Problem, State};
 
-use super::{Visit, Wait, owner, state};
+use super::{PageRequest, Wait, owner, state};
 use crate::{
     admin::redact,
     app::App,
@@ -15,25 +16,40 @@ use crate::{
     ledger::{self, INTERVAL, ManualPause, Row, Totals},
 };
 
-/// A destination that has not answered for so long is named: a shorter pause is everyday life.
-const PAUSE_NAMED: Duration = Duration::from_secs(5);
+/// A destination is listed as a problem after failing for this long. Shorter failures are routine.
+const FAILURE_LISTED_AFTER: Duration = Duration::from_secs(5);
 
-/// Rows over which it is seen how fast the disk would fill: ten minutes.
-const LATELY: usize = 120;
+/// The number of history rows used to estimate when the disk is full: ten minutes.
+const RECENT_ROWS: usize = 120;
 
-pub(super) async fn page(visit: Visit) -> Response {
-    let overview = overview(&visit.app).await;
+/// Minimum number of rows over which a rate is averaged: two minutes, or two scrapes at the default
+/// interval.
+const RATE_ROWS_MIN: usize = 24;
+
+/// Number of rows over which refusals and drops are averaged. It is shorter, so that they clear soon
+/// after an incident.
+const FAILURE_RATE_ROWS: usize = 12;
+
+#[derive(Deserialize)]
+pub(super) struct Parameters {
+    /// The time range of the charts, in seconds.
+    range: Option<u64>,
+}
+
+pub(super) async fn page(visit: PageRequest, Query(parameters): Query<Parameters>) -> Response {
+    let mut overview = overview(&visit.app).await;
+    overview.range = parameters.range.map(Duration::from_secs);
     visit.answer(overview.render(&visit.frame))
 }
 
-/// What the page shows, for whoever wants to know it.
+/// Collects the data of the overview page, which the status API also returns.
 pub(in crate::admin) async fn overview(app: &App) -> Overview {
     let views = app.components().await;
     let accounts = app.services().ledger().accounts();
     let history = app.services().ledger().history();
     let standing = app.services().tier().standing();
     Overview {
-        troubles: troubles(app, &views, &accounts),
+        pipeline_problems: pipeline_problems(app, &views, &accounts),
         targets_down: targets_down(app).await,
         components: views.len(),
         members: standing.map(|standing| {
@@ -43,6 +59,7 @@ pub(in crate::admin) async fn overview(app: &App) -> Overview {
         }),
         flows: flows(&history),
         interval: INTERVAL,
+        range: None,
         accounts: destinations(&views, &accounts),
         room: room(app, &history),
         dead_letters: DeadLetters::new(app.services().log().clone())
@@ -53,9 +70,9 @@ pub(in crate::admin) async fn overview(app: &App) -> Overview {
     }
 }
 
-/// What is not as it should be, the worst first.
-fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Trouble> {
-    let of_node = |message: String| Trouble {
+/// Returns the current problems, worst first.
+fn pipeline_problems(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Problem> {
+    let of_node = |message: String| Problem {
         state: State::Bad,
         component: None,
         message: redact::text(&message).into_owned(),
@@ -63,11 +80,12 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
     };
     let load = app.load_fault();
     let load = load.map(|fault| {
-        format!("the configuration was not loaded, the one before it goes on: {fault}")
+        format!("failed to load the configuration; the previous one is still running: {fault}")
     });
     let gossip = app.services().tier().gossip_fault();
-    let gossip = gossip.map(|fault| format!("this node hears nothing of its cluster: {fault}"));
-    let mut troubles: Vec<Trouble> = load
+    let gossip =
+        gossip.map(|fault| format!("this node receives no gossip from its cluster: {fault}"));
+    let mut pipeline_problems: Vec<Problem> = load
         .into_iter()
         .chain(gossip)
         .chain(app.log_problems())
@@ -76,13 +94,13 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
     let ill = views
         .iter()
         .filter(|view| view.health.state != HealthState::Healthy);
-    troubles.extend(ill.map(|view| Trouble {
+    pipeline_problems.extend(ill.map(|view| Problem {
         state: state(view.health.state),
         component: Some(view.id.to_string()),
         message: redact::text(&view.health.message).into_owned(),
         since: Some(view.since),
     }));
-    // A destination has a queue for each signal and tenant, which mostly fail over the same.
+    // A destination has one queue per signal and tenant, and they usually fail for the same reason.
     let mut setbacks: BTreeMap<&str, (&ledger::RetryableFailure, u64)> = BTreeMap::new();
     for account in accounts {
         if let Some(owed) = &account.owed
@@ -102,12 +120,12 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
             .and_then(|since| since.elapsed().ok())
             .unwrap_or_default();
         let id = owner(component);
-        let is_named = troubles
+        let is_named = pipeline_problems
             .iter()
-            .any(|trouble| trouble.component.as_deref() == Some(id));
-        if lasts >= PAUSE_NAMED && !is_named {
+            .any(|problem| problem.component.as_deref() == Some(id));
+        if lasts >= FAILURE_LISTED_AFTER && !is_named {
             let said = redact::text(&setback.message);
-            troubles.push(Trouble {
+            pipeline_problems.push(Problem {
                 state: State::Waiting,
                 component: Some(id.to_owned()),
                 message: format!("{said} ({items} items queued)"),
@@ -115,34 +133,34 @@ fn troubles(app: &App, views: &[NodeView], accounts: &[ledger::Account]) -> Vec<
             });
         }
     }
-    troubles.extend(paused(app, accounts));
-    troubles.sort_by_key(|trouble| std::cmp::Reverse(trouble.state));
-    troubles
+    pipeline_problems.extend(paused(app, accounts));
+    pipeline_problems.sort_by_key(|problem| std::cmp::Reverse(problem.state));
+    pipeline_problems
 }
 
-async fn targets_down(app: &App) -> Vec<Trouble> {
+async fn targets_down(app: &App) -> Vec<Problem> {
     let mut down = app.engine().targets_down().await;
     down.extend(app.remote().targets_down().await);
-    let trouble = |(id, down): (Arc<str>, TargetsDown)| {
+    let problem = |(id, down): (Arc<str>, TargetsDown)| {
         let TargetsDown { count, all, first } = down;
         let message = match (count, all) {
             (1, 1) => format!("its target is down: {first}"),
             (1, _) => format!("1 of {all} targets is down: {first}"),
-            _ => format!("{count} of {all} targets are down, among them {first}"),
+            _ => format!("{count} of {all} targets are down, including {first}"),
         };
-        Trouble {
+        Problem {
             state: State::Waiting,
             component: Some(id.to_string()),
             message: redact::text(&message).into_owned(),
             since: None,
         }
     };
-    down.into_iter().map(trouble).collect()
+    down.into_iter().map(problem).collect()
 }
 
-/// What an operator has paused, also where nothing has come for it yet.
-fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
-    let trouble = |halt: ManualPause| {
+/// Returns the destinations that an operator has paused, including those without queued data.
+fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Problem> {
+    let problem = |halt: ManualPause| {
         let owed = accounts.iter().filter_map(|account| account.owed.as_ref());
         let owed = owed.filter(|owed| owed.halt.as_ref() == Some(&halt));
         let items: u64 = owed.map(|owed| owed.items).sum();
@@ -151,7 +169,7 @@ fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
             message,
             since,
         } = Wait::paused(&halt);
-        Trouble {
+        Problem {
             state,
             component: Some(owner(&halt.name).to_owned()),
             message: format!("{message} ({items} items queued)"),
@@ -162,11 +180,11 @@ fn paused(app: &App, accounts: &[ledger::Account]) -> Vec<Trouble> {
         .ledger()
         .halted()
         .all()
-        .map(trouble)
+        .map(problem)
         .collect()
 }
 
-/// The accounts of destinations, all tenants together.
+/// Returns the accounts of destinations, summed over all tenants.
 pub(super) fn destinations(views: &[NodeView], accounts: &[ledger::Account]) -> Vec<Account> {
     let hands_on = |id: &str| views.iter().any(|view| view.hands_on && *view.id == *id);
     let mut all: BTreeMap<(&str, Signal), Account> = BTreeMap::new();
@@ -200,7 +218,7 @@ fn add(sum: &mut Vec<(String, u64)>, reasons: &BTreeMap<String, u64>) {
     }
 }
 
-/// The signals that ever came, each with its rates.
+/// Returns the rates of each signal that has been received.
 fn flows(history: &[Row]) -> Vec<Flow> {
     let Some(last) = history.last() else {
         return Vec::new();
@@ -210,17 +228,19 @@ fn flows(history: &[Row]) -> Vec<Flow> {
         if totals(last) == Totals::default() {
             return None;
         }
-        let rate = |part: fn(&Totals) -> u64| {
-            let growth = |pair: &[Row]| {
-                let [before, after] = [&pair[0], &pair[1]].map(|row| part(&totals(row)));
-                after.saturating_sub(before) as f64 / INTERVAL.as_secs_f64()
-            };
-            History(history.windows(2).map(growth).collect())
+        let counter = |part: fn(&Totals) -> u64| -> Vec<u64> {
+            history.iter().map(|row| part(&totals(row))).collect()
         };
+        let rate =
+            |part: fn(&Totals) -> u64| History::rate(&counter(part), INTERVAL, FAILURE_RATE_ROWS);
+        // In and out share a window, so that they agree in a steady state.
+        let window = History::window_for(&counter(|totals| totals.received), RATE_ROWS_MIN);
+        let steady_rate =
+            |part: fn(&Totals) -> u64| History::rate(&counter(part), INTERVAL, window);
         Some(Flow {
             signal: signal.to_string(),
-            received: rate(|totals| totals.received),
-            delivered: rate(|totals| totals.delivered),
+            received: steady_rate(|totals| totals.received),
+            delivered: steady_rate(|totals| totals.delivered),
             queued: History(
                 history
                     .iter()
@@ -235,10 +255,10 @@ fn flows(history: &[Row]) -> Vec<Flow> {
     Signal::ALL.into_iter().filter_map(flow).collect()
 }
 
-/// How much room there is, and for how long that is enough when nothing leaves.
-fn room(app: &App, history: &[Row]) -> Room {
+/// Returns the free WAL space, and how long it would last if nothing were delivered.
+fn room(app: &App, history: &[Row]) -> DiskCapacity {
     let (owed, free) = app.services().log().room();
-    let lately = &history[history.len().saturating_sub(LATELY + 1)..];
+    let lately = &history[history.len().saturating_sub(RECENT_ROWS + 1)..];
     let rate = match lately {
         [first, .., last] => {
             let seconds = INTERVAL.as_secs_f64() * (lately.len() - 1) as f64;
@@ -247,7 +267,7 @@ fn room(app: &App, history: &[Row]) -> Room {
         _ => 0.0,
     };
     let lasts = free.filter(|_| rate > 0.0).map(|free| free as f64 / rate);
-    Room {
+    DiskCapacity {
         owed,
         free,
         lasts: lasts.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)),

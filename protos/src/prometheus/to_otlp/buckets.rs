@@ -1,4 +1,4 @@
-//! The buckets of native histograms as OTLP has them: one behind the other, without gaps.
+//! Converts sparse native histogram buckets to dense OTLP buckets.
 
 use super::write::{force_fixed64, write_fixed64};
 use crate::field::{self, Fields};
@@ -6,12 +6,10 @@ use crate::prometheus::histogram::{doubles, write_bytes, write_varint};
 use crate::prometheus::spans::{NEGATIVE, Numbers, POSITIVE, buckets, zigzag};
 use crate::varint;
 
-/// Buckets that one side of a histogram may have with the empty ones between them. A span may leave out
-/// as many as it likes; a histogram that does is of no use, and would take gigabytes here.
+/// Maximum dense buckets per side. Span gaps are unbounded and could otherwise expand to gigabytes.
 const BUCKETS_MAX: usize = 100_000;
 
-/// Appends what is in an exponential histogram, encoded as remote write has it, as the fields of an
-/// `ExponentialHistogramDataPoint`.
+/// Appends a native histogram as the fields of an `ExponentialHistogramDataPoint`.
 pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     let is_float = is_float(histogram);
     let count = match is_float {
@@ -24,16 +22,16 @@ pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     };
     write_fixed64(point, 4, count);
     force_fixed64(point, 5, field::fixed64(histogram, 3));
-    // Both sides have it as a sint32.
+    // Both formats encode it as `sint32`.
     write_varint(point, 6, field::varint(histogram, 4));
     write_fixed64(point, 7, zero);
     write_fixed64(point, 14, field::fixed64(histogram, 5));
     for (number, numbers) in [(8, POSITIVE), (9, NEGATIVE)] {
-        let Some((offset, dense)) = spread(histogram, numbers, is_float) else {
+        let Some((offset, dense)) = to_dense(histogram, numbers, is_float) else {
             continue;
         };
         let mut side = Vec::with_capacity(dense.len() + 8);
-        // A bucket of Prometheus has the number of its upper bound, and one of OTLP that of its lower.
+        // Prometheus indexes a bucket by its upper bound, OTLP by its lower bound.
         write_varint(&mut side, 1, zigzag(offset - 1));
         let mut packed = Vec::with_capacity(dense.len());
         for count in dense {
@@ -44,7 +42,7 @@ pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     }
 }
 
-/// Appends what is in a histogram with custom buckets as the fields of a `HistogramDataPoint`.
+/// Appends a custom-bucket histogram as the fields of a `HistogramDataPoint`.
 pub(super) fn write_custom(point: &mut Vec<u8>, histogram: &[u8]) {
     let is_float = is_float(histogram);
     let count = match is_float {
@@ -57,9 +55,9 @@ pub(super) fn write_custom(point: &mut Vec<u8>, histogram: &[u8]) {
         .flat_map(|bound| bound.to_bits().to_le_bytes())
         .collect();
     let mut dense = vec![0u64; bounds.len() / 8 + 1];
-    if let Some((offset, spread)) = spread(histogram, POSITIVE, is_float) {
+    if let Some((offset, to_dense)) = to_dense(histogram, POSITIVE, is_float) {
         let first = usize::try_from(offset).unwrap_or_default();
-        for (place, count) in spread.into_iter().enumerate() {
+        for (place, count) in to_dense.into_iter().enumerate() {
             if let Some(bucket) = dense.get_mut(first + place) {
                 *bucket = count;
             }
@@ -76,9 +74,9 @@ fn is_float(histogram: &[u8]) -> bool {
     Fields::new(histogram).any(|found| found.number == 2)
 }
 
-/// The number of the first bucket, and the counts from there on, with the empty ones between spans.
-/// None if there are none, or too many.
-fn spread(histogram: &[u8], numbers: Numbers, is_float: bool) -> Option<(i64, Vec<u64>)> {
+/// Returns the first bucket index and the dense counts, or `None` if there are no buckets or too
+/// many.
+fn to_dense(histogram: &[u8], numbers: Numbers, is_float: bool) -> Option<(i64, Vec<u64>)> {
     let mut first = None;
     let mut dense = Vec::new();
     for (index, count) in buckets(histogram, numbers, is_float) {

@@ -1,7 +1,7 @@
-//! Takes lines that are pushed to it as to Loki, and answers when they are on disk.
+//! Receives log entries over Loki's push API, and responds once they are in the WAL.
 //!
-//! It has the paths of Loki: `/loki/api/v1/push` for push requests, `/otlp/v1/logs` for OTLP, which Alloy's has
-//! not; and `/loki/api/v1/raw` for lines of text.
+//! It serves `/loki/api/v1/push` for push requests, `/loki/api/v1/raw` for plain text lines, and
+//! `/otlp/v1/logs` for OTLP, which Alloy's component does not support.
 //!
 //! ```alloy
 //! loki.source.api "pushes" {
@@ -30,10 +30,12 @@ use common::{
     blocks::http_server::{GrpcServer, HttpServer},
     meters::counter,
     sharding::{Clustering, ShardRouter},
+    tenant::Tenant,
 };
 use engine::{
     delivery::Intake,
     graph::{self, ComponentContext},
+    net::tenant::TENANT_HEADER,
     relabel::Rules,
 };
 use service::Service;
@@ -43,26 +45,29 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{LogsReceiver, fanout};
 
-/// Where to listen, and what is done to what comes.
+/// The arguments of `loki.source.api`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the lines.
+    /// The receivers to send log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// How long requests under way may take to end when the component stops.
-    #[attr(default = "30s", unused = "requests under way always end")]
+    /// How long to wait for requests in flight when the component stops.
+    #[attr(
+        default = "30s",
+        unused = "requests in flight always get 5 s to finish"
+    )]
     graceful_shutdown_timeout: Duration,
-    /// Labels that each stream gets.
+    /// Labels to add to every stream.
     #[attr(default)]
     labels: BTreeMap<String, String>,
-    /// Bytes that a request may have once it is decompressed.
+    /// Maximum size of a request after decompression.
     #[attr(default = "100MiB")]
     max_send_message_size: ByteSize,
-    /// What is done to the labels of each stream.
+    /// Relabeling rules to apply to every stream.
     #[attr(default)]
     relabel_rules: Rules,
-    /// Whether the times in requests count, instead of the time at which they come.
+    /// Whether to keep the timestamps in requests instead of using the time of arrival.
     #[attr(default = false)]
     use_incoming_timestamp: bool,
     /// Routes each stream to the cluster node that owns it, so that its entries reach Loki in order
@@ -70,28 +75,34 @@ pub struct Arguments {
     /// requests with its streams fail with a retryable status. Corten extension.
     #[block]
     clustering: Option<Clustering>,
-    /// The server.
+    /// Configures the HTTP server.
     #[block(default)]
     http: HttpServer,
-    /// A second server.
-    #[block(unused = "nothing would be served over gRPC")]
+    /// Configures the gRPC server.
+    #[block(unused = "no API is served over gRPC")]
     grpc: Option<GrpcServer>,
+    /// The header that names the tenant. Without this block it is `X-Scope-OrgID`. Specific to Corten.
+    #[block]
+    tenant: Option<Tenant>,
 }
 
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.max_send_message_size.0 == 0 {
-            return Err(("max_send_message_size", "must be above zero".to_owned()));
+            return Err((
+                "max_send_message_size",
+                "must be greater than zero".to_owned(),
+            ));
         }
         Ok(())
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A server.
+/// The `loki.source.api` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -103,7 +114,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load the certificates now, so that an invalid one fails the reload.
         arguments.http.server()?;
         arguments.http.address()?;
         Ok(Self { arguments, ctx })
@@ -115,6 +126,8 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let Arguments { http, .. } = &self.arguments;
+        let tenant = self.arguments.tenant.as_ref();
+        let tenant_header = tenant.map_or(Ok(TENANT_HEADER), Tenant::name)?;
         let clustering = self.arguments.clustering.as_ref();
         let router = clustering.filter(|block| block.enabled).and_then(|_| {
             let outputs = Arc::new(fanout(&self.arguments.forward_to).of(&self.ctx));
@@ -129,6 +142,7 @@ impl graph::Component for Component {
         });
         let _registration = router.as_ref().map(ShardRouter::register);
         let service = Service {
+            identification: http.identification(Some(tenant_header))?,
             router,
             intake: Intake::new(&self.ctx),
             outputs: fanout(&self.arguments.forward_to).of(&self.ctx),
@@ -142,7 +156,7 @@ impl graph::Component for Component {
             written: counter(
                 &self.ctx,
                 "loki_source_api_entries_written",
-                "Log entries that were taken and handed on",
+                "Number of log entries accepted and forwarded",
             ),
         };
         http.serve(&self.ctx, service, stop).await

@@ -1,4 +1,4 @@
-//! Components that take telemetry from clients.
+//! Components that receive telemetry from clients.
 
 mod admission;
 pub mod datadog;
@@ -6,7 +6,7 @@ pub mod filelog;
 pub mod fluentforward;
 mod grpc;
 mod http;
-mod identity;
+mod http_component;
 pub mod influxdb;
 pub mod jaeger;
 pub mod kafka;
@@ -15,7 +15,6 @@ pub mod loki;
 mod operators;
 pub mod otlp;
 pub mod prometheus;
-mod served;
 mod settings;
 mod spans;
 pub mod splunkhec;
@@ -23,6 +22,7 @@ pub mod syslog;
 pub mod tcplog;
 pub mod zipkin;
 
+use common::identity;
 pub(crate) use grpc::{encoding, is_grpc};
 pub(crate) use identity::Identification;
 pub use settings::{Cors, GrpcSettings, HttpSettings, Keepalive};

@@ -1,4 +1,5 @@
-//! Receives events as Splunk's HTTP Event Collector (HEC) does, and answers when they are on disk.
+//! Receives events over the Splunk HTTP Event Collector (HEC) protocol, and responds once they are
+//! on disk.
 //!
 //! ```alloy
 //! otelcol.receiver.splunkhec "default" {
@@ -33,7 +34,7 @@ use engine::{
 use http::{HeaderValue, Method, StatusCode, Uri, header, request::Parts};
 use hyper::body::Incoming;
 use protos::{
-    Budget, FormatError, Signal,
+    FormatError, Signal, Translated,
     splunk::{self, Failure, Options},
 };
 use serde_json::json;
@@ -41,64 +42,65 @@ use serde_json::json;
 use super::{
     super::{ConsumerHandle, DebugMetrics, Output},
     admission::Form,
-    http::{HttpIngest, Received, Room},
-    served::{HttpReceiver, Served, check},
+    http::{HttpIngest, Received, RouteHandler},
+    http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
 };
 
-/// The attribute that keeps the token of a sender.
+/// The resource attribute for the client's token.
 const TOKEN: &str = "com.splunk.hec.access_token";
 
-/// The server, and where the events go.
+/// Arguments of `otelcol.receiver.splunkhec`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = check)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "localhost:8088")]
     endpoint: String,
-    /// The path for events that are no JSON.
+    /// The URL path for raw events.
     #[attr(default = "/services/collector/raw")]
     raw_path: String,
-    /// The path where senders ask how the server is.
+    /// The URL path for health checks.
     #[attr(default = "/services/collector/health")]
     health_path: String,
-    /// Whether each line at `raw_path` is an event (`line`), or the whole body (`none`).
+    /// Whether each line sent to `raw_path` is an event (`line`), or the whole body is one
+    /// (`none`).
     #[attr(default = Splitting::Line)]
     splitting: Splitting,
-    /// Whether the token of a sender is kept, as the attribute `com.splunk.hec.access_token` of the resource.
+    /// Whether to keep the client's token in the resource attribute `com.splunk.hec.access_token`.
     #[attr(default = false)]
     access_token_passthrough: bool,
-    /// Under which attributes of the resource it is kept where events come from.
+    /// The resource attributes that HEC metadata is mapped to.
     #[block(default)]
     hec_metadata_to_otel_attrs: Names,
     #[squash]
     settings: HttpSettings,
-    /// Where the events go.
+    /// Where to send the events.
     #[block]
     output: LogsAndMetrics,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// What is an event in a body that is no JSON.
+/// How a raw body is split into events.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Splitting {
-    /// Each line.
+    /// Each line is an event.
     #[keyword("line")]
     Line,
-    /// All of it.
+    /// The whole body is one event.
     #[keyword("none")]
     None,
 }
 
-/// Attributes of the resource.
+/// The resource attributes that HEC metadata is mapped to.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Names {
     /// The attribute for the source.
     #[attr(default = "com.splunk.source")]
     source: String,
-    /// The attribute for the type of the source.
+    /// The attribute for the source type.
     #[attr(default = "com.splunk.sourcetype")]
     sourcetype: String,
     /// The attribute for the index.
@@ -120,19 +122,19 @@ impl Default for Names {
     }
 }
 
-/// Where the events go.
+/// Where to send the events.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct LogsAndMetrics {
-    /// Who takes metrics.
+    /// The consumers of metric events.
     #[attr(default)]
     metrics: Vec<ConsumerHandle>,
-    /// Who takes all other events.
+    /// The consumers of all other events.
     #[attr(default)]
     logs: Vec<ConsumerHandle>,
 }
 
-/// A server.
-pub type Component = Served<Arguments>;
+/// The `otelcol.receiver.splunkhec` component.
+pub type Component = HttpComponent<Arguments>;
 
 impl HttpReceiver for Arguments {
     fn endpoint(&self) -> &str {
@@ -152,39 +154,39 @@ impl HttpReceiver for Arguments {
         }
     }
 
-    fn room(self, door: HttpIngest) -> impl Room {
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
         Collector {
-            door,
+            ingest,
             arguments: self,
         }
     }
 }
 
-/// What senders talk to.
+/// Handles HEC requests.
 struct Collector {
-    door: HttpIngest,
+    ingest: HttpIngest,
     arguments: Arguments,
 }
 
-/// What is wrong with the events of a request, if that is why it was refused.
-type Wrong = Arc<OnceLock<Failure>>;
+/// The parse failure of a request, kept for the error response.
+type ParseFailure = Arc<OnceLock<Failure>>;
 
-impl Room for Collector {
-    fn door(&self) -> &HttpIngest {
-        &self.door
+impl RouteHandler for Collector {
+    fn ingest(&self) -> &HttpIngest {
+        &self.ingest
     }
 
     async fn answer(&self, head: &Parts, body: Incoming) -> Result<Answer, Box<Answer>> {
         let (path, health) = (head.uri.path(), &*self.arguments.health_path);
         if path == health || path.strip_prefix(health) == Some("/1.0") {
-            return Ok(say(StatusCode::OK, "HEC is healthy", 17, None));
+            return Ok(hec_response(StatusCode::OK, "HEC is healthy", 17, None));
         }
-        // Docker asks so before it starts a container.
+        // Docker's Splunk log driver sends this check before it starts a container.
         if head.method == Method::OPTIONS {
             return Ok(plain(StatusCode::OK, ""));
         }
         if head.method != Method::POST {
-            let mut answer = say(
+            let mut answer = hec_response(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "Only POST is supported",
                 6,
@@ -194,36 +196,40 @@ impl Room for Collector {
             answer.headers_mut().insert(header::ALLOW, post);
             return Err(Box::new(answer));
         }
-        let codec = self.door.codec(&head.headers)?;
-        let wrong = Wrong::default();
-        let taken = match path == self.arguments.raw_path {
+        let codec = self.ingest.codec(&head.headers)?;
+        let parse_failure = ParseFailure::default();
+        let raw = &*self.arguments.raw_path;
+        let taken = match matches!(path.strip_prefix(raw), Some("" | "/1.0")) {
             true => {
                 self.check_output(Signal::Logs)?;
-                let form = self.raw(&head.uri, self.options(head), wrong.clone())?;
-                let taken = self.door.take(Signal::Logs, form, codec, head, body).await;
+                let form = self.raw(&head.uri, self.options(head), parse_failure.clone())?;
+                let taken = self
+                    .ingest
+                    .take(Signal::Logs, form, codec, head, body)
+                    .await;
                 taken.map(drop)
             }
             false => {
-                let outputs = &self.door.admission.outputs;
+                let outputs = &self.ingest.admission.outputs;
                 let first = match outputs.of(Signal::Logs).is_empty() {
                     true => Signal::Metrics,
                     false => Signal::Logs,
                 };
                 self.check_output(first)?;
-                match self.door.receive(first, codec, head, body).await {
+                match self.ingest.receive(first, codec, head, body).await {
                     Ok(received) => {
-                        self.events(first, received, self.options(head), &wrong)
+                        self.events(first, received, self.options(head), &parse_failure)
                             .await
                     }
                     Err(refusal) => Err(refusal),
                 }
             }
         };
-        Ok(match (taken, wrong.get()) {
-            (Ok(()), _) => say(StatusCode::OK, "Success", 0, None),
+        Ok(match (taken, parse_failure.get()) {
+            (Ok(()), _) => hec_response(StatusCode::OK, "Success", 0, None),
             (Err(_), Some(failure)) => {
                 let event = Some(failure.event()).filter(|_| failure.code() != 5);
-                say(
+                hec_response(
                     StatusCode::BAD_REQUEST,
                     failure.text(),
                     failure.code(),
@@ -237,55 +243,69 @@ impl Room for Collector {
 
 impl Collector {
     fn check_output(&self, signal: Signal) -> Result<(), Box<Answer>> {
-        match self.door.admission.refuse_unrouted(signal) {
-            Some(reason) => Err(Box::new(say(StatusCode::NOT_FOUND, &reason, 6, None))),
+        match self.ingest.admission.refuse_unrouted(signal) {
+            Some(reason) => Err(Box::new(hec_response(
+                StatusCode::NOT_FOUND,
+                &reason,
+                6,
+                None,
+            ))),
             None => Ok(()),
         }
     }
 
-    /// Takes logs and metrics of a request, of which each has a part.
+    /// Admits the logs and the metrics of a request, which may contain both.
     async fn events(
         &self,
         first: Signal,
         received: Received,
         options: Options,
-        wrong: &Wrong,
+        parse_failure: &ParseFailure,
     ) -> Result<(), Refusal> {
         let second = match first {
             Signal::Logs => Signal::Metrics,
             _ => Signal::Logs,
         };
-        let outputs = &self.door.admission.outputs;
+        let outputs = &self.ingest.admission.outputs;
         let is_taken = !outputs.of(second).is_empty();
-        let again = is_taken.then(|| self.door.again(&received)).transpose()?;
+        let again = is_taken.then(|| self.ingest.again(&received)).transpose()?;
         let has_others = Arc::<AtomicBool>::default();
         let form = |signal: Signal, has_others: Arc<AtomicBool>| {
-            let (options, wrong) = (options.clone(), wrong.clone());
-            Form::Other(Arc::new(move |body| {
-                let events = splunk::events(signal, body, &options, &Budget::default());
-                let events = events.map_err(|failure| note(&wrong, failure))?;
+            let (options, parse_failure) = (options.clone(), parse_failure.clone());
+            Form::Other(Arc::new(move |body, budget| {
+                let events = splunk::events(signal, body, &options, budget);
+                let events = events.map_err(|failure| record_failure(&parse_failure, failure))?;
                 if events.has_others && !is_taken {
                     return Err(FormatError::new(format!(
-                        "there are other events than {signal}"
+                        "the request has events other than {signal}"
                     )));
                 }
                 has_others.store(events.has_others, Ordering::Relaxed);
-                Ok(events.body)
+                Ok(Translated {
+                    body: events.body,
+                    dropped: events.dropped,
+                    reason: events.reason,
+                })
             }))
         };
-        self.door
+        self.ingest
             .submit(first, form(first, has_others.clone()), received)
             .await?;
         if let Some(received) = again.filter(|_| has_others.load(Ordering::Relaxed)) {
-            self.door
+            self.ingest
                 .submit(second, form(second, Arc::default()), received)
                 .await?;
         }
         Ok(())
     }
 
-    /// How a text is translated, whose origin stands in the query.
-    fn raw(&self, uri: &Uri, options: Options, wrong: Wrong) -> Result<Form, Box<Answer>> {
+    /// Returns the translator for a raw body, whose metadata is in the query string.
+    fn raw(
+        &self,
+        uri: &Uri,
+        options: Options,
+        parse_failure: ParseFailure,
+    ) -> Result<Form, Box<Answer>> {
         let get = |wanted: &str| {
             let mut pairs = query_pairs(uri.query().unwrap_or_default());
             pairs
@@ -294,18 +314,18 @@ impl Collector {
         };
         let time = get("time").map(|text| {
             let why = "Invalid data format";
-            let answer = || Box::new(say(StatusCode::BAD_REQUEST, why, 6, None));
+            let answer = || Box::new(hec_response(StatusCode::BAD_REQUEST, why, 6, None));
             splunk::nanoseconds(&text).ok_or_else(answer)
         });
         let time = time.transpose()?;
         let names = ["host", "source", "sourcetype", "index"];
         let origin = names.map(|name| get(name).unwrap_or_default());
         let by_line = self.arguments.splitting == Splitting::Line;
-        Ok(Form::Other(Arc::new(move |body| {
+        Ok(Form::all_or_nothing(move |body, budget| {
             let origin = (origin.clone(), time);
-            let body = splunk::raw(body, by_line, origin, &options, &Budget::default());
-            body.map_err(|failure| note(&wrong, failure))
-        })))
+            let body = splunk::raw(body, by_line, origin, &options, budget);
+            body.map_err(|failure| record_failure(&parse_failure, failure))
+        }))
     }
 
     fn options(&self, head: &Parts) -> Options {
@@ -325,26 +345,29 @@ impl Collector {
     }
 }
 
-/// Keeps what is wrong for the answer.
-fn note(wrong: &Wrong, failure: Failure) -> FormatError {
+/// Records a parse failure for the error response.
+fn record_failure(parse_failure: &ParseFailure, failure: Failure) -> FormatError {
     let error = failure.clone().into();
-    let _ = wrong.set(failure);
+    // The translation is repeated with more memory, or refused as too large.
+    if !failure.is_memory_limit() {
+        let _ = parse_failure.set(failure);
+    }
     error
 }
 
-/// An answer as Splunk gives it.
-fn say(status: StatusCode, text: &str, code: u32, event: Option<usize>) -> Answer {
-    let mut said = json!({"text": text, "code": code});
+/// Builds a response in Splunk's format.
+fn hec_response(status: StatusCode, text: &str, code: u32, event: Option<usize>) -> Answer {
+    let mut body = json!({"text": text, "code": code});
     if let Some(event) = event {
-        said["invalid-event-number"] = event.into();
+        body["invalid-event-number"] = event.into();
     }
-    let mut answer = plain(status, said.to_string());
+    let mut answer = plain(status, body.to_string());
     let kind = HeaderValue::from_static("application/json");
     answer.headers_mut().insert(header::CONTENT_TYPE, kind);
     answer
 }
 
-/// A refusal that is not about the events.
+/// Builds the response for a refusal that is not a parse failure.
 fn refuse(refusal: &Refusal) -> Answer {
     let (status, code) = match refusal.kind {
         RefusalKind::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, 9),
@@ -354,7 +377,7 @@ fn refuse(refusal: &Refusal) -> Answer {
         RefusalKind::Unauthenticated => (StatusCode::UNAUTHORIZED, 3),
         RefusalKind::Denied => (StatusCode::FORBIDDEN, 4),
     };
-    let mut answer = say(status, &refusal.message, code, None);
+    let mut answer = hec_response(status, &refusal.message, code, None);
     delay(&mut answer, refusal);
     answer
 }

@@ -1,7 +1,7 @@
-//! Receives Zipkin's spans over HTTP, and answers when they are on disk.
+//! Receives Zipkin spans over HTTP, and responds once they are on disk.
 //!
-//! It takes both versions of the format: the first at paths with `api/v1/spans`, as JSON and as Thrift, the
-//! second at all others, as JSON and as protobuf.
+//! Paths that contain `api/v1/spans` accept version 1 as JSON or Thrift. All other paths accept
+//! version 2 as JSON or protobuf.
 //!
 //! ```alloy
 //! otelcol.receiver.zipkin "default" {
@@ -22,42 +22,39 @@ use std::sync::Arc;
 use common::clock;
 use engine::net::answer::Answer;
 use http::{HeaderMap, request::Parts};
-use protos::{
-    Budget,
-    zipkin::{Format, Options, to_otlp},
-};
+use protos::zipkin::{Format, Options, translate};
 
 use super::{
     super::{DebugMetrics, Output},
     admission::Form,
-    http::{HttpIngest, Room, content_type},
-    served::{HttpReceiver, Served, check},
+    http::{HttpIngest, RouteHandler, content_type},
+    http_component::{HttpComponent, HttpReceiver, check},
     settings::HttpSettings,
     spans::Spans,
 };
 
-/// The server, and where the spans go.
+/// Arguments of `otelcol.receiver.zipkin`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = check)]
 pub struct Arguments {
     /// `host:port` to listen on.
     #[attr(default = "0.0.0.0:9411")]
     endpoint: String,
-    /// Whether tags that look like numbers or truth values become such.
+    /// Whether to convert tags that look like numbers or booleans to those types.
     #[attr(default = false)]
     parse_string_tags: bool,
     #[squash]
     settings: HttpSettings,
-    /// Where the spans go.
+    /// Where to send the spans.
     #[block]
     output: Output,
-    /// Metrics of the component.
+    /// Configures the component's debug metrics.
     #[block]
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A server.
-pub type Component = Served<Arguments>;
+/// The `otelcol.receiver.zipkin` component.
+pub type Component = HttpComponent<Arguments>;
 
 impl HttpReceiver for Arguments {
     fn endpoint(&self) -> &str {
@@ -72,25 +69,25 @@ impl HttpReceiver for Arguments {
         self.output.clone()
     }
 
-    fn room(self, door: HttpIngest) -> impl Room {
+    fn handler(self, ingest: HttpIngest) -> impl RouteHandler {
         let parse_string_tags = self.parse_string_tags;
         Spans {
-            door,
+            ingest,
             path: None,
             form: move |head: &Parts| Ok::<_, Box<Answer>>(form(head, parse_string_tags)),
         }
     }
 }
 
-/// How the spans of a request are written.
+/// Returns the translator for a request.
 fn form(head: &Parts, parse_string_tags: bool) -> Form {
     let format = format(head.uri.path(), &head.headers);
-    Form::Other(Arc::new(move |body| {
+    Form::Other(Arc::new(move |body, budget| {
         let options = Options {
             parse_string_tags,
             now: clock::nanoseconds(),
         };
-        to_otlp(format, body, options, &Budget::default())
+        translate(format, body, options, budget)
     }))
 }
 
@@ -111,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn path_and_type_say_the_format() {
+    fn path_and_content_type_select_the_format() {
         for (path, kind, expected) in [
             ("/api/v1/spans", "application/json", Format::V1Json),
             ("/api/v1/spans", "application/x-thrift", Format::V1Thrift),

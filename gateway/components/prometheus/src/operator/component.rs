@@ -1,4 +1,5 @@
-//! The component: it follows the resources of a kind and what they select, and scrapes that.
+//! The generic operator component, which watches resources of one kind and scrapes the targets they
+//! select.
 
 use std::{
     collections::BTreeSet,
@@ -32,26 +33,27 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    cluster::{Cluster, Eyes, Hub},
+    cluster::{Cluster, WatchContext, WatchSet},
     job::Source,
+    job_cache::{JobCache, Report},
     lists::Lists,
-    made::{Made, Report},
     monitor::{Custom, Monitor},
-    plan::{Askers, find, is_same},
+    plan::{Scrapers, find, is_same},
 };
 use crate::scrape::{Job, Kept};
 
-/// The shortest and the longest pause after targets were made. In between, the pause grows with what it costs.
+/// Minimum and maximum delay between target updates. The delay scales with the duration of the last
+/// update.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// A pause is this many times as long as what was done before it.
+/// The delay is this multiple of the duration of the last update.
 const PAUSE_FACTOR: u32 = 100;
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// Scrapes what resources of one kind say.
+/// Scrapes the targets defined by resources of kind `M`.
 #[derive(Debug)]
 pub struct Operator<M: Monitor> {
     arguments: M::Arguments,
@@ -67,7 +69,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
 
     fn build(arguments: M::Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let common = M::common(&arguments);
-        // Its files are read once more when it runs.
+        // Fail early on invalid client settings. Their files are read again in `run`.
         common.client.access()?;
         let label = common.selector.selector()?.to_string();
         Ok(Self {
@@ -104,7 +106,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
         let kept: Arc<Kept> = self.ctx.reload_state();
         let board = Arc::new(WatchStatus::default());
         let connection = Connection::to(&common.client.access()?).await?;
-        let mut follower = Follower::new(&self, &kept, Eyes { connection, board });
+        let mut follower = Reconciler::new(&self, &kept, WatchContext { connection, board });
         let first = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             first = follower.first() => first,
@@ -116,7 +118,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
             let tier = self.ctx.services().tier();
             tier.open_door(self.ctx.id(), letterbox)
         });
-        // Which asks nobody: it ends and counts for all.
+        // This job never scrapes. It writes staleness markers and counts targets for all jobs.
         let client = HttpClient::new(&HttpClientArguments::default())?;
         let job = Job::new(&common.scrape(), client, Rules::default(), &self.ctx, &kept);
         let scraping = schedule::follow(
@@ -135,37 +137,41 @@ impl<M: Monitor> graph::Component for Operator<M> {
     }
 }
 
-/// Follows resources, and what they select and refer to.
-struct Follower<'a, M: Monitor> {
+/// Watches resources and the objects they select or reference, and computes the scrape plan.
+struct Reconciler<'a, M: Monitor> {
     operator: &'a Operator<M>,
     kept: &'a Kept,
-    eyes: Eyes,
-    resources: Hub<Custom<M>>,
+    watch_context: WatchContext,
+    resources: WatchSet<Custom<M>>,
     cluster: Cluster,
     references: References,
     refusals: Refusals,
     lists: Lists,
-    made: Made<M>,
-    askers: Askers,
+    made: JobCache<M>,
+    scrapers: Scrapers,
 }
 
-impl<'a, M: Monitor> Follower<'a, M> {
-    fn new(operator: &'a Operator<M>, kept: &'a Kept, eyes: Eyes) -> Self {
+impl<'a, M: Monitor> Reconciler<'a, M> {
+    fn new(operator: &'a Operator<M>, kept: &'a Kept, watch_context: WatchContext) -> Self {
         Self {
-            resources: Hub::new(operator.selector.clone()),
+            resources: WatchSet::new(operator.selector.clone()),
             cluster: Cluster::default(),
-            references: References::new(eyes.connection.client().clone(), eyes.board.clone()),
-            refusals: Refusals::new(eyes.connection.client(), operator.ctx.id()),
-            lists: Lists::new(eyes.board.clone()),
-            made: Made::default(),
-            askers: Askers::default(),
+            references: References::new(
+                watch_context.connection.client().clone(),
+                watch_context.board.clone(),
+            ),
+            refusals: Refusals::new(watch_context.connection.client(), operator.ctx.id()),
+            lists: Lists::new(watch_context.board.clone()),
+            made: JobCache::default(),
+            scrapers: Scrapers::default(),
             operator,
             kept,
-            eyes,
+            watch_context,
         }
     }
 
-    /// The first plan, once everything has been listed: before that it would end series that go on.
+    /// Returns the first plan after the initial sync. An earlier plan would mark live series as
+    /// stale.
     async fn first(&mut self) -> Plan<Job> {
         let limit = M::common(&self.operator.arguments).informer_sync_timeout;
         let deadline = Instant::now() + limit;
@@ -174,22 +180,22 @@ impl<'a, M: Monitor> Follower<'a, M> {
             if self.is_settled() || Instant::now() >= deadline {
                 return self.plan();
             }
-            if let Some(problem) = self.eyes.board.problem() {
+            if let Some(problem) = self.watch_context.board.problem() {
                 self.operator.ctx.report(Health::unhealthy(problem));
             }
             tokio::select! {
-                () = self.eyes.board.changed() => {}
+                () = self.watch_context.board.changed() => {}
                 () = sleep_until(deadline) => {}
             }
         }
     }
 
-    /// Makes a plan after each change, for ever.
+    /// Publishes a new plan after each change.
     async fn follow(&mut self, plans: watch::Sender<Plan<Job>>) {
         let mut pause = PAUSES.0;
         loop {
             sleep(pause).await;
-            self.eyes.board.changed().await;
+            self.watch_context.board.changed().await;
             let began = Instant::now();
             self.look();
             let plan = self.plan();
@@ -204,7 +210,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
         }
     }
 
-    /// Looks at the resources, and watches what they need.
+    /// Rebuilds jobs from the resources, and updates the watches they need.
     fn look(&mut self) {
         let arguments = &self.operator.arguments;
         let namespaces = &M::common(arguments).namespaces;
@@ -212,7 +218,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             [] => [""].into(),
             names => names.iter().map(String::as_str).collect(),
         };
-        self.resources.want(&self.eyes, &namespaces);
+        self.resources.want(&self.watch_context, &namespaces);
         let resources = self.resources.objects();
         self.made.update(&resources, arguments, &self.references);
         let sources = self.made.jobs().map(|job| &job.source);
@@ -220,7 +226,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             Source::Objects(objects) => Some(objects),
             _ => None,
         });
-        self.cluster.want(&self.eyes, objects);
+        self.cluster.want(&self.watch_context, objects);
         let lists = sources.filter_map(|source| match source {
             Source::List(list) => Some(&**list),
             _ => None,
@@ -235,7 +241,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             && self.lists.is_settled()
     }
 
-    /// What is to be scraped, as far as it is known.
+    /// Computes the targets to scrape from the current state.
     fn plan(&mut self) -> Plan<Job> {
         let mut world = self.cluster.world();
         let jobs = self.made.jobs().map(|job| {
@@ -243,7 +249,7 @@ impl<'a, M: Monitor> Follower<'a, M> {
             (job.clone(), found)
         });
         let ctx = &self.operator.ctx;
-        let (plan, mut faults) = self.askers.plan(jobs, ctx, self.kept);
+        let (plan, mut faults) = self.scrapers.plan(jobs, ctx, self.kept);
         for job in self.made.jobs() {
             if let Source::List(list) = &job.source
                 && let Some(problem) = self.lists.last(list).problem
@@ -252,7 +258,8 @@ impl<'a, M: Monitor> Follower<'a, M> {
             }
         }
         let reports = self.made.reports(&faults);
-        // All nodes that share the targets have the same resources: one of them speaks of each.
+        // All cluster nodes see the same resources, so only a resource's owner on the ring reports
+        // events for it.
         let clustering = M::common(&self.operator.arguments).clustering.as_ref();
         let share = Share::new(ctx, clustering);
         let refused = self.made.refusals(&reports).filter(|refusal| {
@@ -260,11 +267,13 @@ impl<'a, M: Monitor> Follower<'a, M> {
             share.other(key).is_none()
         });
         self.refusals.are(refused.collect());
-        let problem = self.eyes.board.problem();
+        let problem = self.watch_context.board.problem();
         let mut wrong = reports.iter().filter_map(|report| report.problem(M::KIND));
         ctx.report(match problem.or_else(|| wrong.next()) {
             Some(problem) => Health::unhealthy(problem),
-            None if !self.is_settled() => Health::unhealthy("the API server has not answered yet"),
+            None if !self.is_settled() => {
+                Health::unhealthy("waiting for the initial response from the API server")
+            }
             None => {
                 let (resources, targets) = (reports.len(), plan.len());
                 Health::healthy(format!("{resources} resources have {targets} targets"))

@@ -1,4 +1,5 @@
-//! How a resource says which services know targets, in the arguments of our own discovery.
+//! Converts the Consul, DNS and AWS service discovery settings of a resource to discovery
+//! arguments.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,25 +11,25 @@ use serde::Deserialize;
 
 use super::{
     http::Http,
-    job::{Maker, Source, time},
+    job::{JobBuilder, Source, time},
     lists::List,
 };
 
-/// How often a service is asked if the resource does not say it.
+/// Default refresh intervals.
 const CONSUL_INTERVAL: Duration = Duration::from_secs(30);
 const DNS_INTERVAL: Duration = Duration::from_secs(30);
 const AWS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A way to find targets.
+/// An entry of a service discovery field.
 pub(super) trait Search {
-    /// How they are found.
+    /// Converts the entry to a target source.
     ///
     /// # Errors
-    /// What is wrong with it.
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String>;
+    /// Fails if the entry is invalid.
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String>;
 }
 
-/// What a field says of a time.
+/// Parses `refreshInterval`.
 pub(super) fn interval(text: &Option<String>, default: Duration) -> Result<Duration, String> {
     let text = text.as_deref();
     text.map_or(Ok(default), |text| time("refreshInterval", text))
@@ -39,7 +40,7 @@ fn checked(list: List, found: Result<(), (&'static str, String)>) -> Result<Sour
     Ok(Source::List(Box::new(list)))
 }
 
-/// Instances of the services of a Consul.
+/// An entry of `consulSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Consul {
@@ -62,14 +63,18 @@ pub(super) struct Consul {
 }
 
 impl Search for Consul {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
         for (name, field, instead) in [
             (
                 "filter",
                 &self.filter,
-                "drop what is not wanted in relabelings",
+                "drop unwanted targets in relabelings",
             ),
-            ("pathPrefix", &self.path_prefix, "let a proxy add it"),
+            (
+                "pathPrefix",
+                &self.path_prefix,
+                "add the prefix in a reverse proxy",
+            ),
         ] {
             if field.is_some() {
                 return Err(format!("{name} is not supported: {instead}"));
@@ -79,7 +84,7 @@ impl Search for Consul {
         let or = |text: &Option<String>, other: &str| text.clone().unwrap_or(other.to_owned());
         let arguments = consul::Arguments {
             server: self.server.clone(),
-            token: token.map(|key| maker.reader.secret(key)).transpose()?,
+            token: token.map(|key| builder.reader.secret(key)).transpose()?,
             datacenter: self.datacenter.clone(),
             namespace: self.namespace.clone(),
             partition: self.partition.clone(),
@@ -92,14 +97,14 @@ impl Search for Consul {
             tags: self.tags.clone(),
             node_meta: self.node_meta.clone(),
             refresh_interval: interval(&self.refresh_interval, CONSUL_INTERVAL)?,
-            client: self.http.client(&maker.reader, maker.files)?,
+            client: self.http.client(&builder.reader, builder.files)?,
         };
         let found = arguments.check();
         checked(List::Consul(arguments), found)
     }
 }
 
-/// Names in DNS.
+/// An entry of `dnsSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Names {
@@ -111,7 +116,7 @@ pub(super) struct Names {
 }
 
 impl Search for Names {
-    fn source(&self, _: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, _: &JobBuilder<'_>) -> Result<Source, String> {
         let arguments = dns::Arguments {
             names: self.names.clone(),
             port: self.port,
@@ -123,10 +128,10 @@ impl Search for Names {
     }
 }
 
-/// Machines of Amazon Web Services.
+/// Fields common to EC2 and Lightsail.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Machines {
+struct AwsFields {
     access_key: Option<Key>,
     endpoint: String,
     port: Option<u16>,
@@ -139,9 +144,13 @@ struct Machines {
     http: Http,
 }
 
-impl Machines {
-    fn account(&self, maker: &Maker<'_>) -> Result<Account, String> {
-        let read = |key: &Option<Key>| key.as_ref().map(|key| maker.reader.secret(key)).transpose();
+impl AwsFields {
+    fn account(&self, builder: &JobBuilder<'_>) -> Result<Account, String> {
+        let read = |key: &Option<Key>| {
+            key.as_ref()
+                .map(|key| builder.reader.secret(key))
+                .transpose()
+        };
         let name = read(&self.access_key)?;
         let account = Account {
             access_key: name.map_or_else(String::new, |name| name.expose().to_owned()),
@@ -152,7 +161,7 @@ impl Machines {
             region: self.region.clone(),
             role_arn: self.role_arn.clone(),
             secret_key: read(&self.secret_key)?,
-            client: self.http.client(&maker.reader, maker.files)?,
+            client: self.http.client(&builder.reader, builder.files)?,
         };
         let checked = account.check();
         checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
@@ -160,13 +169,13 @@ impl Machines {
     }
 }
 
-/// Instances of EC2.
+/// An entry of `ec2SDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Ec2 {
     filters: Vec<Filter>,
     #[serde(flatten)]
-    machines: Machines,
+    machines: AwsFields,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -177,30 +186,30 @@ struct Filter {
 }
 
 impl Search for Ec2 {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
         let filters = self.filters.iter().map(|filter| ec2::Filter {
             name: filter.name.clone(),
             values: filter.values.clone(),
         });
         let arguments = ec2::Arguments {
-            account: self.machines.account(maker)?,
+            account: self.machines.account(builder)?,
             filter: filters.collect(),
         };
         Ok(Source::List(Box::new(List::Ec2(arguments))))
     }
 }
 
-/// Instances of Lightsail.
+/// An entry of `lightSailSDConfigs`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Lightsail {
     #[serde(flatten)]
-    machines: Machines,
+    machines: AwsFields,
 }
 
 impl Search for Lightsail {
-    fn source(&self, maker: &Maker<'_>) -> Result<Source, String> {
-        let account = self.machines.account(maker)?;
+    fn source(&self, builder: &JobBuilder<'_>) -> Result<Source, String> {
+        let account = self.machines.account(builder)?;
         let arguments = lightsail::Arguments { account };
         Ok(Source::List(Box::new(List::Lightsail(arguments))))
     }

@@ -1,7 +1,7 @@
-//! What GitHub tells of repositories, as `github-exporter` shows it.
+//! Collects GitHub repository metrics, named as in `github-exporter`.
 //!
-//! An answer that did not change since the last time costs nothing of what GitHub allows in an hour, if it is asked
-//! for with the tag of the last one. So the answers are kept.
+//! Responses are cached with their ETags, because a conditional request for an unchanged resource
+//! does not count against the rate limit.
 
 mod app;
 #[cfg(test)]
@@ -20,45 +20,45 @@ use protos::prometheus::exposition::Exposition;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
+    log_once::LogOnce,
     page::Page,
-    said::Said,
-    web::{Web, some_at_a_time},
+    web::{HttpTransport, run_concurrently},
 };
 
-/// Elements of a page: as many as GitHub gives.
+/// The maximum page size that GitHub allows.
 const PER_PAGE: usize = 100;
 
-/// Pages of a list that are asked for at most: ten thousand repositories, or pull requests.
+/// Maximum number of pages per list, which covers 10,000 repositories or pull requests.
 const PAGES: usize = 100;
 
-/// Questions under way at most. GitHub wants few at once.
+/// Maximum number of concurrent requests, which GitHub asks clients to keep low.
 const AT_ONCE: usize = 10;
 
-/// Whose repositories are shown.
+/// Selects the repositories to collect.
 #[derive(Debug, Default)]
 pub struct Options {
-    /// Repositories, `owner/name`.
+    /// Repositories, as `owner/name`.
     pub repositories: Vec<String>,
-    /// Organizations, all of whose repositories are shown.
+    /// Organizations whose repositories are collected.
     pub organizations: Vec<String>,
-    /// Users, likewise.
+    /// Users whose repositories are collected.
     pub users: Vec<String>,
-    /// The app in whose name GitHub is asked, where the client has no token.
+    /// The App to authenticate as, if the client has no token.
     pub app: Option<App>,
 }
 
-/// GitHub, or a server of its kind.
+/// The GitHub collector.
 #[derive(Debug)]
 pub struct GitHub {
-    web: Web,
+    web: HttpTransport,
     options: Options,
-    /// Answers by path, with their tags.
-    kept: Mutex<BTreeMap<String, Kept>>,
-    said: Said,
+    /// Cached responses by path.
+    kept: Mutex<BTreeMap<String, CachedResponse>>,
+    said: LogOnce,
 }
 
 #[derive(Clone, Debug)]
-struct Kept {
+struct CachedResponse {
     tag: HeaderValue,
     body: Bytes,
     has_next: bool,
@@ -82,7 +82,7 @@ struct Repository {
     stars: f64,
     #[serde(default)]
     open_issues: f64,
-    /// Only told of a repository that is asked for by its name.
+    /// Present only when the repository is fetched individually.
     #[serde(rename = "subscribers_count")]
     watchers: Option<f64>,
     #[serde(default)]
@@ -113,28 +113,28 @@ struct Asset {
     created_at: String,
 }
 
-/// A repository, and what is only asked of those that are named.
-struct Found {
+/// A repository. Pull requests and releases are fetched only for those listed by name.
+struct RepositoryData {
     repository: Repository,
     pulls: Option<usize>,
     releases: Vec<Release>,
 }
 
 impl GitHub {
-    /// One that has asked nothing yet.
-    pub fn new(web: Web, options: Options) -> Self {
+    /// Creates the collector.
+    pub fn new(web: HttpTransport, options: Options) -> Self {
         Self {
             web,
             options,
             kept: Mutex::default(),
-            said: Said::default(),
+            said: LogOnce::default(),
         }
     }
 
-    /// Asks for all repositories, and shows those that are told.
+    /// Fetches all repositories, and writes the metrics of those that succeed.
     ///
     /// # Errors
-    /// If there is nobody who answers.
+    /// Fails if the API is unreachable or App authentication fails.
     pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
         let token = match &self.options.app {
             Some(app) => Some(app.token(&self.web).await?),
@@ -153,7 +153,7 @@ impl GitHub {
             self.said.failed(name, found.as_ref().err());
             found.ok().into_iter().collect::<Vec<_>>()
         });
-        let named = some_at_a_time(AT_ONCE, named.collect()).await;
+        let named = run_concurrently(AT_ONCE, named.collect()).await;
         let owners = [
             ("orgs", &self.options.organizations),
             ("users", &self.options.users),
@@ -165,15 +165,15 @@ impl GitHub {
             let found = self.list(&format!("/{kind}/{name}/repos"), token).await;
             self.said.failed(name, found.as_ref().err());
             let found = found.unwrap_or_default().into_iter();
-            let found = found.map(|repository| Found {
+            let found = found.map(|repository| RepositoryData {
                 repository,
                 pulls: None,
                 releases: Vec::new(),
             });
             found.collect::<Vec<_>>()
         });
-        let listed = some_at_a_time(AT_ONCE, listed.collect()).await;
-        // One that is named and in a list is shown as the one that is named: more is known of it.
+        let listed = run_concurrently(AT_ONCE, listed.collect()).await;
+        // If a repository is both named and listed, the named result wins because it has more data.
         let mut shown = BTreeSet::new();
         for found in named.into_iter().chain(listed).flatten() {
             let repository = &found.repository;
@@ -184,7 +184,11 @@ impl GitHub {
         Ok(())
     }
 
-    async fn named(&self, name: &str, token: Option<&HeaderValue>) -> Result<Found, String> {
+    async fn named(
+        &self,
+        name: &str,
+        token: Option<&HeaderValue>,
+    ) -> Result<RepositoryData, String> {
         let path = format!("/repos/{name}");
         let answer = self.get(&path, token).await?;
         let repository: Repository = read(&path, &answer.body)?;
@@ -193,14 +197,14 @@ impl GitHub {
             self.list::<Release>(&releases, token),
             self.list::<serde::de::IgnoredAny>(&pulls, token)
         )?;
-        Ok(Found {
+        Ok(RepositoryData {
             repository,
             pulls: Some(pulls.len()),
             releases,
         })
     }
 
-    /// All elements of a list, page for page.
+    /// Fetches all pages of a list.
     async fn list<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -218,8 +222,8 @@ impl GitHub {
         Ok(all)
     }
 
-    /// An answer that is fine: a new one, or that of the last time if it still holds.
-    async fn get(&self, path: &str, token: Option<&HeaderValue>) -> Result<Kept, String> {
+    /// Sends a conditional request, and returns the new or the cached response.
+    async fn get(&self, path: &str, token: Option<&HeaderValue>) -> Result<CachedResponse, String> {
         let kept = {
             let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.get(path).cloned()
@@ -232,7 +236,7 @@ impl GitHub {
                 let links = answer.headers.get_all(header::LINK).iter();
                 let mut links = links.filter_map(|links| links.to_str().ok());
                 let tag = answer.headers.get(header::ETAG).cloned();
-                let found = Kept {
+                let found = CachedResponse {
                     has_next: links.any(|links| links.contains("rel=\"next\"")),
                     tag: tag.unwrap_or_else(|| HeaderValue::from_static("")),
                     body: answer.body,
@@ -244,7 +248,10 @@ impl GitHub {
                 };
                 Ok(found)
             }
-            (status, _) => Err(format!("{path} is answered with {status}{}", answer.hint())),
+            (status, _) => Err(format!(
+                "{path} returned HTTP status {status}{}",
+                answer.hint()
+            )),
         }
     }
 
@@ -253,7 +260,7 @@ impl GitHub {
         path: &str,
         token: Option<&HeaderValue>,
         tag: Option<&HeaderValue>,
-    ) -> Result<Answer, String> {
+    ) -> Result<ApiResponse, String> {
         let mut request = Request::get(path);
         if let Some(token) = token {
             request = request.header(header::AUTHORIZATION, token);
@@ -264,7 +271,7 @@ impl GitHub {
         let request = request.body(Bytes::new());
         let request = request.map_err(|error| format!("{path}: {error}"))?;
         let (head, body) = self.web.send(request).await?.into_parts();
-        Ok(Answer {
+        Ok(ApiResponse {
             status: head.status,
             headers: head.headers,
             body,
@@ -272,31 +279,32 @@ impl GitHub {
     }
 }
 
-struct Answer {
+struct ApiResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Answer {
+impl ApiResponse {
     fn number(&self, header: &str) -> Option<f64> {
         number(&self.headers, header)
     }
 
-    /// What to do about a refusal.
+    /// Explains an error status.
     fn hint(&self) -> &'static str {
         match self.status {
             StatusCode::UNAUTHORIZED => ": the token is not valid",
-            StatusCode::NOT_FOUND => ": there is none of this name, or the token may not see it",
+            StatusCode::NOT_FOUND => ": it does not exist, or the token has no access to it",
             _ if self.number("x-ratelimit-remaining") == Some(0.0) => {
-                ": no more questions are allowed in this hour; with a token there are more"
+                ": the hourly rate limit is exhausted; authenticated requests have a higher \
+                 limit"
             }
             _ => "",
         }
     }
 }
 
-impl Found {
+impl RepositoryData {
     fn write(&self, page: &mut Page) {
         let repository = &self.repository;
         let word = |is_so| if is_so { "true" } else { "false" };
@@ -314,23 +322,19 @@ impl Found {
         // GitHub counts pull requests as issues.
         let issues = repository.open_issues - pulls.unwrap_or_default();
         for (name, help, value) in [
-            (
-                "stars",
-                "People who starred a repository.",
-                Some(repository.stars),
-            ),
-            ("forks", "Forks of a repository.", Some(repository.forks)),
-            (
-                "watchers",
-                "People who watch a repository.",
-                repository.watchers,
-            ),
+            ("stars", "Number of stars.", Some(repository.stars)),
+            ("forks", "Number of forks.", Some(repository.forks)),
+            ("watchers", "Number of watchers.", repository.watchers),
             (
                 "size_kb",
-                "Kilobytes of a repository.",
+                "Size of the repository, in kilobytes.",
                 Some(repository.size),
             ),
-            ("open_issues", "Open issues.", Some(issues.max(0.0))),
+            (
+                "open_issues",
+                "Number of open issues.",
+                Some(issues.max(0.0)),
+            ),
         ] {
             if let Some(value) = value {
                 page.gauge(&format!("github_repo_{name}"), help, &labels, value);
@@ -338,7 +342,7 @@ impl Found {
         }
         let [repo, user, ..] = labels;
         if let Some(pulls) = pulls {
-            let help = "Open pull requests.";
+            let help = "Number of open pull requests.";
             page.gauge("github_repo_pull_request_count", help, &[repo, user], pulls);
         }
         for release in &self.releases {
@@ -351,7 +355,7 @@ impl Found {
                     ("tag", &release.tag_name),
                     ("created_at", &asset.created_at),
                 ];
-                let help = "Downloads of a file of a release.";
+                let help = "Number of downloads of a release asset.";
                 let name = "github_repo_release_downloads";
                 page.gauge(name, help, &labels, asset.download_count);
             }
@@ -359,15 +363,15 @@ impl Found {
     }
 }
 
-/// Shows how many questions are allowed; nothing if the server does not count them.
+/// Writes the rate limit metrics, if the server has a rate limit.
 fn write_rates(headers: &HeaderMap, page: &mut Page) {
     for (name, help) in [
-        ("limit", "Questions that are allowed in an hour."),
-        ("remaining", "Questions that are still allowed."),
+        ("limit", "Number of API requests allowed per hour."),
         (
-            "reset",
-            "When they are counted anew, in seconds since 1970.",
+            "remaining",
+            "Number of API requests left in the current window.",
         ),
+        ("reset", "Unix time at which the rate limit resets."),
     ] {
         if let Some(value) = number(headers, &format!("x-ratelimit-{name}")) {
             page.gauge(&format!("github_rate_{name}"), help, &[], value);
@@ -381,5 +385,5 @@ fn number(headers: &HeaderMap, name: &str) -> Option<f64> {
 
 fn read<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, String> {
     let read = serde_json::from_slice(body);
-    read.map_err(|error| format!("the answer to {path} cannot be read: {error}"))
+    read.map_err(|error| format!("invalid response from {path}: {error}"))
 }

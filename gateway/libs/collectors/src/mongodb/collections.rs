@@ -1,22 +1,22 @@
-//! Databases, collections and indexes: how large they are, and how much they are used.
+//! Size and usage metrics of databases, collections and indexes.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::{
-    Look,
+    Scrape,
     bson::{Document, Value},
     client::step,
     command,
 };
 
-/// Databases of the server's own, whose collections are not shown.
+/// System databases, whose collections are skipped.
 const OWN: [&str; 3] = ["admin", "config", "local"];
 
-/// How far back slow operations are looked for.
+/// Time window for counting slow operations.
 const PROFILED: Duration = Duration::from_secs(30);
 
-/// The names of all databases that the user may see.
-async fn names(look: &mut Look<'_, '_>) -> Result<Vec<String>, String> {
+/// Lists the databases that the user can access.
+async fn names(look: &mut Scrape<'_, '_>) -> Result<Vec<String>, String> {
     let command = command("listDatabases")
         .with("nameOnly", true)
         .with("authorizedDatabases", true);
@@ -25,8 +25,8 @@ async fn names(look: &mut Look<'_, '_>) -> Result<Vec<String>, String> {
     Ok(found.map(|it| it.text(&["name"]).to_owned()).collect())
 }
 
-/// All collections, with their databases. Views have no size.
-async fn all(look: &mut Look<'_, '_>) -> Result<Vec<(String, String)>, String> {
+/// Lists all collections with their databases. Views are skipped because they have no size.
+async fn all(look: &mut Scrape<'_, '_>) -> Result<Vec<(String, String)>, String> {
     let mut all = Vec::new();
     for database in names(look).await? {
         if OWN.contains(&&*database) {
@@ -46,8 +46,8 @@ async fn all(look: &mut Look<'_, '_>) -> Result<Vec<(String, String)>, String> {
     Ok(all)
 }
 
-/// Shows the sizes of databases.
-pub(super) async fn databases(look: &mut Look<'_, '_>) -> Result<(), String> {
+/// Writes database sizes.
+pub(super) async fn databases(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let mut failed = None;
     for database in names(look).await? {
         let mut command = command("dbStats").with("scale", 1);
@@ -65,13 +65,13 @@ pub(super) async fn databases(look: &mut Look<'_, '_>) -> Result<(), String> {
     failed.map_or(Ok(()), Err)
 }
 
-/// Shows the sizes of collections, and how fast they answer.
-pub(super) async fn sizes(look: &mut Look<'_, '_>) -> Result<(), String> {
+/// Writes the size and latency of each collection.
+pub(super) async fn sizes(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let latency = Document::default().with("histograms", false);
     let what = Document::default()
         .with("latencyStats", latency)
         .with("storageStats", Document::default().with("scale", 1));
-    // Hundreds of numbers for each collection and index.
+    // These fields have hundreds of values per collection and index.
     let without = Document::default()
         .with("storageStats.wiredTiger", 0)
         .with("storageStats.indexDetails", 0);
@@ -86,8 +86,8 @@ pub(super) async fn sizes(look: &mut Look<'_, '_>) -> Result<(), String> {
     .await
 }
 
-/// Shows how often indexes are used.
-pub(super) async fn indexes(look: &mut Look<'_, '_>) -> Result<(), String> {
+/// Writes index usage.
+pub(super) async fn indexes(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let steps = vec![step("$indexStats", Document::default())];
     each(look, &steps, |look, labels, found| {
         let uses = Document::default().with("ops", found.number(&["accesses", "ops"]));
@@ -103,11 +103,11 @@ pub(super) async fn indexes(look: &mut Look<'_, '_>) -> Result<(), String> {
     .await
 }
 
-/// Asks each collection the same, and shows what comes back.
+/// Runs an aggregation on each collection and writes the results.
 async fn each(
-    look: &mut Look<'_, '_>,
+    look: &mut Scrape<'_, '_>,
     steps: &[Value],
-    show: impl Fn(&mut Look<'_, '_>, [(&'static str, &str); 2], &Document),
+    show: impl Fn(&mut Scrape<'_, '_>, [(&'static str, &str); 2], &Document),
 ) -> Result<(), String> {
     let mut failed = None;
     for (database, collection) in all(look).await? {
@@ -125,12 +125,12 @@ async fn each(
     failed.map_or(Ok(()), Err)
 }
 
-/// Shows how much time is spent on each collection.
-pub(super) async fn top(look: &mut Look<'_, '_>) -> Result<(), String> {
+/// Writes the time spent on each collection.
+pub(super) async fn top(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let answer = look.server.run("admin", command("top")).await?;
     let totals = answer.get("totals").and_then(Value::document);
     for (place, used) in totals.into_iter().flat_map(Document::iter) {
-        // Beside them stands a note.
+        // Skip the `note` field.
         let Some(used) = used.document() else {
             continue;
         };
@@ -141,8 +141,8 @@ pub(super) async fn top(look: &mut Look<'_, '_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Shows how many slow operations the server has written down in each database.
-pub(super) async fn profile(look: &mut Look<'_, '_>) -> Result<(), String> {
+/// Writes the number of profiled slow operations in each database.
+pub(super) async fn profile(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.unwrap_or_default().saturating_sub(PROFILED);
     let since = Value::Date(i64::try_from(since.as_millis()).unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Processes of supervisord, as it tells them over XML-RPC.
+//! Collects the state of supervisord's processes over XML-RPC.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use url::{Position, Url};
 
-use super::{Fault, Unix, wait_for};
+use super::{CollectError, Unix, block_on};
 use crate::{
     dial::{Dialer, LIMIT},
     files::number,
@@ -23,33 +23,33 @@ use crate::{
 const CALL: &str = "<?xml version=\"1.0\"?><methodCall><methodName>supervisor.getAllProcessInfo</methodName>\
                     <params></params></methodCall>";
 
-/// Enough for ten thousand processes.
-const ANSWER_BYTES: usize = 16 << 20;
+/// Maximum response size, enough for ten thousand processes.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// The states in which there is a process: starting, running and stopping.
+/// The states in which a process exists: starting, running and stopping.
 const UP: [f64; 3] = [10.0, 20.0, 40.0];
 
-/// Where supervisord answers.
+/// A client for supervisord's XML-RPC endpoint.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     dialer: Dialer,
-    /// A host and a port, or the path of a socket.
+    /// `host:port` or a socket path.
     place: String,
     target: String,
     authorization: Option<HeaderValue>,
 }
 
 impl Supervisor {
-    /// One at `http://host:9001/RPC2`, with `https`, or at `unix:///run/supervisor.sock`. `dialer` is told whether
-    /// connections need TLS.
+    /// Creates a client for a URL such as `http://host:9001/RPC2` (or `https`) or
+    /// `unix:///run/supervisor.sock`. `dialer` receives whether connections need TLS.
     ///
     /// # Errors
-    /// What is wrong with the URL, without the URL: it may have a password.
+    /// If the URL is invalid. The message omits the URL, which may contain a password.
     pub fn new(
         url: &str,
         dialer: impl FnOnce(bool) -> Result<Dialer, String>,
     ) -> Result<Self, String> {
-        let url = Url::parse(url).map_err(|error| format!("url cannot be read: {error}"))?;
+        let url = Url::parse(url).map_err(|error| format!("invalid url: {error}"))?;
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy();
         let (place, target) = match (url.scheme(), url.host_str(), url.port_or_known_default()) {
             ("http" | "https", Some(host), Some(port)) => (
@@ -59,7 +59,7 @@ impl Supervisor {
             ("unix", ..) if url.path().starts_with('/') => {
                 (decoded(url.path()).into_owned(), "/RPC2")
             }
-            _ => return Err("url has to begin with http://, https:// or unix:///".to_owned()),
+            _ => return Err("url must begin with http://, https:// or unix:///".to_owned()),
         };
         let mut authorization = None;
         if !url.username().is_empty() {
@@ -81,7 +81,7 @@ impl Supervisor {
         })
     }
 
-    async fn ask(&self) -> Result<Bytes, Fault> {
+    async fn fetch_processes(&self) -> Result<Bytes, CollectError> {
         let host = if self.place.starts_with('/') {
             "localhost"
         } else {
@@ -95,30 +95,30 @@ impl Supervisor {
         }
         let request = request
             .body(Full::new(Bytes::from(CALL)))
-            .map_err(Fault::failed)?;
+            .map_err(CollectError::failed)?;
         let stream = self
             .dialer
             .dial(&self.place, LIMIT)
             .await
-            .map_err(Fault::Failed)?;
-        let broken = |error: hyper::Error| Fault::at(&self.place, &error);
+            .map_err(CollectError::Failed)?;
+        let broken = |error: hyper::Error| CollectError::at(&self.place, &error);
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(broken)?;
         let exchange = async {
             let answer = sender.send_request(request).await.map_err(broken)?;
             if answer.status() != StatusCode::OK {
-                return Err(Fault::Failed(format!(
-                    "{} answers {}",
+                return Err(CollectError::Failed(format!(
+                    "{} returned HTTP status {}",
                     self.place,
                     answer.status()
                 )));
             }
-            let body = Limited::new(answer.into_body(), ANSWER_BYTES)
+            let body = Limited::new(answer.into_body(), MAX_RESPONSE_BYTES)
                 .collect()
                 .await;
             Ok(body
-                .map_err(|error| Fault::at(&self.place, &error))?
+                .map_err(|error| CollectError::at(&self.place, &error))?
                 .to_bytes())
         };
         tokio::select! {
@@ -129,7 +129,7 @@ impl Supervisor {
     }
 }
 
-/// An answer of XML-RPC, as deep as this one is: an array of structs, or a fault, which is a struct.
+/// The subset of an XML-RPC response used here: an array of structs, or a fault struct.
 #[derive(Deserialize)]
 struct Response {
     params: Option<Params>,
@@ -203,20 +203,24 @@ impl Struct {
     }
 }
 
-pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    let supervisor = unix.options.supervisor.as_ref().ok_or(Fault::Absent)?;
-    show(page, &wait_for(supervisor.ask())?)
+pub(super) fn supervisord(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    let supervisor = unix
+        .options
+        .supervisor
+        .as_ref()
+        .ok_or(CollectError::NoData)?;
+    write_metrics(page, &block_on(supervisor.fetch_processes())?)
 }
 
-fn show(page: &mut Page, answer: &[u8]) -> Result<(), Fault> {
-    let response: Response =
-        quick_xml::de::from_reader(answer).map_err(|error| Fault::at("the answer", &error))?;
+fn write_metrics(page: &mut Page, answer: &[u8]) -> Result<(), CollectError> {
+    let response: Response = quick_xml::de::from_reader(answer)
+        .map_err(|error| CollectError::at("invalid response", &error))?;
     let Some(params) = response.params else {
         let why = response
             .fault
             .as_ref()
-            .map_or("it has no result", |fault| fault.value.get("faultString"));
-        return Err(Fault::at("the answer", &why));
+            .map_or("no result", |fault| fault.value.get("faultString"));
+        return Err(CollectError::at("XML-RPC call failed", &why));
     };
     for process in params.param.value.array.data.value {
         let labels = [
@@ -227,24 +231,24 @@ fn show(page: &mut Page, answer: &[u8]) -> Result<(), Fault> {
         let is_up = UP.contains(&get("state"));
         page.gauge(
             "node_supervisord_up",
-            "Whether a process is there.",
+            "Whether the process is up.",
             &labels,
             is_up.into(),
         );
         page.gauge(
             "node_supervisord_state",
-            "The state of a process.",
+            "State code of the process.",
             &labels,
             get("state"),
         );
         page.gauge(
             "node_supervisord_exit_status",
-            "How a process ended last.",
+            "Last exit status of the process.",
             &labels,
             get("exitstatus"),
         );
         if is_up {
-            let help = "When a process was started, in seconds since 1970.";
+            let help = "Unix time at which the process started.";
             page.counter(
                 "node_supervisord_start_time_seconds",
                 help,
@@ -266,12 +270,13 @@ mod tests {
     use crate::{
         dial::Stream,
         unix::{
-            in_time,
-            testing::{assert_lines, written},
+            testing::{assert_lines, render_page},
+            with_timeout,
         },
     };
 
-    /// A server that sends this to requests with the password, and refuses others; none never answers.
+    /// A mock server that returns `body` to authenticated requests and 401 to others. Without a
+    /// body it hangs.
     fn supervisor(url: &str, body: Option<String>) -> Supervisor {
         let dialer = Dialer::new(move |_| {
             let ((client, mut server), body) = (duplex(1 << 16), body.clone());
@@ -317,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn processes_are_shown_to_whom_has_the_password() {
+    async fn exposes_processes_with_basic_auth() {
         let body = format!(
             "<?xml version='1.0'?>\n<methodResponse><params><param><value><array><data>\n{}{}</data></array></value>\
              </param></params></methodResponse>",
@@ -325,10 +330,10 @@ mod tests {
             process("job", 100, -1)
         );
         let answer = supervisor("http://u:p%40ss@host:9001/RPC2", Some(body))
-            .ask()
+            .fetch_processes()
             .await
             .unwrap();
-        let text = written(|page| show(page, &answer).unwrap());
+        let text = render_page(|page| write_metrics(page, &answer).unwrap());
         assert_lines(
             &text,
             &[
@@ -343,18 +348,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failures_are_told_without_the_password() {
+    async fn errors_omit_the_password() {
         let wrong = supervisor("http://u:secret@host/RPC2", Some(String::new()));
         assert_eq!(
-            format!("{:?}", wrong.ask().await),
-            r#"Err(Failed("host:80 answers 401 Unauthorized"))"#
+            format!("{:?}", wrong.fetch_processes().await),
+            r#"Err(Failed("host:80 returned HTTP status 401 Unauthorized"))"#
         );
         assert!(format!("{wrong:?}").contains("authorization: Some(Sensitive)"));
         let silent = supervisor("unix:///run/s.sock", None);
         assert_eq!(silent.place, "/run/s.sock");
         assert_eq!(
-            format!("{:?}", in_time(silent.ask()).await),
-            r#"Err(Failed("no answer within 4s"))"#
+            format!("{:?}", with_timeout(silent.fetch_processes()).await),
+            r#"Err(Failed("timed out after 4s"))"#
         );
         for url in ["u:secret@host", "http://u:secret@host:port/"] {
             assert!(
@@ -365,6 +370,8 @@ mod tests {
         }
         let fault = b"<methodResponse><fault><value><struct><member><name>faultString</name>\
                       <value><string>SHUTDOWN_STATE</string></value></member></struct></value></fault></methodResponse>";
-        written(|page| assert!(format!("{:?}", show(page, fault)).contains("SHUTDOWN_STATE")));
+        render_page(|page| {
+            assert!(format!("{:?}", write_metrics(page, fault)).contains("SHUTDOWN_STATE"))
+        });
     }
 }

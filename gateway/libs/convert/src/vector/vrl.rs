@@ -1,6 +1,11 @@
 //! Parses the subset of the Vector Remap Language (VRL) that stages can express: assignments,
 //! deletions, parsers and conditions. Anything else becomes [`Statement::Other`].
 
+use crate::events::segment;
+
+/// The name of the wrapper around a parser that is called with `!`.
+const ABORT_ON_ERROR: &str = "!";
+
 /// An expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expr {
@@ -61,7 +66,7 @@ pub(super) fn program(text: &str) -> Vec<(usize, Statement)> {
         match token {
             Token::Sign("(" | "[" | "{") => depth += 1,
             Token::Sign(")" | "]" | "}") => depth -= 1,
-            Token::End | Token::Sign(";") if depth <= 0 && !goes_on(&tokens, at) => {
+            Token::End | Token::Sign(";") if depth <= 0 && !continues(&tokens, at) => {
                 if at > begin {
                     let parser = Parser::new(&tokens[begin..at]);
                     statements.push((tokens[begin].1, parser.statement()));
@@ -75,7 +80,7 @@ pub(super) fn program(text: &str) -> Vec<(usize, Statement)> {
 }
 
 /// Whether a statement continues after a line break.
-fn goes_on(tokens: &[(Token, usize)], at: usize) -> bool {
+fn continues(tokens: &[(Token, usize)], at: usize) -> bool {
     let operator = |token: Option<&(Token, usize)>| {
         matches!(
             token,
@@ -112,19 +117,26 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
         let (token, length) = match first {
             '\n' => (Some(Token::End), 1),
             '#' => (None, rest.find('\n').unwrap_or(rest.len())),
-            '"' => quoted(rest, 1),
+            '"' => match quoted(rest, 1) {
+                // String interpolation is not supported.
+                (Some(Token::Text(text)), length) if text.contains("{{") => {
+                    (Some(Token::Sign("%")), length)
+                }
+                other => other,
+            },
             '.' => field(rest),
             'r' | 's' if rest[1..].starts_with('\'') => raw(rest),
             first if first.is_ascii_digit() => {
-                let end = rest.find(|letter: char| {
-                    !(letter.is_ascii_digit() || letter == '.' || letter == '_')
+                let end = rest.find(|character: char| {
+                    !(character.is_ascii_digit() || character == '.' || character == '_')
                 });
                 let end = end.unwrap_or(rest.len());
                 (Some(Token::Number(rest[..end].replace('_', ""))), end)
             }
             first if first.is_ascii_alphabetic() || first == '_' => {
-                let end =
-                    rest.find(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
+                let end = rest.find(|character: char| {
+                    !(character.is_ascii_alphanumeric() || character == '_')
+                });
                 let end = end.unwrap_or(rest.len());
                 let (path, more) = match rest[end..].starts_with('.') {
                     true => match field(&rest[end..]) {
@@ -155,18 +167,18 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
 /// Lexes a double-quoted string and returns its length.
 fn quoted(text: &str, begin: usize) -> (Option<Token>, usize) {
     let mut found = String::new();
-    let mut letters = text[begin..].char_indices();
-    while let Some((at, letter)) = letters.next() {
-        match letter {
+    let mut characters = text[begin..].char_indices();
+    while let Some((at, character)) = characters.next() {
+        match character {
             '"' => return (Some(Token::Text(found)), begin + at + 1),
-            '\\' => match letters.next() {
+            '\\' => match characters.next() {
                 Some((_, 'n')) => found.push('\n'),
                 Some((_, 't')) => found.push('\t'),
                 Some((_, 'r')) => found.push('\r'),
                 Some((_, other)) => found.push(other),
                 None => {}
             },
-            letter => found.push(letter),
+            character => found.push(character),
         }
     }
     (Some(Token::Text(found)), text.len())
@@ -175,22 +187,22 @@ fn quoted(text: &str, begin: usize) -> (Option<Token>, usize) {
 /// Lexes `r'...'` or `s'...'`, in which only the quote is escaped.
 fn raw(text: &str) -> (Option<Token>, usize) {
     let mut escaped = false;
-    let end = text[2..].find(|letter: char| {
-        let ends = letter == '\'' && !escaped;
-        escaped = letter == '\\' && !escaped;
+    let end = text[2..].find(|character: char| {
+        let ends = character == '\'' && !escaped;
+        escaped = character == '\\' && !escaped;
         ends
     });
     let end = end.map_or(text.len(), |end| end + 2);
     let inner = text[2..end].replace("\\'", "'");
     let token = match text.starts_with('r') {
-        true => Token::Pattern(tight(&inner)),
+        true => Token::Pattern(compact_pattern(&inner)),
         false => Token::Text(inner),
     };
     (Some(token), (end + 1).min(text.len()))
 }
 
 /// Removes the whitespace and comments from a `(?x)` pattern, because Go has no verbose mode.
-fn tight(pattern: &str) -> String {
+fn compact_pattern(pattern: &str) -> String {
     let flags = pattern
         .strip_prefix("(?")
         .and_then(|rest| rest.split_once(')'));
@@ -200,24 +212,24 @@ fn tight(pattern: &str) -> String {
         return pattern.to_owned();
     };
     let flags = flags.replace('x', "");
-    let mut tight = match flags.as_str() {
+    let mut compact_pattern = match flags.as_str() {
         "" => String::new(),
         flags => format!("(?{flags})"),
     };
-    let mut letters = rest.chars();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' => match letters.next() {
+    let mut characters = rest.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => match characters.next() {
                 // These are escaped only because of verbose mode.
-                Some(plain @ (' ' | '#')) => tight.push(plain),
-                other => tight.extend([letter].into_iter().chain(other)),
+                Some(plain @ (' ' | '#')) => compact_pattern.push(plain),
+                other => compact_pattern.extend([character].into_iter().chain(other)),
             },
-            '#' => while letters.next().is_some_and(|letter| letter != '\n') {},
-            letter if letter.is_whitespace() => {}
-            letter => tight.push(letter),
+            '#' => while characters.next().is_some_and(|character| character != '\n') {},
+            character if character.is_whitespace() => {}
+            character => compact_pattern.push(character),
         }
     }
-    tight
+    compact_pattern
 }
 
 /// Lexes a path such as `.a."b.c"`, and returns it without the leading dot.
@@ -225,15 +237,16 @@ fn field(text: &str) -> (Option<Token>, usize) {
     let mut path = String::new();
     let mut rest = &text[1..];
     loop {
-        let end =
-            rest.find(|letter: char| !(letter.is_alphanumeric() || matches!(letter, '_' | '@')));
+        let end = rest.find(|character: char| {
+            !(character.is_alphanumeric() || matches!(character, '_' | '@'))
+        });
         let (segment, tail) = rest.split_at(end.unwrap_or(rest.len()));
         path.push_str(segment);
         rest = tail;
         if segment.is_empty() && rest.starts_with('"') {
             let (token, length) = quoted(rest, 1);
-            if let Some(Token::Text(segment)) = token {
-                path.push_str(&segment);
+            if let Some(Token::Text(key)) = token {
+                path.push_str(&self::segment(&key));
             }
             rest = &rest[length..];
         }
@@ -276,7 +289,7 @@ impl<'a> Parser<'a> {
         None
     }
 
-    fn takes(&mut self, sign: &'static str) -> bool {
+    fn eat(&mut self, sign: &'static str) -> bool {
         let there = self.peek() == Some(&Token::Sign(sign));
         if there {
             self.next();
@@ -296,31 +309,22 @@ impl<'a> Parser<'a> {
 
     fn try_statement(&mut self) -> Option<Statement> {
         let target = self.expression(0)?;
-        // The error of a call that may fail.
-        if self.takes(",") {
+        // Skip the error variable of a fallible call.
+        if self.eat(",") {
             self.expression(0)?;
         }
-        if self.takes("=") {
+        if self.eat("=") {
             return Some(Statement::Set(target, self.expression(0)?));
         }
-        if self.takes("|=") {
+        if self.eat("|=") {
             return Some(Statement::Merge(target, self.expression(0)?));
         }
         matches!(target, Expr::Call(..)).then_some(Statement::Do(target))
     }
 
     fn expression(&mut self, depth: usize) -> Option<Expr> {
-        let first = self.any(depth)?;
-        // What counts where the first fails is for lines of another kind.
-        while self.takes("??") {
-            self.any(depth)?;
-        }
-        Some(first)
-    }
-
-    fn any(&mut self, depth: usize) -> Option<Expr> {
         let mut left = self.all(depth)?;
-        while self.takes("||") {
+        while self.eat("||") {
             left = Expr::Binary(left.into(), "||", self.all(depth)?.into());
         }
         Some(left)
@@ -328,7 +332,7 @@ impl<'a> Parser<'a> {
 
     fn all(&mut self, depth: usize) -> Option<Expr> {
         let mut left = self.comparison(depth)?;
-        while self.takes("&&") {
+        while self.eat("&&") {
             left = Expr::Binary(left.into(), "&&", self.comparison(depth)?.into());
         }
         Some(left)
@@ -337,7 +341,7 @@ impl<'a> Parser<'a> {
     fn comparison(&mut self, depth: usize) -> Option<Expr> {
         let left = self.value(depth)?;
         for sign in ["==", "!="] {
-            if self.takes(sign) {
+            if self.eat(sign) {
                 return Some(Expr::Binary(left.into(), sign, self.value(depth)?.into()));
             }
         }
@@ -355,7 +359,7 @@ impl<'a> Parser<'a> {
             Token::Sign("!") => Some(Expr::Not(self.value(depth + 1)?.into())),
             Token::Sign("(") => {
                 let inner = self.expression(depth + 1)?;
-                self.takes(")").then_some(inner)
+                self.eat(")").then_some(inner)
             }
             Token::Sign("[") => Some(Expr::List(self.list(depth, "]")?)),
             Token::Word(word) if matches!(word.as_str(), "true" | "false") => {
@@ -364,9 +368,13 @@ impl<'a> Parser<'a> {
             Token::Word(word) if matches!(word.as_str(), "if" | "else" | "abort" | "null") => None,
             Token::Word(word) => {
                 let at = self.at;
-                let fails = self.takes("!");
-                if self.takes("(") {
-                    return Some(Expr::Call(word.clone(), self.list(depth, ")")?));
+                let fails = self.eat("!");
+                if self.eat("(") {
+                    let call = Expr::Call(word.clone(), self.list(depth, ")")?);
+                    if fails && word.starts_with("parse_") {
+                        return Some(Expr::Call(ABORT_ON_ERROR.to_owned(), vec![call]));
+                    }
+                    return Some(call);
                 }
                 if fails {
                     self.at = at;
@@ -380,14 +388,30 @@ impl<'a> Parser<'a> {
     /// Parses comma-separated values up to the closing bracket.
     fn list(&mut self, depth: usize, end: &'static str) -> Option<Vec<Expr>> {
         let mut values = Vec::new();
-        while !self.takes(end) {
+        while !self.eat(end) {
             let mut value = self.expression(depth + 1)?;
-            if self.takes(":") {
+            if self.eat(":") {
+                // Arguments are interpreted by position, so a name must match its position.
+                let position = match &value {
+                    Expr::Variable(name) if matches!(name.as_str(), "value" | "to") => 0,
+                    Expr::Variable(name)
+                        if matches!(
+                            name.as_str(),
+                            "format" | "from" | "item" | "pattern" | "substring"
+                        ) =>
+                    {
+                        1
+                    }
+                    _ => return None,
+                };
+                if position != values.len() {
+                    return None;
+                }
                 value = self.expression(depth + 1)?;
             }
             values.push(value);
-            if !self.takes(",") {
-                return self.takes(end).then_some(values);
+            if !self.eat(",") {
+                return self.eat(end).then_some(values);
             }
         }
         Some(values)
@@ -399,13 +423,25 @@ impl<'a> Parser<'a> {
 impl Expr {
     /// Strips type assertions and other wrappers that do not change the value.
     pub(super) fn bare(&self) -> &Self {
-        const TYPES: [&str; 6] = ["string", "to_string", "object", "array", "int", "to_int"];
+        const TYPES: [&str; 6] = [
+            "string",
+            "to_string",
+            "object",
+            "array",
+            "int",
+            ABORT_ON_ERROR,
+        ];
         match self {
             Self::Call(name, arguments) if TYPES.contains(&name.as_str()) => {
                 arguments.first().map_or(self, Self::bare)
             }
             other => other,
         }
+    }
+
+    /// Whether the expression calls a parser that aborts the program on failure.
+    pub(super) fn may_abort(&self) -> bool {
+        matches!(self, Self::Call(name, arguments) if name == ABORT_ON_ERROR || arguments.iter().any(Self::may_abort))
     }
 
     /// Calls `found` with the path of each event or variable field in the expression.
@@ -459,7 +495,7 @@ mod tests {
         assert_eq!((name.as_str(), &arguments[0]), ("p", &field("message")));
         assert_eq!(arguments[1], Expr::Pattern("it's (?P<a>\\d+)".to_owned()));
         assert_eq!(statements[4], Statement::Other);
-        assert_eq!(statements[5], Statement::Set(field("c"), field("d")));
+        assert_eq!(statements[5], Statement::Other);
         assert!(matches!(&statements[6], Statement::Set(Expr::Field(path), _) if path == "e f.g"));
         assert!(matches!(
             &statements[7],
@@ -479,7 +515,7 @@ mod tests {
             (r"(?ix) a", r"(?i)a"),
             (r"(?P<x>a b)", r"(?P<x>a b)"),
         ] {
-            assert_eq!(tight(pattern), expected);
+            assert_eq!(compact_pattern(pattern), expected);
         }
     }
 

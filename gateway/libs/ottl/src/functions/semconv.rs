@@ -1,9 +1,9 @@
-//! Functions of spans alone.
+//! Functions specific to spans.
 
 use std::borrow::Cow;
 
 use super::editors::inputs;
-use super::{Function, Kind, converter, editor, may, need, written_text};
+use super::{Function, Kind, converter, editor, literal_text, optional, required};
 use crate::Value;
 use crate::context::Frame;
 use crate::measure::adjusted_count;
@@ -22,8 +22,8 @@ pub(super) const COUNTS: &[Function] = &[converter("AdjustedCount", &[], |inputs
 pub(super) const EDITORS: &[Function] = &[editor(
     "set_semconv_span_name",
     &[
-        need("semconv_version", Kind::WrittenText),
-        may("original_span_name_attribute", Kind::WrittenText),
+        required("semconv_version", Kind::WrittenText),
+        optional("original_span_name_attribute", Kind::WrittenText),
     ],
     |arguments, context| {
         let kept = match inputs(arguments, context) {
@@ -45,7 +45,7 @@ pub(super) const EDITORS: &[Function] = &[editor(
     },
 )
 .checked(|arguments, _| {
-    let version = written_text(arguments, 0).unwrap_or_default();
+    let version = literal_text(arguments, 0).unwrap_or_default();
     let numbers = version
         .trim_start_matches('v')
         .split('.')
@@ -60,7 +60,7 @@ pub(super) const EDITORS: &[Function] = &[editor(
         }
         Err(_) => return Err(format!("failed to parse semconv version {version:?}")),
     }
-    match written_text(arguments, 1) {
+    match literal_text(arguments, 1) {
         Some("") => Err("originalSpanNameAttribute cannot be an empty string".to_owned()),
         _ => Ok(()),
     }
@@ -72,7 +72,7 @@ const NAME: u32 = 5;
 const KIND: u32 = 6;
 const ATTRIBUTES: u32 = 9;
 
-/// The name that the semantic conventions have for a span with its attributes.
+/// Derives the span name that the semantic conventions prescribe.
 fn derive(span: &Record<'_>) -> Option<String> {
     match span.number(KIND) {
         2 => http(span, "http.route")
@@ -87,7 +87,7 @@ fn derive(span: &Record<'_>) -> Option<String> {
     }
 }
 
-/// The value of the first of some attributes that is there.
+/// The value of the first of `keys` that exists.
 fn first<'s>(span: &'s Record<'_>, keys: &[&str]) -> Option<Cow<'s, str>> {
     let value = keys
         .iter()

@@ -1,15 +1,15 @@
-//! Moments and durations.
+//! Time and duration functions.
 
 use jiff::tz::TimeZone;
 
-use super::{Argument, Function, Inputs, Kind, converter, may, need, written_text};
+use super::{Argument, Function, Inputs, Kind, converter, literal_text, optional, required};
 use crate::clock;
 use crate::strftime::{self, Format, Locale};
 use crate::value::Time;
 use crate::{Failure, Value};
 
-const TIME: &[super::Parameter] = &[need("time", Kind::Time)];
-const DURATION: &[super::Parameter] = &[need("duration", Kind::Duration)];
+const TIME: &[super::Parameter] = &[required("time", Kind::Time)];
+const DURATION: &[super::Parameter] = &[required("duration", Kind::Duration)];
 
 pub(super) const TABLE: &[Function] = &[
     converter("Now", &[], |_| {
@@ -21,10 +21,10 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "Time",
         &[
-            need("time", Kind::Text),
-            need("format", Kind::WrittenText),
-            may("location", Kind::WrittenText),
-            may("locale", Kind::WrittenText),
+            required("time", Kind::Text),
+            required("format", Kind::WrittenText),
+            optional("location", Kind::WrittenText),
+            optional("locale", Kind::WrittenText),
         ],
         |inputs| {
             let text = inputs.text(0)?;
@@ -47,7 +47,10 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "FormatTime",
-        &[need("time", Kind::Time), need("format", Kind::WrittenText)],
+        &[
+            required("time", Kind::Time),
+            required("format", Kind::WrittenText),
+        ],
         |inputs| {
             let format: &Format = inputs.ready(1)?;
             Ok(format.write(&inputs.time(0)?).into())
@@ -57,7 +60,7 @@ pub(super) const TABLE: &[Function] = &[
         arguments[1] = Argument::ready(format(arguments)?);
         Ok(())
     }),
-    converter("Duration", &[need("duration", Kind::Text)], |inputs| {
+    converter("Duration", &[required("duration", Kind::Text)], |inputs| {
         if let Ok(duration) = inputs.ready(0) {
             return Ok(Value::Duration(*duration));
         }
@@ -67,15 +70,18 @@ pub(super) const TABLE: &[Function] = &[
         duration.map(Value::Duration).ok_or_else(wrong)
     })
     .checked(|arguments, _| {
-        // One that is wrong fails for each item, as in the Collector.
-        if let Some(duration) = written_text(arguments, 0).and_then(parse_duration) {
+        // As in the Collector, an invalid literal fails at run time.
+        if let Some(duration) = literal_text(arguments, 0).and_then(parse_duration) {
             arguments[0] = Argument::ready(duration);
         }
         Ok(())
     }),
     converter(
         "Unix",
-        &[need("seconds", Kind::Int), may("nanoseconds", Kind::Int)],
+        &[
+            required("seconds", Kind::Int),
+            optional("nanoseconds", Kind::Int),
+        ],
         |inputs| {
             let seconds = i128::from(inputs.int(0)?) * 1_000_000_000;
             let time = Time::utc(seconds + i128::from(inputs.int_or(1, 0)?));
@@ -86,7 +92,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "TruncateTime",
-        &[need("time", Kind::Time), need("duration", Kind::Duration)],
+        &[
+            required("time", Kind::Time),
+            required("duration", Kind::Duration),
+        ],
         truncate,
     ),
     converter("UnixNano", TIME, |inputs| {
@@ -152,20 +161,20 @@ const SECOND: i64 = 1_000_000_000;
 const MINUTE: i64 = 60 * SECOND;
 const HOUR: i64 = 60 * MINUTE;
 
-/// The whole units first, so that as little as possible is rounded.
+/// Divides the whole units separately to minimize rounding.
 fn in_units(nanoseconds: i64, unit: i64) -> f64 {
     (nanoseconds / unit) as f64 + (nanoseconds % unit) as f64 / unit as f64
 }
 
-/// The second argument of what reads and writes times.
+/// Compiles the format argument of `Time` and `FormatTime`.
 fn format(arguments: &[Argument]) -> Result<Format, String> {
-    match written_text(arguments, 1) {
+    match literal_text(arguments, 1) {
         None | Some("") => Err("format cannot be nil".to_owned()),
         Some(format) => Format::new(format),
     }
 }
 
-/// How `Time` reads a text.
+/// The precompiled arguments of `Time`.
 struct Reading {
     format: Format,
     zone: TimeZone,
@@ -174,11 +183,11 @@ struct Reading {
 
 impl Reading {
     fn new(arguments: &[Argument]) -> Result<Self, String> {
-        let layout = written_text(arguments, 1).unwrap_or_default();
+        let layout = literal_text(arguments, 1).unwrap_or_default();
         Ok(Self {
             format: format(arguments)?,
-            zone: location(written_text(arguments, 2).unwrap_or_default(), layout)?,
-            locale: match written_text(arguments, 3) {
+            zone: location(literal_text(arguments, 2).unwrap_or_default(), layout)?,
+            locale: match literal_text(arguments, 3) {
                 None | Some("") => None,
                 Some(tag) => Some(Locale::new(tag)?),
             },
@@ -186,24 +195,25 @@ impl Reading {
     }
 }
 
-/// Whether a format ends with the letter Z, which stands for UTC. `%Z` is the name of some time zone.
-fn tells_utc(format: &str) -> bool {
+/// Whether a format ends with a literal `Z`, which means UTC. `%Z` is a time zone name instead.
+fn ends_with_literal_z(format: &str) -> bool {
     format.ends_with('Z') && !format.ends_with("%Z")
 }
 
-/// The time zone by its name; without one that of the machine, or UTC if the format says so.
+/// Looks up a time zone. The default is UTC if the format implies it, and the host's zone
+/// otherwise.
 fn location(name: &str, format: &str) -> Result<TimeZone, String> {
     match name {
-        "" if tells_utc(format) => Ok(TimeZone::UTC),
+        "" if ends_with_literal_z(format) => Ok(TimeZone::UTC),
         "" => Ok(TimeZone::system()),
         name => TimeZone::get(name)
             .map_err(|_| format!("failed to load location {name}: unknown time zone {name}")),
     }
 }
 
-/// Counted from the beginning of the first year, as in Go: a week begins on a Monday.
+/// As in Go, truncation is relative to the start of year 1, so weeks start on Monday.
 fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
-    /// Nanoseconds between the first year and 1970.
+    /// Nanoseconds from year 1 to the Unix epoch.
     const BEFORE: i128 = 62_135_596_800 * 1_000_000_000;
     let (time, step) = (inputs.time(0)?, inputs.duration(1)?);
     if step <= 0 {
@@ -216,7 +226,7 @@ fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(Value::Time(Time { zone, ..moved }))
 }
 
-/// A duration as Go writes it: `1h15m30.5s`.
+/// Parses a duration in Go's syntax, such as `1h15m30.5s`, into nanoseconds.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<i64> {
     let (sign, mut rest) = match text.strip_prefix('-') {
@@ -269,12 +279,12 @@ pub fn parse_duration(text: &str) -> Option<i64> {
 }
 
 impl Time {
-    /// What a calendar and a clock show at its place.
+    /// The time in its time zone.
     pub(crate) fn zoned(&self) -> jiff::Zoned {
         self.at.to_zoned(self.zone.clone())
     }
 
-    /// The moment as JSON has it.
+    /// Formats the time as RFC 3339.
     pub(crate) fn rfc3339(&self) -> String {
         strftime::rfc3339(self)
     }
@@ -285,14 +295,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_z_at_the_end_of_a_format_is_utc() {
-        assert!(tells_utc("%Y-%m-%dT%H:%M:%SZ"));
-        assert!(!tells_utc("%Y-%m-%d %H:%M:%S %Z"));
-        assert!(!tells_utc("%Y-%m-%dT%H:%M:%S%z"));
+    fn trailing_z_in_format_means_utc() {
+        assert!(ends_with_literal_z("%Y-%m-%dT%H:%M:%SZ"));
+        assert!(!ends_with_literal_z("%Y-%m-%d %H:%M:%S %Z"));
+        assert!(!ends_with_literal_z("%Y-%m-%dT%H:%M:%S%z"));
     }
 
     #[test]
-    fn durations_are_those_of_go() {
+    fn durations_match_go() {
         for (text, expected) in [
             ("0", Some(0)),
             ("1h15m30.5s", Some(4_530_500_000_000)),

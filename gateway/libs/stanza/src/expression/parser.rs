@@ -1,4 +1,4 @@
-//! From the words of an expression to its parts.
+//! The parser for expressions.
 
 use ottl::Compile;
 
@@ -11,13 +11,13 @@ use super::{
 };
 use crate::{Map, Value, field::Root};
 
-/// Levels of an expression: reading it must not use up the stack.
+/// Maximum nesting depth, which prevents a stack overflow.
 const NESTING_MAX: usize = 64;
 
-/// Bytes of an expression.
+/// Maximum length of an expression.
 const BYTES_MAX: usize = 64 << 10;
 
-/// How firmly operators hold what is beside them.
+/// Binary operators and their precedence.
 const OPERATORS: [(&str, Operator, u8); 24] = [
     ("||", Operator::Or, 10),
     ("or", Operator::Or, 10),
@@ -45,10 +45,10 @@ const OPERATORS: [(&str, Operator, u8); 24] = [
     ("|", Operator::Or, 0),
 ];
 
-/// How firmly `matches` does.
+/// Precedence of `matches`.
 const MATCHES: u8 = 20;
 
-/// How firmly `not` and the sign of a number hold what is behind them.
+/// Precedence of `not` and of a unary sign.
 const NOT: u8 = 50;
 const SIGN: u8 = 90;
 
@@ -56,7 +56,7 @@ struct Parser {
     tokens: Vec<Token>,
     at: usize,
     depth: usize,
-    /// Whether it is inside a question about elements, and how many of them.
+    /// Number of enclosing predicates.
     predicates: usize,
     /// Names of the `let` variables in scope, outermost first.
     variables: Vec<String>,
@@ -65,7 +65,7 @@ struct Parser {
 
 pub(super) fn parse(source: &str, compile: Compile) -> Result<Node, String> {
     if source.len() > BYTES_MAX {
-        return Err(format!("it has more than {BYTES_MAX} bytes"));
+        return Err(format!("longer than {BYTES_MAX} bytes"));
     }
     let mut parser = Parser {
         tokens: tokens(source)?,
@@ -78,11 +78,11 @@ pub(super) fn parse(source: &str, compile: Compile) -> Result<Node, String> {
     let node = parser.expression()?;
     match parser.tokens.get(parser.at) {
         None => Ok(node),
-        Some(token) => Err(format!("{} is one word too many", shown(token))),
+        Some(token) => Err(format!("unexpected token {}", describe(token))),
     }
 }
 
-fn shown(token: &Token) -> String {
+fn describe(token: &Token) -> String {
     match token {
         Token::Name(text) | Token::Text(text) => format!("{text:?}"),
         Token::Int(number) => number.to_string(),
@@ -96,8 +96,8 @@ impl Parser {
         self.tokens.get(self.at)
     }
 
-    /// Whether this sign or word is next, which is taken then.
-    fn takes(&mut self, wanted: &str) -> bool {
+    /// Consumes the next token if it is this operator or keyword.
+    fn accept(&mut self, wanted: &str) -> bool {
         let found = match self.peek() {
             Some(Token::Sign(sign)) => *sign == wanted,
             Some(Token::Name(name)) => name == wanted,
@@ -107,8 +107,8 @@ impl Parser {
         found
     }
 
-    fn needs(&mut self, wanted: &str) -> Result<(), String> {
-        match self.takes(wanted) {
+    fn expect(&mut self, wanted: &str) -> Result<(), String> {
+        match self.accept(wanted) {
             true => Ok(()),
             false => Err(format!("{wanted:?} is missing")),
         }
@@ -116,12 +116,12 @@ impl Parser {
 
     fn expression(&mut self) -> Result<Node, String> {
         if self.depth >= NESTING_MAX {
-            return Err(format!("it is nested in more than {NESTING_MAX} levels"));
+            return Err(format!("nested more than {NESTING_MAX} levels deep"));
         }
         self.depth += 1;
-        let node = if self.takes("let") {
+        let node = if self.accept("let") {
             self.declaration()
-        } else if self.takes("if") {
+        } else if self.accept("if") {
             self.conditional()
         } else {
             self.choice()
@@ -136,9 +136,9 @@ impl Parser {
             return Err("expected a variable name after \"let\"".to_owned());
         };
         self.at += 1;
-        self.needs("=")?;
+        self.expect("=")?;
         let value = self.expression()?;
-        self.needs(";")?;
+        self.expect(";")?;
         self.variables.push(name);
         let body = self.expression();
         self.variables.pop();
@@ -149,7 +149,7 @@ impl Parser {
     fn conditional(&mut self) -> Result<Node, String> {
         let condition = self.expression()?;
         let then = self.block()?;
-        self.needs("else")?;
+        self.expect("else")?;
         let otherwise = match self.peek() {
             Some(Token::Name(name)) if name == "if" => self.expression()?,
             _ => self.block()?,
@@ -162,9 +162,9 @@ impl Parser {
     }
 
     fn block(&mut self) -> Result<Node, String> {
-        self.needs("{")?;
+        self.expect("{")?;
         let node = self.expression()?;
-        self.needs("}")?;
+        self.expect("}")?;
         Ok(node)
     }
 
@@ -174,7 +174,7 @@ impl Parser {
             .iter()
             .filter(|(sign, ..)| sign.starts_with(['<', '>']));
         orderings
-            .find(|(sign, ..)| self.takes(sign))
+            .find(|(sign, ..)| self.accept(sign))
             .map(|(_, operator, _)| *operator)
     }
 
@@ -197,10 +197,10 @@ impl Parser {
 
     fn choice(&mut self) -> Result<Node, String> {
         let condition = self.binary(0)?;
-        if !self.takes("?") {
+        if !self.accept("?") {
             return Ok(condition);
         }
-        if self.takes(":") {
+        if self.accept(":") {
             let other = self.expression()?;
             return Ok(Node::Binary(
                 Operator::Coalesce,
@@ -209,7 +209,7 @@ impl Parser {
             ));
         }
         let one = self.expression()?;
-        self.needs(":")?;
+        self.expect(":")?;
         let other = self.expression()?;
         Ok(Node::Choice(
             Box::new(condition),
@@ -259,7 +259,7 @@ impl Parser {
                     let right = self.binary(strength + 1)?;
                     Node::Binary(*operator, Box::new(left), Box::new(right))
                 }
-                _ => return Err(format!("{word:?} has no meaning there")),
+                _ => return Err(format!("unexpected token {word:?}")),
             };
             left = match is_not {
                 true => Node::Not(Box::new(node)),
@@ -281,27 +281,27 @@ impl Parser {
         }
     }
 
-    /// A function that takes what stands in front of it first.
+    /// Parses the call after `|`, with `first` as its first argument.
     fn piped(&mut self, first: Node) -> Result<Node, String> {
         let Some(Token::Name(name)) = self.peek().cloned() else {
-            return Err("the name of a function is missing behind \"|\"".to_owned());
+            return Err("expected a function name after \"|\"".to_owned());
         };
         self.at += 1;
-        self.needs("(")?;
+        self.expect("(")?;
         let call = self.call(&name, Some(first))?;
         self.members(call)
     }
 
     fn unary(&mut self) -> Result<Node, String> {
         if self.depth >= NESTING_MAX {
-            return Err(format!("it is nested in more than {NESTING_MAX} levels"));
+            return Err(format!("nested more than {NESTING_MAX} levels deep"));
         }
         self.depth += 1;
-        let node = if self.takes("not") || self.takes("!") {
+        let node = if self.accept("not") || self.accept("!") {
             self.binary(NOT).map(|node| Node::Not(Box::new(node)))
-        } else if self.takes("-") {
+        } else if self.accept("-") {
             self.binary(SIGN).map(|node| Node::Minus(Box::new(node)))
-        } else if self.takes("+") {
+        } else if self.accept("+") {
             self.binary(SIGN)
         } else {
             self.primary().and_then(|node| self.members(node))
@@ -314,14 +314,14 @@ impl Parser {
         // After `?.`, a nil value short-circuits the rest of the chain.
         let mut is_optional = false;
         loop {
-            let has_dot = self.takes("?.");
+            let has_dot = self.accept("?.");
             is_optional |= has_dot;
-            if (has_dot && !matches!(self.peek(), Some(Token::Sign("[")))) || self.takes(".") {
+            if (has_dot && !matches!(self.peek(), Some(Token::Sign("[")))) || self.accept(".") {
                 let Some(Token::Name(name)) = self.peek().cloned() else {
-                    return Err("a name is missing behind a dot".to_owned());
+                    return Err("expected a name after the dot".to_owned());
                 };
                 self.at += 1;
-                if self.takes("(") {
+                if self.accept("(") {
                     let mut arguments = vec![node];
                     arguments.extend(self.list(")", Self::expression)?);
                     node = Node::Method(time::method(&name, arguments.len() - 1)?, arguments);
@@ -332,7 +332,7 @@ impl Parser {
                     name: Box::new(Node::Literal(name.into())),
                     is_optional,
                 };
-            } else if self.takes("[") {
+            } else if self.accept("[") {
                 node = self.bracket(node, is_optional)?;
             } else {
                 return Ok(node);
@@ -346,8 +346,8 @@ impl Parser {
             Some(Token::Sign(":")) => None,
             _ => Some(Box::new(self.expression()?)),
         };
-        if !self.takes(":") {
-            self.needs("]")?;
+        if !self.accept(":") {
+            self.expect("]")?;
             let name = from.ok_or("an index is missing")?;
             return Ok(Node::Member {
                 of,
@@ -359,7 +359,7 @@ impl Parser {
             Some(Token::Sign("]")) => None,
             _ => Some(Box::new(self.expression()?)),
         };
-        self.needs("]")?;
+        self.expect("]")?;
         Ok(Node::Slice { of, from, to })
     }
 
@@ -370,11 +370,11 @@ impl Parser {
             Token::Text(text) => Node::Literal(text.into()),
             Token::Int(number) => Node::Literal(number.into()),
             Token::Double(number) => Node::Literal(number.into()),
-            Token::Name(name) if self.takes("(") => self.call(&name, None)?,
+            Token::Name(name) if self.accept("(") => self.call(&name, None)?,
             Token::Name(name) => self.variable(&name)?,
             Token::Sign("(") => {
                 let node = self.expression()?;
-                self.needs(")")?;
+                self.expect(")")?;
                 node
             }
             Token::Sign("[") => Node::Array(self.list("]", Self::expression)?),
@@ -387,7 +387,7 @@ impl Parser {
                 self.at -= 1;
                 Node::Element
             }
-            token => return Err(format!("a value is missing before {}", shown(&token))),
+            token => return Err(format!("a value is missing before {}", describe(&token))),
         })
     }
 
@@ -398,27 +398,27 @@ impl Parser {
                 Node::Literal(name.into())
             }
             _ => {
-                self.needs("(")?;
+                self.expect("(")?;
                 let name = self.expression()?;
-                self.needs(")")?;
+                self.expect(")")?;
                 name
             }
         };
-        self.needs(":")?;
+        self.expect(":")?;
         Ok((name, self.expression()?))
     }
 
-    /// Elements with commas between them, up to a closing sign.
+    /// Parses comma-separated elements up to `end`.
     fn list<T>(
         &mut self,
         end: &str,
         element: impl Fn(&mut Self) -> Result<T, String>,
     ) -> Result<Vec<T>, String> {
         let mut elements = Vec::new();
-        while !self.takes(end) {
+        while !self.accept(end) {
             if !elements.is_empty() {
-                self.needs(",")?;
-                if self.takes(end) {
+                self.expect(",")?;
+                if self.accept(end) {
                     break;
                 }
             }
@@ -427,27 +427,27 @@ impl Parser {
         Ok(elements)
     }
 
-    /// A call whose bracket was opened.
+    /// Parses the arguments of a call, after the opening parenthesis.
     fn call(&mut self, name: &str, first: Option<Node>) -> Result<Node, String> {
         if let Some((_, predicate)) = PREDICATES.iter().find(|(known, _)| *known == name) {
             let (list, is_piped) = match first {
                 Some(first) => (first, true),
                 None => (self.expression()?, false),
             };
-            if self.takes(")") {
+            if self.accept(")") {
                 return Ok(Node::Each(*predicate, Box::new(list), Vec::new()));
             }
             if !is_piped {
-                self.needs(",")?;
+                self.expect(",")?;
             }
             self.predicates += 1;
             let question = self.question();
             self.predicates -= 1;
             let mut arguments = vec![question?];
-            if predicate.has_extra_argument() && self.takes(",") {
+            if predicate.has_extra_argument() && self.accept(",") {
                 arguments.push(self.expression()?);
             }
-            self.needs(")")?;
+            self.expect(")")?;
             return Ok(Node::Each(*predicate, Box::new(list), arguments));
         }
         let function = functions::find(name)?;
@@ -456,14 +456,14 @@ impl Parser {
         let (least, most) = function.arguments;
         if !(least..=most).contains(&arguments.len()) {
             return Err(format!(
-                "{name} takes {least} to {most} arguments, and not {}",
+                "{name} takes {least} to {most} arguments, got {}",
                 arguments.len()
             ));
         }
         Ok(Node::Call(function, arguments))
     }
 
-    /// What is asked about each element, which may stand in braces.
+    /// Parses a predicate, which may be enclosed in braces.
     fn question(&mut self) -> Result<Node, String> {
         match self.peek() {
             Some(Token::Sign("{")) => self.block(),
@@ -472,7 +472,6 @@ impl Parser {
     }
 }
 
-/// An object of names and values.
 pub(super) fn object(pairs: Vec<(String, Value)>) -> Value {
     Value::Object(pairs.into_iter().collect::<Map<String, Value>>())
 }

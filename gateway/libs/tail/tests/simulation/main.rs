@@ -1,33 +1,34 @@
-//! Years of a log within a second: it is written, rotated in all ways, packed, written anew, and whoever
-//! follows it is slow, away or killed. Each line comes once and in order.
+//! Simulates years of a log in a second. The log is written, rotated in every way, compressed and
+//! rewritten, while the reader is slow, stopped or killed. Every line must arrive once and in
+//! order.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod agent;
 mod disk;
-mod follower;
 
 use std::{io::Write, sync::Arc};
 
+use agent::Agent;
 use disk::{File, Memory};
-use follower::Follower;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tail::Notice;
 
 const LOG: &str = "/var/log/app.log";
 const MILLISECOND: u64 = 1_000_000;
 
-/// Seeds that are tried where the environment names no other number. One that fails says so, and fails again.
+/// The default number of seeds. A failure prints its seed and is reproducible.
 const SEEDS: u64 = 50;
 
-/// What writes a log, and what rotates it.
+/// Writes and rotates a log.
 struct Program {
     disk: Arc<Memory>,
     file: File,
     lines: usize,
-    /// The end of a line of which the beginning was written.
+    /// The rest of a partly written line.
     rest: Option<String>,
     header: &'static str,
-    /// What the names of older files begin with.
+    /// The path prefix of rotated files.
     older: &'static str,
 }
 
@@ -68,7 +69,7 @@ impl Program {
         }
     }
 
-    /// Gives all older files the next number.
+    /// Increments the number of every rotated file.
     fn shift(&self) {
         for number in (1..60).rev() {
             for ending in ["", ".gz"] {
@@ -84,7 +85,7 @@ impl Program {
         if random.random_bool(0.5) {
             self.disk.create(LOG);
         }
-        // The program hears of it a little later.
+        // The writer notices the rotation a little later.
         if random.random_bool(0.5) {
             self.disk.wait(random.random_range(0..300) * MILLISECOND);
             self.write(2, random);
@@ -119,8 +120,8 @@ impl Program {
         self.disk.remove(&path);
     }
 
-    /// As `rsync` and editors do it.
-    fn write_anew(&mut self) {
+    /// Replaces the file, as `rsync` and editors do.
+    fn rewrite(&mut self) {
         let new = self.disk.create("/var/log/.app.log.x1y2");
         self.disk.append(&new, &self.disk.text(&self.file));
         self.disk.rename("/var/log/.app.log.x1y2", LOG);
@@ -132,12 +133,12 @@ fn line(number: usize) -> String {
     format!("{number:06} {}", "x".repeat(number % 97))
 }
 
-/// The numbers of lines that were taken, without headers.
-fn numbers(follower: &Follower) -> Vec<usize> {
-    let lines = follower.taken.iter();
+/// Returns the numbers of the delivered lines, without headers.
+fn numbers(agent: &Agent) -> Vec<usize> {
+    let lines = agent.taken.iter();
     let numbers = lines.filter_map(|(_, text)| {
         let number = text.split(' ').next()?.parse().ok();
-        // Headers have no number, and what is half a line has a wrong one.
+        // Headers have no number, and a partial line gets an invalid one.
         number
             .filter(|number| *text == line(*number))
             .or(match text.starts_with('#') {
@@ -148,18 +149,18 @@ fn numbers(follower: &Follower) -> Vec<usize> {
     numbers.collect()
 }
 
-/// How fast things happen to a log.
+/// How quickly events happen.
 #[derive(Clone, Copy, PartialEq)]
 enum Pace {
-    /// All within a second.
+    /// Everything happens within a second.
     Hectic,
-    /// Mostly with ten seconds between them, in which the log is looked at.
+    /// Events are mostly ten seconds apart, with polls in between.
     Usual,
-    /// The same where files are not held open.
+    /// Like `Usual`, with files not held open.
     Unheld,
 }
 
-/// What went wrong, and how it came to that.
+/// Runs one simulation. An error includes the event history.
 fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
     let mut random = StdRng::seed_from_u64(seed);
     let disk = Arc::new(Memory::default());
@@ -167,7 +168,7 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
     let header = ["", "#Fields: date time\n"][random.random_range(0..2)];
     let older = [LOG, "/var/log/old/app.log"][random.random_range(0..2)];
     let mut program = Program::with_older(disk.clone(), header, older);
-    let mut follower = Follower::new(disk.clone());
+    let mut agent = Agent::new(disk.clone());
     if pace == Pace::Unheld {
         disk.hold_none();
     }
@@ -179,15 +180,15 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
             .collect(),
         false => vec![LOG.to_owned()],
     };
-    follower.follow(&targets(&disk));
-    let mut story = Vec::new();
+    agent.follow(&targets(&disk));
+    let mut history = Vec::new();
     for _ in 0..60 {
         disk.wait(5 * MILLISECOND);
         if pace != Pace::Hectic && random.random_bool(0.7) {
             for _ in 0..40 {
                 disk.wait(250 * MILLISECOND);
-                follower.follow(&targets(&disk));
-                follower.work(&mut random);
+                agent.follow(&targets(&disk));
+                agent.work(&mut random);
             }
         }
         let what = random.random_range(0..20);
@@ -196,42 +197,42 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
             6 => program.rename(&mut random),
             7 => program.copy_and_truncate(),
             8 => program.pack(random.random_range(1..4)),
-            9 => program.write_anew(),
+            9 => program.rewrite(),
             10 => {
-                follower.restart();
+                agent.restart();
                 if !every_name && random.random_bool(0.2) {
                     disk.change_device();
                 }
-                follower.follow(&targets(&disk));
+                agent.follow(&targets(&disk));
             }
-            11 => follower.follow(&targets(&disk)),
-            // Nobody looks for a while.
+            11 => agent.follow(&targets(&disk)),
+            // The reader pauses.
             12 => disk.wait(random.random_range(0..20_000) * MILLISECOND),
             _ => {
                 disk.wait(random.random_range(0..400) * MILLISECOND);
-                follower.work(&mut random);
+                agent.work(&mut random);
             }
         }
-        story.push(format!(
+        history.push(format!(
             "{what:2} {} {} {}",
             program.lines,
-            follower.taken.len(),
-            disk.picture()
+            agent.taken.len(),
+            disk.describe()
         ));
     }
     program.end_line();
     for _ in 0..400 {
         disk.wait(250 * MILLISECOND);
-        follower.follow(&targets(&disk));
-        follower.work(&mut random);
+        agent.follow(&targets(&disk));
+        agent.work(&mut random);
     }
-    let mut found = numbers(&follower);
+    let mut found = numbers(&agent);
     if every_name {
         found.sort_unstable();
     }
     let all: Vec<usize> = (0..program.lines).collect();
-    // A file may have got another name before it was opened.
-    let notices = follower.notices.iter();
+    // A file may be renamed before it is opened.
+    let notices = agent.notices.iter();
     let mut notices = notices.filter(|notice| !matches!(notice, Notice::Unreadable { .. }));
     if found == all && notices.next().is_none() {
         return Ok(());
@@ -243,12 +244,12 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
         found.len(),
         all.len(),
         &found[at..found.len().min(at + 5)],
-        follower.notices,
-        story.join("\n"),
+        agent.notices,
+        history.join("\n"),
     ))
 }
 
-/// Tries `SEEDS` seeds, or the one that is `SEED`.
+/// Runs `SEEDS` seeds, or only `SEED` if that is set.
 fn run_all(every_name: bool, pace: Pace) {
     let named = |name| std::env::var(name).ok()?.parse::<u64>().ok();
     let seeds = match named("SEED") {
@@ -258,70 +259,70 @@ fn run_all(every_name: bool, pace: Pace) {
     let failed: Vec<String> = seeds
         .filter_map(|seed| run(seed, every_name, pace).err())
         .collect();
-    let first = failed.iter().min_by_key(|story| story.len());
+    let first = failed.iter().min_by_key(|history| history.len());
     let names: Vec<&str> = failed
         .iter()
-        .filter_map(|story| story.lines().next())
+        .filter_map(|history| history.lines().next())
         .collect();
     assert!(
         failed.is_empty(),
         "{} seeds fail: {:#?}\n{}",
         failed.len(),
         &names[..names.len().min(20)],
-        first.map_or("", |story| story),
+        first.map_or("", |history| history),
     );
 }
 
 #[test]
-fn each_line_comes_once_and_in_order_whatever_happens_to_the_file() {
+fn delivers_each_line_once_in_order() {
     run_all(false, Pace::Usual);
 }
 
 #[test]
-fn each_line_comes_once_also_if_all_happens_within_a_second() {
+fn delivers_each_line_once_with_rapid_rotation() {
     run_all(false, Pace::Hectic);
 }
 
 #[test]
-fn each_line_comes_once_where_no_file_can_be_held_open() {
+fn delivers_each_line_once_without_open_handles() {
     run_all(false, Pace::Unheld);
 }
 
 #[test]
-fn each_line_comes_once_where_a_pattern_matches_older_files_too() {
+fn delivers_each_line_once_when_pattern_matches_rotated_files() {
     run_all(true, Pace::Usual);
 }
 
 #[test]
-fn a_log_on_a_share_that_was_away_is_read_on() {
+fn resumes_after_remount() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     for _ in 0..3 {
         program.write(100, &mut random);
         program.end_line();
         for _ in 0..40 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
         disk.mount_again();
     }
     let expected: Vec<usize> = (0..program.lines).collect();
-    assert_eq!(numbers(&follower), expected);
+    assert_eq!(numbers(&agent), expected);
 }
 
 #[test]
-fn a_log_that_is_as_large_as_it_will_be_is_read_as_it_is_written() {
+fn reads_preallocated_file_as_it_fills() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let file = disk.create(LOG);
     disk.allocate(&file, 1 << 20);
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     let mut end = 0;
     for number in 0..2000 {
         let text = line(number) + "\n";
@@ -329,26 +330,26 @@ fn a_log_that_is_as_large_as_it_will_be_is_read_as_it_is_written() {
         end += text.len();
         if number % 100 == 0 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
         if number == 1000 {
-            follower.restart();
-            follower.follow(&[LOG.to_owned()]);
+            agent.restart();
+            agent.follow(&[LOG.to_owned()]);
         }
     }
-    // At last it is cut off behind its text, and goes on.
+    // Finally the file is truncated to its contents and appended to.
     disk.shorten(&file, end);
     disk.append(&file, (line(2000) + "\n").as_bytes());
     for _ in 0..400 {
         disk.wait(250 * MILLISECOND);
-        follower.work(&mut random);
+        agent.work(&mut random);
     }
-    assert_eq!(numbers(&follower), (0..=2000).collect::<Vec<_>>());
-    assert_eq!(follower.notices, []);
+    assert_eq!(numbers(&agent), (0..=2000).collect::<Vec<_>>());
+    assert_eq!(agent.notices, []);
 }
 
 #[test]
-fn lines_come_once_from_a_text_whose_end_is_written_anew() {
+fn rewritten_end_does_not_duplicate_lines() {
     for (is_replaced, is_away, closing) in [
         (false, false, "]"),
         (false, false, "</log>\n"),
@@ -363,12 +364,12 @@ fn lines_come_once_from_a_text_whose_end_is_written_anew() {
         let mut text: String = (0..40).map(|number| line(number) + "\n").collect();
         let mut file = disk.create(LOG);
         disk.append(&file, (text.clone() + closing).as_bytes());
-        let mut follower = Follower::new(disk.clone());
-        follower.follow(&[LOG.to_owned()]);
+        let mut agent = Agent::new(disk.clone());
+        agent.follow(&[LOG.to_owned()]);
         for number in 40..80 {
             for _ in 0..10 {
                 disk.wait(250 * MILLISECOND);
-                follower.work(&mut random);
+                agent.work(&mut random);
             }
             if is_replaced {
                 file = disk.create("/var/log/.new");
@@ -380,40 +381,40 @@ fn lines_come_once_from_a_text_whose_end_is_written_anew() {
             text += &(line(number) + "\n");
             disk.append(&file, (text[begin..].to_owned() + closing).as_bytes());
             if is_away {
-                follower.restart();
-                follower.follow(&[LOG.to_owned()]);
+                agent.restart();
+                agent.follow(&[LOG.to_owned()]);
             }
         }
         disk.shorten(&file, text.len());
         for _ in 0..10 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
-        let found = follower
+        let found = agent
             .taken
             .iter()
             .filter(|(_, text)| *text != closing.trim());
         let expected: Vec<String> = (0..80).map(line).collect();
         let is_same = found.map(|(_, text)| text).eq(&expected);
         assert!(is_same, "{is_replaced} {is_away} {closing}");
-        assert_eq!(follower.notices, []);
+        assert_eq!(agent.notices, []);
     }
 }
 
 #[test]
-fn what_is_written_to_a_file_after_its_log_has_gone_on_comes_too() {
+fn reads_late_writes_to_rotated_file() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     let mut expected = 0;
     for round in 0..6 {
         let old = program.file.clone();
         program.write(10, &mut random);
         program.rename(&mut random);
-        // Web servers let the processes of before end in peace, while new ones write to the new file.
+        // Old web server workers shut down gracefully while new ones write to the new file.
         for _ in 0..20 {
             program.write(1, &mut random);
             program.end_line();
@@ -422,68 +423,68 @@ fn what_is_written_to_a_file_after_its_log_has_gone_on_comes_too() {
             disk.append(&old, late.as_bytes());
             for _ in 0..8 {
                 disk.wait(250 * MILLISECOND);
-                follower.work(&mut random);
+                agent.work(&mut random);
             }
         }
         expected = program.lines;
         if round == 3 {
             for _ in 0..40 {
-                follower.work(&mut random);
+                agent.work(&mut random);
             }
-            follower.restart();
-            follower.follow(&[LOG.to_owned()]);
+            agent.restart();
+            agent.follow(&[LOG.to_owned()]);
         }
     }
     for _ in 0..40 {
         disk.wait(250 * MILLISECOND);
-        follower.work(&mut random);
+        agent.work(&mut random);
     }
-    let mut found = numbers(&follower);
+    let mut found = numbers(&agent);
     found.sort_unstable();
     assert_eq!(found, (0..expected).collect::<Vec<_>>());
-    assert_eq!(follower.notices, []);
+    assert_eq!(agent.notices, []);
 }
 
 #[test]
-fn a_file_that_was_rotated_and_removed_takes_no_room() {
+fn closes_deleted_rotated_file() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     program.write(10, &mut random);
     program.end_line();
     let old = program.file.clone();
     disk.rename(LOG, "/var/log/app.log.1");
-    // Nothing is written to the new one.
+    // The new file stays empty.
     program.file = disk.create(LOG);
-    let mut wait = |follower: &mut Follower| {
+    let mut wait = |agent: &mut Agent| {
         for _ in 0..40 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
     };
-    wait(&mut follower);
+    wait(&mut agent);
     disk.remove("/var/log/app.log.1");
-    wait(&mut follower);
+    wait(&mut agent);
     assert_eq!(Arc::strong_count(&old), 1);
-    assert_eq!(numbers(&follower), (0..10).collect::<Vec<_>>());
+    assert_eq!(numbers(&agent), (0..10).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_clock_that_is_set_back_holds_nothing_up() {
+fn clock_set_back_does_not_stall() {
     let disk = Arc::new(Memory::default());
     disk.wait(100_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     for _ in 0..3 {
         program.write(10, &mut random);
         for _ in 0..10 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
         disk.set_back(7_200_000 * MILLISECOND);
         program.rename(&mut random);
@@ -491,19 +492,19 @@ fn a_clock_that_is_set_back_holds_nothing_up() {
         program.end_line();
         for _ in 0..20 {
             disk.wait(250 * MILLISECOND);
-            follower.work(&mut random);
+            agent.work(&mut random);
         }
-        assert_eq!(numbers(&follower), (0..program.lines).collect::<Vec<_>>());
+        assert_eq!(numbers(&agent), (0..program.lines).collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn a_new_log_begins_with_its_first_file() {
+fn new_log_starts_at_its_first_file() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     disk.wait(10 * MILLISECOND);
     let mut program = Program::new(disk.clone(), "");
     for _ in 0..3 {
@@ -513,42 +514,42 @@ fn a_new_log_begins_with_its_first_file() {
     }
     for _ in 0..40 {
         disk.wait(250 * MILLISECOND);
-        follower.work(&mut random);
+        agent.work(&mut random);
     }
     let expected: Vec<usize> = (0..program.lines).collect();
-    assert_eq!(numbers(&follower), expected);
+    assert_eq!(numbers(&agent), expected);
 }
 
 #[test]
-fn what_cannot_be_read_any_more_is_named() {
+fn reports_lost_data() {
     let disk = Arc::new(Memory::default());
     disk.wait(1_000_000_000_000);
     let mut random = StdRng::seed_from_u64(1);
     let mut program = Program::new(disk.clone(), "");
-    let mut follower = Follower::new(disk.clone());
-    follower.follow(&[LOG.to_owned()]);
+    let mut agent = Agent::new(disk.clone());
+    agent.follow(&[LOG.to_owned()]);
     program.write(100, &mut random);
     program.end_line();
-    while follower.taken.len() < 100 {
-        follower.work(&mut random);
+    while agent.taken.len() < 100 {
+        agent.work(&mut random);
     }
-    follower.restart();
+    agent.restart();
     program.write(5, &mut random);
     program.end_line();
     disk.remove(LOG);
     program.file = disk.create(LOG);
     program.write(5, &mut random);
     program.end_line();
-    follower.follow(&[LOG.to_owned()]);
+    agent.follow(&[LOG.to_owned()]);
     for _ in 0..10 {
         disk.wait(250 * MILLISECOND);
-        follower.work(&mut random);
+        agent.work(&mut random);
     }
     let expected: Vec<usize> = (0..100).chain(105..110).collect();
-    assert_eq!(numbers(&follower), expected);
+    assert_eq!(numbers(&agent), expected);
     assert!(
-        matches!(follower.notices[..], [Notice::Gone { .. }]),
+        matches!(agent.notices[..], [Notice::Gone { .. }]),
         "{:?}",
-        follower.notices
+        agent.notices
     );
 }

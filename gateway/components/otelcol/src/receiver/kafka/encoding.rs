@@ -1,9 +1,10 @@
-//! How records are written, and the request that each becomes.
+//! Kafka message encodings, and their translation to OTLP.
 
 use common::clock;
 use encoding_rs::Encoding as Charset;
+use engine::{batch::Refusal, net::share::Share};
 use protos::{
-    Budget, Signal,
+    Budget, FormatError, Signal, Translated,
     jaeger::from_proto,
     json,
     otlp::{
@@ -12,34 +13,39 @@ use protos::{
         logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
     },
     write,
-    zipkin::{self, Format, to_otlp},
+    zipkin::{self, Format},
 };
 use serde_json::Value as Json;
 
-/// How records are written.
+use super::super::admission::complete;
+
+/// Estimated memory for one parsed JSON value and its OTLP copy.
+const JSON_VALUE_BYTES: u64 = 256;
+
+/// The encoding of record values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Encoding {
-    /// OTLP in protobuf.
+    /// OTLP protobuf.
     Protobuf,
-    /// OTLP in JSON.
+    /// OTLP/JSON.
     Json,
-    /// One span of Jaeger.
+    /// A single Jaeger span.
     Jaeger,
-    /// Spans of Zipkin.
+    /// A list of Zipkin spans.
     Zipkin(Format),
-    /// Bytes that are the body of a log record.
+    /// Raw bytes, used as the body of a log record.
     Raw,
-    /// A text that is.
+    /// Text, used as the body of a log record.
     Text(&'static Charset),
-    /// JSON that is.
+    /// JSON, used as the body of a log record.
     Body,
 }
 
 impl Encoding {
-    /// The one with this name.
+    /// Looks up an encoding by name.
     ///
     /// # Errors
-    /// If there is none for the signal.
+    /// If the signal does not support it.
     pub(super) fn named(signal: Signal, name: &str) -> Result<Self, String> {
         let text = name.strip_prefix("text_");
         let charset = text.and_then(|label| Charset::for_label(label.as_bytes()));
@@ -53,9 +59,10 @@ impl Encoding {
             (Signal::Logs, "raw") => Self::Raw,
             (Signal::Logs, "text") => Self::Text(encoding_rs::UTF_8),
             (Signal::Logs, "json") => Self::Body,
-            (Signal::Logs, _) if text.is_some() => {
-                Self::Text(charset.ok_or_else(|| format!("has no encoding {name:?}"))?)
-            }
+            (Signal::Logs, _) if text.is_some() => Self::Text(
+                charset
+                    .ok_or_else(|| format!("has an unknown character set in encoding {name:?}"))?,
+            ),
             _ => {
                 let others = match signal {
                     Signal::Logs => ", \"raw\", \"text\" or \"json\"",
@@ -66,61 +73,72 @@ impl Encoding {
                 };
                 let known = format!("\"otlp_proto\", \"otlp_json\"{others}");
                 return Err(format!(
-                    "has no encoding {name:?} that is supported: use {known}"
+                    "has the unsupported encoding {name:?}: expected {known}"
                 ));
             }
         })
     }
 
-    /// The request that a record is. The time is that of the record, in nanoseconds since 1970.
+    /// Translates a record's value to an OTLP request, and charges the work to `share`. `time` is the record's
+    /// timestamp in Unix nanoseconds.
     ///
     /// # Errors
-    /// Why it cannot be read.
+    /// If the value is invalid, or if not enough memory is available.
     pub(super) fn request(
         self,
         signal: Signal,
         value: &[u8],
         time: i64,
-    ) -> Result<Vec<u8>, String> {
-        let budget = Budget::default();
-        match self {
-            Self::Protobuf => {
-                let checked = protos::check(signal, value, &budget);
-                checked.map_err(|error| error.to_string())?;
-                Ok(value.to_vec())
-            }
-            Self::Json => {
-                json::to_protobuf(signal, value, &budget).map_err(|error| error.to_string())
-            }
+        mut share: Share,
+    ) -> Result<Translated, Refusal> {
+        if self == Self::Body {
+            let values = value.iter().filter(|byte| b",[{".contains(byte));
+            share.reserve(values.count() as u64 * JSON_VALUE_BYTES)?;
+        }
+        share.translate(value.len(), |budget| {
+            self.translate(signal, value, time, budget)
+        })
+    }
+
+    fn translate(
+        self,
+        signal: Signal,
+        value: &[u8],
+        time: i64,
+        budget: &Budget,
+    ) -> Result<Translated, FormatError> {
+        Ok(complete(match self {
+            Self::Protobuf => value.to_vec(),
+            Self::Json => json::to_protobuf(signal, value, budget)?,
             Self::Jaeger => {
-                // A span that names its own process, in the batch of a request.
+                // The record is one span with its own process. Wrap it in the batch of a request.
                 let (mut batch, mut request) = (Vec::new(), Vec::new());
                 write::bytes(&mut batch, 1, value);
                 write::bytes(&mut request, 1, &batch);
-                from_proto(&request, &budget).map_err(|error| error.to_string())
+                from_proto(&request, budget)?
             }
             Self::Zipkin(format) => {
                 let options = zipkin::Options {
                     parse_string_tags: false,
                     now: clock::nanoseconds(),
                 };
-                to_otlp(format, value, options, &budget).map_err(|error| error.to_string())
+                return zipkin::translate(format, value, options, budget);
             }
-            Self::Raw => Ok(record(Some(Value::BytesValue(value.to_vec())), time)),
+            Self::Raw => record(Some(Value::BytesValue(value.to_vec())), time),
             Self::Text(charset) => {
                 let (text, _, _) = charset.decode(value);
-                Ok(record(Some(Value::StringValue(text.into_owned())), time))
+                record(Some(Value::StringValue(text.into_owned())), time)
             }
             Self::Body => {
-                let body: Json =
-                    serde_json::from_slice(value).map_err(|error| error.to_string())?;
-                Ok(record(any(body), time))
+                let body = serde_json::from_slice::<Json>(value);
+                let body = body.map_err(|error| FormatError::new(error.to_string()))?;
+                record(any(body), time)
             }
-        }
+        }))
     }
 }
 
-/// A request with one log record.
+/// Builds a request with one log record.
 fn record(body: Option<Value>, time: i64) -> Vec<u8> {
     let record = LogRecord {
         time_unix_nano: u64::try_from(time).unwrap_or_default(),
@@ -140,7 +158,7 @@ fn record(body: Option<Value>, time: i64) -> Vec<u8> {
     ExportLogsServiceRequest { resource_logs }.encode_to_vec()
 }
 
-/// JSON as a value of OTLP; nothing for `null`.
+/// Converts JSON to an OTLP value. Returns `None` for `null`.
 fn any(json: Json) -> Option<Value> {
     Some(match json {
         Json::Null => return None,
@@ -173,13 +191,16 @@ mod tests {
     use super::*;
 
     fn read(signal: Signal, encoding: &str, value: &[u8]) -> Result<String, String> {
-        let request = Encoding::named(signal, encoding)?.request(signal, value, 7)?;
+        let share = Share::new(engine::batch::MemoryBudget::new(1 << 20));
+        let request = Encoding::named(signal, encoding)?.request(signal, value, 7, share);
+        let request = request.map_err(|refusal| refusal.to_string())?.body;
+        protos::check(signal, &request, &Budget::default()).map_err(|error| error.to_string())?;
         assert_eq!(protos::count_items(signal, &request), 1, "{encoding}");
         json::from_protobuf(signal, &request).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn records_are_read_as_they_are_written() {
+    fn decodes_each_encoding() {
         for (encoding, value, body) in [
             ("raw", &b"a"[..], r#""body":{"bytesValue":"YQ=="}"#),
             ("text", b"a\xff", "\"body\":{\"stringValue\":\"a\u{fffd}\"}"),
@@ -201,7 +222,7 @@ mod tests {
         }
         let zipkin = br#"[{"traceId": "0000000000000001", "id": "0000000000000002", "name": "a"}]"#;
         assert!(read(Signal::Traces, "zipkin_json", zipkin).is_ok());
-        // A span with ids, a name, and a process with a service.
+        // A span with IDs, a name, and a process with a service name.
         let mut span = Vec::new();
         write::bytes(&mut span, 1, &[1; 16]);
         write::bytes(&mut span, 2, &[2; 8]);
@@ -212,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_something_else_is_refused() {
+    fn rejects_invalid_values_and_encodings() {
         for (signal, encoding, value) in [
             (Signal::Logs, "otlp_proto", &b"a line"[..]),
             (Signal::Logs, "otlp_json", b"{"),

@@ -1,42 +1,42 @@
-//! Whether the server is set up for what is looked at.
+//! Health checks for the PostgreSQL configuration that observability needs.
 
 use std::time::Duration;
 
 use super::{
-    super::{Checked, Collector, Fields, Teller, tell_checks},
+    super::{CheckResult, Collector, Fields, Teller, send_checks},
     Excluded, Server, single,
 };
 
-/// Bytes of a statement that the server should keep: from there on nearly all are whole.
+/// Recommended `track_activity_query_size`, at which almost no statement is truncated.
 const STATEMENT_BYTES: u64 = 4096;
 
-/// Looks at settings and privileges.
+/// Checks settings and privileges.
 pub(super) struct Checks<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
     pub(super) excluded: Excluded<'o>,
 }
 
-/// Whether statements of others can be read.
+/// Checks whether other users' statements are readable.
 const PRIVILEGES: &str = "SELECT has_table_privilege('pg_stat_statements', 'SELECT'), \
     pg_has_role('pg_monitor', 'MEMBER'), pg_has_role('pg_read_all_stats', 'MEMBER'), \
     EXISTS (SELECT FROM pg_stat_statements WHERE query = '<insufficient privilege>')";
 
 impl Checks<'_> {
-    async fn ask(&self, sql: String) -> Result<String, String> {
-        let rows = self.server.ask(|_| sql).await?;
+    async fn run_query(&self, sql: String) -> Result<String, String> {
+        let rows = self.server.run_query(|_| sql).await?;
         Ok(single(&rows).to_owned())
     }
 
-    async fn extension(&self) -> Checked {
+    async fn extension(&self) -> CheckResult {
         let sql = "SELECT count(*) FROM pg_extension WHERE extname = 'pg_stat_statements'";
-        let count = self.ask(sql.to_owned()).await?;
+        let count = self.run_query(sql.to_owned()).await?;
         Ok((count != "0", String::new()))
     }
 
-    async fn size(&self) -> Checked {
+    async fn size(&self) -> CheckResult {
         let sql = "SELECT setting FROM pg_settings WHERE name = 'track_activity_query_size'";
-        let bytes = self.ask(sql.to_owned()).await?;
+        let bytes = self.run_query(sql.to_owned()).await?;
         Ok((
             bytes
                 .parse()
@@ -45,15 +45,18 @@ impl Checks<'_> {
         ))
     }
 
-    async fn ids(&self) -> Checked {
+    async fn ids(&self) -> CheckResult {
         let sql = "SELECT setting FROM pg_settings WHERE name = 'compute_query_id'";
-        let setting = self.ask(sql.to_owned()).await?;
+        let setting = self.run_query(sql.to_owned()).await?;
         Ok((setting != "off", setting))
     }
 
-    async fn privileges(&self) -> Checked {
-        let rows = self.server.ask(|_| PRIVILEGES.to_owned()).await?;
-        let row = rows.rows.first().ok_or("it does not say")?;
+    async fn privileges(&self) -> CheckResult {
+        let rows = self.server.run_query(|_| PRIVILEGES.to_owned()).await?;
+        let row = rows
+            .rows
+            .first()
+            .ok_or("the privileges query returned no rows")?;
         let mut fields = Fields::of(row);
         let [selects, monitors, reads, is_hidden] = std::array::from_fn(|_| fields.flag());
         let value = format!(
@@ -63,14 +66,14 @@ impl Checks<'_> {
         Ok((selects && !is_hidden, value))
     }
 
-    async fn statements(&self) -> Checked {
+    async fn statements(&self) -> CheckResult {
         let sql = format!(
             "SELECT EXISTS (SELECT FROM pg_stat_statements s JOIN pg_database d ON d.oid = s.dbid \
              WHERE s.queryid <> 0 AND {} AND {})",
             self.excluded.database("d.datname"),
             self.excluded.user("pg_get_userbyid(s.userid)"),
         );
-        Ok((self.ask(sql).await? == "t", String::new()))
+        Ok((self.run_query(sql).await? == "t", String::new()))
     }
 }
 
@@ -81,7 +84,7 @@ impl Collector for Checks<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let checks = [
             (
                 "AlloyVersion",
@@ -93,6 +96,6 @@ impl Collector for Checks<'_> {
             ("MonitoringUserPrivileges", self.privileges().await),
             ("PgStatStatementsHasRows", self.statements().await),
         ];
-        tell_checks(checks, teller).await
+        send_checks(checks, teller).await
     }
 }
