@@ -1,10 +1,9 @@
-//! The kinds of telemetry that a request can carry, one kind for each request.
+//! The OTLP signals.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A kind of telemetry. Each has its own request message, and all have the same skeleton: resources
-/// hold scopes, scopes hold entries.
+/// A telemetry signal. Each request carries exactly one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Signal {
     /// Log records.
@@ -16,7 +15,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// Every signal, in the order of their names.
+    /// All signals in alphabetical order.
     pub const ALL: [Self; 3] = [Self::Logs, Self::Metrics, Self::Traces];
 
     /// The name in configuration, metrics and paths: `logs`, `metrics`, `traces`.
@@ -28,7 +27,7 @@ impl Signal {
         }
     }
 
-    /// Where OTLP/HTTP servers take it, behind their base URL.
+    /// The OTLP/HTTP path, relative to the base URL.
     pub const fn http_path(self) -> &'static str {
         match self {
             Self::Logs => "/v1/logs",
@@ -37,7 +36,7 @@ impl Signal {
         }
     }
 
-    /// The method of OTLP/gRPC servers that takes it.
+    /// The OTLP/gRPC method path.
     pub const fn grpc_path(self) -> &'static str {
         match self {
             Self::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
@@ -46,7 +45,7 @@ impl Signal {
         }
     }
 
-    /// What one item of it is called, in the plural: `log records`, `data points`, `spans`.
+    /// The plural name of its items: `log records`, `data points`, `spans`.
     pub const fn items(self) -> &'static str {
         match self {
             Self::Logs => "log records",
@@ -62,30 +61,19 @@ impl fmt::Display for Signal {
     }
 }
 
-/// A name that is no signal's.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnknownSignal(String);
-
-impl fmt::Display for UnknownSignal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "unknown signal {:?}, expected logs, metrics or traces",
-            self.0
-        )
-    }
-}
-
-impl std::error::Error for UnknownSignal {}
+/// An unknown signal name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown signal {0:?}, expected logs, metrics or traces")]
+pub struct ParseSignalError(String);
 
 impl FromStr for Signal {
-    type Err = UnknownSignal;
+    type Err = ParseSignalError;
 
-    fn from_str(name: &str) -> Result<Self, UnknownSignal> {
+    fn from_str(name: &str) -> Result<Self, ParseSignalError> {
         Self::ALL
             .into_iter()
             .find(|signal| signal.as_str() == name)
-            .ok_or_else(|| UnknownSignal(name.to_owned()))
+            .ok_or_else(|| ParseSignalError(name.to_owned()))
     }
 }
 
@@ -94,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_back() {
+    fn names_round_trip() {
         for signal in Signal::ALL {
             assert_eq!(signal.to_string().parse(), Ok(signal));
         }

@@ -15,16 +15,19 @@ use crate::{
 const ROOM_SHORT: Duration = Duration::from_secs(3600);
 
 /// Number of problems shown without expanding the list. The rest usually have the same cause.
-const TROUBLES_SHOWN: usize = 6;
+const PROBLEMS_SHOWN: usize = 6;
+
+/// The time ranges that can be selected for the charts, in seconds.
+const RANGES: [(u64, &str); 3] = [(300, "5 min"), (900, "15 min"), (3600, "1 h")];
 
 /// The data for the overview page.
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
     /// The current problems.
-    pub troubles: Vec<Trouble>,
+    pub pipeline_problems: Vec<Problem>,
     /// Components with targets that cannot be scraped. They are healthy, and no accepted data is at
     /// risk.
-    pub targets_down: Vec<Trouble>,
+    pub targets_down: Vec<Problem>,
     /// The number of running components.
     pub components: usize,
     /// The number of active and of known cluster members, or `None` without a cluster.
@@ -33,17 +36,19 @@ pub struct Overview {
     pub flows: Vec<Flow>,
     /// The interval between the values of a [`Flow`].
     pub interval: Duration,
+    /// The time range of the charts. By default, they show all available history.
+    pub range: Option<Duration>,
     /// The delivery totals by destination and signal.
     pub accounts: Vec<Account>,
     /// The WAL's disk usage.
-    pub room: Room,
+    pub room: DiskCapacity,
     /// The number of items currently stored as dead letters.
     pub dead_letters: u64,
 }
 
 /// A problem with the node or a component.
 #[derive(Clone, Debug)]
-pub struct Trouble {
+pub struct Problem {
     /// The severity.
     pub state: State,
     /// The component ID, if the problem concerns a component.
@@ -73,7 +78,7 @@ pub struct Flow {
 
 /// The WAL's disk usage and remaining capacity.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Room {
+pub struct DiskCapacity {
     /// Bytes queued for destinations.
     pub owed: u64,
     /// Bytes that can be added before new data is refused.
@@ -90,8 +95,8 @@ impl Overview {
         let content = html! {
             (verdict(state, &sentence, &self.more()))
             (self.figures(frame))
-            @if self.problems().next().is_some() { (self.troubles(frame)) }
-            (self.charts())
+            @if self.problems().next().is_some() || self.dead_letters > 0 { (self.problem_list(frame)) }
+            (self.charts(frame))
             section {
                 h2 { "Delivery" }
                 @if self.accounts.is_empty() {
@@ -99,7 +104,7 @@ impl Overview {
                 } @else {
                     p.note {
                         "The counters are committed with the data and survive restarts: \
-                         accepted = delivered + queued + dead-lettered + dropped."
+                         accepted = delivered + queued + dead-lettered + dropped. Dead-lettered includes items that were later replayed or deleted."
                     }
                     (account::table(frame, &self.accounts))
                 }
@@ -109,19 +114,23 @@ impl Overview {
     }
 
     /// Returns all problems, most severe first.
-    pub fn problems(&self) -> impl Iterator<Item = &Trouble> {
-        self.troubles.iter().chain(&self.targets_down)
+    pub fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.pipeline_problems.iter().chain(&self.targets_down)
     }
 
     /// Returns the overall state and a headline.
     pub fn sentence(&self) -> (State, String) {
-        let worst = self.troubles.iter().map(|trouble| trouble.state).max();
+        let worst = self
+            .pipeline_problems
+            .iter()
+            .map(|problem| problem.state)
+            .max();
         let lost = self.flows.iter().any(|flow| flow.lost.mean() > 0.0);
-        let refused = self.flows.iter().any(|flow| flow.refused.lately() > 0.0);
+        let refused = self.flows.iter().any(|flow| flow.refused.last() > 0.0);
         let number = |state| {
-            self.troubles
+            self.pipeline_problems
                 .iter()
-                .filter(|trouble| trouble.state == state)
+                .filter(|problem| problem.state == state)
                 .count()
         };
         let (sentence, state) = match worst.unwrap_or_default() {
@@ -172,9 +181,9 @@ impl Overview {
     /// Renders the summary below the headline.
     fn more(&self) -> Markup {
         let healthy = match self
-            .troubles
+            .pipeline_problems
             .iter()
-            .filter(|trouble| trouble.component.is_some() && trouble.state != State::Paused)
+            .filter(|problem| problem.component.is_some() && problem.state != State::Paused)
             .count()
         {
             0 => format!("{} components are running", self.components),
@@ -211,26 +220,40 @@ impl Overview {
         }
     }
 
-    fn troubles(&self, frame: &Frame) -> Markup {
-        let problems: Vec<&Trouble> = self.problems().collect();
-        let (first, more) = problems.split_at(problems.len().min(TROUBLES_SHOWN));
+    fn problem_list(&self, frame: &Frame) -> Markup {
+        let problems: Vec<&Problem> = self.problems().collect();
+        let (first, more) = problems.split_at(problems.len().min(PROBLEMS_SHOWN));
         html! {
             section {
                 h2 { "Problems" }
-                ul.troubles { @for trouble in first { (trouble.draw(frame)) } }
+                ul.problems {
+                    @for problem in first { (problem.draw(frame)) }
+                    @if self.dead_letters > 0 {
+                        li.waiting {
+                            (State::Waiting.mark())
+                            div {
+                                a.id href=(frame.link("/queues#dead-letters")) { "Dead letters" }
+                                p { "Destinations rejected " (units::items(self.dead_letters, "")) "." }
+                            }
+                        }
+                    }
+                }
                 @if !more.is_empty() {
                     details.more {
                         summary { (more.len()) " more" }
-                        ul.troubles { @for trouble in more { (trouble.draw(frame)) } }
+                        ul.problems { @for problem in more { (problem.draw(frame)) } }
                     }
                 }
             }
         }
     }
 
-    fn charts(&self) -> Markup {
+    fn charts(&self, frame: &Frame) -> Markup {
         let known = self.flows.iter().map(|flow| flow.queued.0.len()).max();
-        let span = Span::of(known.unwrap_or_default(), self.interval);
+        let chosen = self
+            .range
+            .map(|range| (range.as_secs().min(3600) / self.interval.as_secs().max(1)) as usize);
+        let span = Span::of(chosen.or(known).unwrap_or_default(), self.interval);
         let title = match span.seconds {
             3600 => "The last hour".to_owned(),
             60 => "The last minute".to_owned(),
@@ -238,7 +261,15 @@ impl Overview {
         };
         html! {
             section {
-                h2 { (title) }
+                div.head.ranges {
+                    h2 { (title) }
+                    nav aria-label="Time range" {
+                        @for (seconds, name) in RANGES {
+                            a href={ (frame.link("/")) "?range=" (seconds) }
+                                aria-current=[(span.seconds == seconds).then_some("true")] { (name) }
+                        }
+                    }
+                }
                 @if self.flows.is_empty() {
                     (nothing("No data has been received yet."))
                 } @else {
@@ -251,7 +282,7 @@ impl Overview {
     }
 }
 
-impl Trouble {
+impl Problem {
     fn draw(&self, frame: &Frame) -> Markup {
         html! {
             li.(self.state.class()) {
@@ -292,7 +323,7 @@ impl Flow {
     }
 }
 
-impl Room {
+impl DiskCapacity {
     fn figure(&self) -> Markup {
         let free = match self.free {
             Some(free) => format!("{} free", units::bytes(free)),
@@ -317,8 +348,8 @@ fn figure(name: &str, value: &Markup, note: &str) -> Markup {
 mod tests {
     use super::*;
 
-    fn trouble(state: State) -> Trouble {
-        Trouble {
+    fn problem(state: State) -> Problem {
+        Problem {
             state,
             component: None,
             message: "no".into(),
@@ -330,16 +361,16 @@ mod tests {
     fn headline_reflects_the_worst_problem() {
         let mut overview = Overview::default();
         assert_eq!(overview.sentence().0, State::Good);
-        overview.targets_down.push(trouble(State::Waiting));
+        overview.targets_down.push(problem(State::Waiting));
         assert!(overview.sentence().1.contains("cannot be scraped"));
         overview.flows.push(Flow::default());
-        overview.troubles.push(trouble(State::Paused));
+        overview.pipeline_problems.push(problem(State::Paused));
         assert_eq!(overview.sentence().0, State::Paused);
-        overview.troubles.push(trouble(State::Waiting));
+        overview.pipeline_problems.push(problem(State::Waiting));
         assert_eq!(overview.sentence().0, State::Waiting);
         overview.flows[0].lost = History(vec![0.0, 1.0, 0.0]);
         assert!(overview.sentence().1.contains("dropped"));
-        overview.troubles.push(trouble(State::Bad));
+        overview.pipeline_problems.push(problem(State::Bad));
         assert_eq!(
             overview.sentence(),
             (State::Bad, "One problem needs your attention.".into())

@@ -9,8 +9,11 @@ use crate::{
     Frame, State,
     chart::tenths,
     frame::{Tab, name, nothing},
-    units,
+    manage_queue, units,
 };
+
+/// A queue that takes longer than this to fill up is not at risk. Such forecasts are mostly noise.
+const FORECAST_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// All queues, and the dead letters.
 #[derive(Clone, Debug, Default)]
@@ -18,11 +21,11 @@ pub struct Queues {
     /// One queue per destination, signal and tenant, grouped by destination.
     pub queues: Vec<Queue>,
     /// The newest dead letters. The list may be truncated.
-    pub letters: Vec<Letter>,
+    pub letters: Vec<DeadLetterRow>,
     /// The number of dead-lettered items per destination.
     pub kept: Vec<(String, u64)>,
     /// The action to confirm, if the operator has just performed one.
-    pub done: Option<Done>,
+    pub done: Option<CompletedAction>,
 }
 
 /// A queue.
@@ -69,7 +72,7 @@ pub struct RetryableFailure {
 
 /// A request, or part of one, that a destination permanently rejected.
 #[derive(Clone, Debug)]
-pub struct Letter {
+pub struct DeadLetterRow {
     /// The dead letter's ID.
     pub id: String,
     /// The destination that rejected it.
@@ -91,16 +94,16 @@ pub struct Letter {
 }
 
 /// An action that an operator has just performed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Done {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CompletedAction {
     /// This many dead letters were requeued.
     Replayed(u64),
     /// This many dead letters were deleted.
     Removed(u64),
     /// Delivery to this destination was paused.
-    Paused,
+    Paused(String),
     /// Delivery to this destination was resumed.
-    Resumed,
+    Resumed(String),
 }
 
 impl Queues {
@@ -108,7 +111,7 @@ impl Queues {
     pub fn render(&self, frame: &Frame) -> String {
         let content = html! {
             h1 { "Queues" }
-            @if let Some(done) = self.done { p.done role="status" { (State::Good.mark()) " " (done.sentence()) } }
+            @if let Some(done) = &self.done { p.done role="status" { (State::Good.mark()) " " (done.sentence()) } }
             // Only the queues refresh automatically, because dead letters are read from disk.
             section #queued data-fresh=(frame.link("/queues?only=queues")) {
                 @if self.queues.is_empty() {
@@ -137,7 +140,7 @@ impl Queues {
         let has_tenants = self.queues.iter().any(|queue| !queue.tenant.is_empty());
         html! {
             div.scroll {
-                table {
+                table.cards {
                     thead {
                         tr {
                             th { "Destination" }
@@ -165,7 +168,7 @@ impl Queues {
 
     /// Renders the dead letters of one destination.
     fn refused(&self, frame: &Frame, destination: &str, items: u64) -> Markup {
-        let letters: Vec<&Letter> = self
+        let letters: Vec<&DeadLetterRow> = self
             .letters
             .iter()
             .filter(|letter| letter.destination == destination)
@@ -178,7 +181,7 @@ impl Queues {
                     (actions(frame, &all, "all"))
                 }
                 div.scroll {
-                    table {
+                    table.cards {
                         thead { tr { th { "Response" } th { "Content" } th { "Rejected" } th { span.hidden { "Actions" } } } }
                         tbody { @for letter in letters { (letter.row(frame)) } }
                     }
@@ -226,14 +229,19 @@ impl Queue {
                         (self.switch(frame))
                     }
                 }
-                td { (self.signal) }
+                td {
+                    (self.signal)
+                    @if self.can_be_paused && self.items > 0 {
+                        br; a href=(manage_queue::link(frame, &self.destination, &self.signal, &self.tenant)) { "Manage" }
+                    }
+                }
                 @if has_tenants { td { (self.tenant) } }
-                td.number title=(units::whole(self.items)) { (units::short(self.items as f64)) }
-                td.number { (units::bytes(self.bytes)) }
-                td.number { @if let Some(oldest) = oldest { (frame.ago(oldest)) } @else { "–" } }
-                td.number.zero[self.items_rate == 0.0] {
+                td.number data-label="Items" title=(units::whole(self.items)) { (units::short(self.items as f64)) }
+                td.number data-label="Size" { (units::bytes(self.bytes)) }
+                td.number data-label="Oldest" { @if let Some(oldest) = oldest { (frame.ago(oldest)) } @else { "–" } }
+                td.number.zero[self.items_rate == 0.0] data-label="Delivered" {
                     (units::short(self.items_rate)) "/s"
-                    br; (units::bytes(self.bytes_rate as u64)) "/s"
+                    " " br; (units::bytes(self.bytes_rate as u64)) "/s"
                 }
                 td.nowrap { (self.room()) }
                 td {
@@ -285,9 +293,9 @@ impl Queue {
                     rect.queued width=(tenths(used.min(1.0) * 100.0)) height="8" {}
                 }
             }
-            @match self.lasts {
+            @match self.lasts.filter(|lasts| *lasts < FORECAST_MAX) {
                 Some(lasts) => { "full in " (units::duration(lasts)) },
-                None => "not filling up",
+                None => "not at risk",
             }
         }
     }
@@ -304,7 +312,7 @@ impl RetryableFailure {
     }
 }
 
-impl Letter {
+impl DeadLetterRow {
     fn row(&self, frame: &Frame) -> Markup {
         html! {
             tr {
@@ -320,13 +328,13 @@ impl Letter {
     }
 }
 
-impl Done {
-    fn sentence(self) -> String {
+impl CompletedAction {
+    fn sentence(&self) -> String {
         let (letters, what) = match self {
-            Self::Replayed(letters) => (letters, "replayed"),
-            Self::Removed(letters) => (letters, "deleted"),
-            Self::Paused => return "Delivery is paused.".to_owned(),
-            Self::Resumed => return "Delivery goes on.".to_owned(),
+            Self::Replayed(letters) => (*letters, "replayed"),
+            Self::Removed(letters) => (*letters, "deleted"),
+            Self::Paused(name) => return format!("Delivery to {name} is paused."),
+            Self::Resumed(name) => return format!("Delivery to {name} is resumed."),
         };
         match letters {
             1 => format!("1 dead letter was {what}."),
@@ -378,7 +386,7 @@ mod tests {
     #[test]
     fn backend_messages_and_names_are_escaped() {
         let hostile = "\"><script>alert(1)</script>";
-        let letter = Letter {
+        let letter = DeadLetterRow {
             id: hostile.into(),
             destination: hostile.into(),
             signal: "logs".into(),
@@ -392,7 +400,7 @@ mod tests {
         let page = Queues {
             letters: vec![letter],
             kept: vec![(hostile.into(), 1)],
-            done: Some(Done::Removed(1)),
+            done: Some(CompletedAction::Removed(1)),
             ..Queues::default()
         };
         let page = page.render(&crate::frame::tests::frame());

@@ -1,4 +1,4 @@
-//! Spans, with the names and kinds that OpenTelemetry's conventions give them.
+//! Translates spans, deriving names and kinds from the semantic conventions.
 
 use std::borrow::Cow;
 
@@ -13,17 +13,17 @@ use opentelemetry_proto::tonic::{
 use super::{names::translated, tree::Tree};
 use crate::{
     Budget,
-    spans::{AttributeMap, ERROR, Elements, OK},
+    translate::{AttributeMap, ERROR, ElementCounter, OK},
 };
 
-/// Tags that hold a list in JSON, from tracers that have no field for it.
+/// Tags that hold JSON arrays, used by tracers without dedicated fields.
 const LINKS: &str = "_dd.span_links";
 const EVENTS: &str = "events";
 
-/// The service that a span belongs to where its own says what it calls.
+/// The span's real service, when its service field names the remote peer.
 const BASE_SERVICE: &str = "_dd.base_service";
 
-/// A span as it came.
+/// A span as received.
 pub(super) struct DatadogSpan<'t>(pub(super) &'t Tree<'t>);
 
 impl DatadogSpan<'_> {
@@ -44,13 +44,13 @@ impl DatadogSpan<'_> {
         }
     }
 
-    /// The service that it is shown under.
+    /// The service that the span is grouped under.
     pub(super) fn service(&self) -> &str {
         let own = self.0.get("service").text();
         self.tag(BASE_SERVICE).unwrap_or(own)
     }
 
-    /// The upper half of its trace's id, which the first span of a chunk has.
+    /// The upper half of the trace ID, which only the first span of a chunk carries.
     pub(super) fn trace_id_high(&self) -> Option<u64> {
         u64::from_str_radix(self.tag("_dd.p.tid")?, 16).ok()
     }
@@ -67,7 +67,7 @@ impl DatadogSpan<'_> {
         let has_error = span.get("error").int() > 0;
         let kind = self.kind();
         let mut converted = Span {
-            trace_id: wide(trace_id_high, trace_id),
+            trace_id: full_trace_id(trace_id_high, trace_id),
             span_id: id.to_be_bytes().to_vec(),
             parent_span_id: match parent_id {
                 0 => Vec::new(),
@@ -99,18 +99,18 @@ impl DatadogSpan<'_> {
         let plain_events = events(span.get("events"), plain);
         converted.events.extend(plain_events);
         for (name, value) in span.get("meta").members() {
-            if is_taken(name.text(), value.text(), &mut converted) {
+            if consume_special_tag(name.text(), value.text(), &mut converted) {
                 continue;
             }
             let name = translated(name.text());
             attributes.push(match (value, value.value()) {
                 (Tree::List(_) | Tree::Map(_), Some(value)) => (name.into_owned(), value),
-                _ => text(&name, value.shown()),
+                _ => text(&name, value.to_text()),
             });
         }
         for (name, value) in span.get("metrics").members() {
             if !name.text().is_empty() {
-                // Protobuf leaves out what is zero.
+                // Protobuf omits zero values.
                 let value = value.double().unwrap_or_default();
                 let name = translated(name.text()).into_owned();
                 attributes.push((name, Value::DoubleValue(value)));
@@ -127,7 +127,7 @@ impl DatadogSpan<'_> {
         {
             attributes.put_text("server.address", peer);
         }
-        self.by_name(&mut converted, &mut attributes);
+        self.apply_naming_conventions(&mut converted, &mut attributes);
         converted.attributes = attributes.into_inner();
         converted
     }
@@ -147,8 +147,9 @@ impl DatadogSpan<'_> {
         }
     }
 
-    /// The name of a span says in Datadog which library made it. Where that is known it gets the one of the conventions.
-    fn by_name(&self, span: &mut Span, attributes: &mut AttributeMap) {
+    /// Datadog span names identify the instrumentation library. For known libraries, derives the
+    /// conventional span name.
+    fn apply_naming_conventions(&self, span: &mut Span, attributes: &mut AttributeMap) {
         let tag = |name: &str| self.tag(name);
         let name = match self.0.get("name").text() {
             "servlet.request" | "http.request" | "web.request" => {
@@ -161,11 +162,11 @@ impl DatadogSpan<'_> {
             }
             "postgresql.query" | "redis.query" => {
                 let places = ["db.instance", "db.namespace", "peer.hostname"];
-                let place = places
+                let index = places
                     .into_iter()
                     .filter_map(tag)
-                    .find(|place| !place.is_empty());
-                let operation = tag("db.operation").map(|operation| joined(operation, ' ', place));
+                    .find(|index| !index.is_empty());
+                let operation = tag("db.operation").map(|operation| joined(operation, ' ', index));
                 let summary = tag("db.query.summary").map(str::to_owned);
                 let kind = || tag("db.type").map(str::to_owned);
                 summary.or(operation).or_else(kind)
@@ -195,7 +196,7 @@ impl DatadogSpan<'_> {
         }
     }
 
-    /// The service and the method that gRPC was used for. Each tracer has its own place for them.
+    /// Returns the gRPC service and method. Each tracer stores them differently.
     fn call(&self) -> (&str, Option<&str>) {
         if let Some(method) = self.tag("rpc.method") {
             let service = self.tag("rpc.service").unwrap_or_default();
@@ -213,16 +214,17 @@ impl DatadogSpan<'_> {
     }
 }
 
-/// Whether a tag is none that anybody wants to see, or holds links or events that the span now has.
-fn is_taken(name: &str, text: &str, span: &mut Span) -> bool {
+/// Returns true if a tag should not become an attribute, because it is internal or was converted to
+/// links or events.
+fn consume_special_tag(name: &str, text: &str, span: &mut Span) -> bool {
     match name {
         "" | "_dd.span_events.has_exception" => true,
         LINKS if span.links.is_empty() => {
-            let found = in_json(text, links);
+            let found = parse_embedded_json(text, links);
             found.map(|found| span.links = found).is_some()
         }
         EVENTS if span.events.is_empty() => {
-            let found = in_json(text, |list| events(list, plain));
+            let found = parse_embedded_json(text, |list| events(list, plain));
             found.map(|found| span.events = found).is_some()
         }
         LINKS | EVENTS => true,
@@ -242,14 +244,14 @@ fn text<'t>(name: &str, value: impl Into<Cow<'t, str>>) -> (String, Value) {
     (name.to_owned(), value)
 }
 
-pub(super) fn wide(high: u64, low: u64) -> Vec<u8> {
+pub(super) fn full_trace_id(high: u64, low: u64) -> Vec<u8> {
     [high.to_be_bytes(), low.to_be_bytes()].concat()
 }
 
-/// Reads a list that stands in a text.
-fn in_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<T>> {
+/// Parses a JSON array embedded in a tag.
+fn parse_embedded_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<T>> {
     // The caller's budget was checked against `embedded_json_memory`.
-    let mut elements = Elements::new(&Budget::default());
+    let mut elements = ElementCounter::new(&Budget::default());
     let list = Tree::json(json, &mut elements).ok()?;
     Some(read(&list))
 }
@@ -257,12 +259,12 @@ fn in_json<T>(json: &str, read: impl FnOnce(&Tree<'_>) -> Vec<T>) -> Option<Vec<
 fn links(list: &Tree<'_>) -> Vec<Link> {
     let links = list.elements().iter().map(|link| Link {
         trace_id: match link.get("trace_id") {
-            // What came by OpenTelemetry is written in hexadecimal digits.
+            // IDs that originated in OpenTelemetry are hexadecimal.
             Tree::Text(id) => {
                 let id = u128::from_str_radix(id, 16).unwrap_or_default();
                 id.to_be_bytes().to_vec()
             }
-            id => wide(link.get("trace_id_high").uint(), id.uint()),
+            id => full_trace_id(link.get("trace_id_high").uint(), id.uint()),
         },
         span_id: match link.get("span_id") {
             Tree::Text(id) => u64::from_str_radix(id, 16).unwrap_or_default(),
@@ -298,7 +300,7 @@ fn plain(value: &Tree<'_>) -> Option<Value> {
     value.value()
 }
 
-/// A value that says its type, and has a field for each.
+/// Converts a tagged union value.
 fn typed(value: &Tree<'_>) -> Option<Value> {
     let get = |name: &str| value.get(name).value();
     match value.get("type").uint() {

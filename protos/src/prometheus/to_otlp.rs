@@ -1,8 +1,7 @@
-//! Series of Prometheus as metrics of OTLP, as the OpenTelemetry Collector's Prometheus receiver makes
-//! them of a scrape, and Alloy's `otelcol.receiver.prometheus` with it.
-//!
-//! Written as encoded bytes. A gauge or a counter goes straight from its series into its metric; the
-//! series of a histogram or a summary are gathered until their point is whole.
+//! Converts Prometheus series to OTLP metrics, matching the Collector's Prometheus receiver and
+//! Alloy's `otelcol.receiver.prometheus`.
+//! The output is written as encoded bytes. Gauges and counters are converted directly; the series
+//! of a histogram or summary are first grouped into one point.
 
 mod buckets;
 mod family;
@@ -14,61 +13,61 @@ use std::collections::HashMap;
 
 use super::{Families, Labels, MetricKind, NAME, SeriesView, is_stale, series};
 use crate::field;
-use family::{Family, Form};
+use family::{Family, OtlpType};
 use resource::Resource;
 
 pub use resource::Origin;
 
-/// The scope of series that do not name theirs: as the Collector's receiver calls itself.
+/// Default scope name, the same as in the Collector's receiver.
 const SCOPE: &str = "otelcol/prometheusreceiver";
 
-/// Labels that say of which scope a series is.
+/// Labels that identify a series' scope.
 const SCOPE_LABELS: [&str; 3] = [
     "otel_scope_name",
     "otel_scope_version",
     "otel_scope_schema_url",
 ];
 
-/// What came of a request.
+/// The result of a conversion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Converted {
-    /// The metrics, an encoded `ExportMetricsServiceRequest`.
+    /// The encoded `ExportMetricsServiceRequest`.
     pub body: Vec<u8>,
-    /// Data points in it.
+    /// Number of data points.
     pub points: u64,
-    /// What is not in it.
+    /// Samples that were dropped.
     pub dropped: Dropped,
 }
 
-/// Samples that OTLP has no form for.
+/// Counts of samples that OTLP cannot represent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dropped {
-    /// They have no name.
+    /// Samples without a metric name.
     pub unnamed: u64,
-    /// Parts of a histogram or summary without its count, or that do not fit it.
+    /// Histogram or summary samples that lack a `_count` or do not fit their family.
     pub incomplete: u64,
 }
 
 impl Dropped {
-    /// All of them.
+    /// Total dropped samples.
     pub fn total(&self) -> u64 {
         self.unnamed + self.incomplete
     }
 }
 
-/// The metrics of `body`, a request as Corten keeps it. `origin` says of which target its series are, if
-/// they are of one; `version` is that of the scope of series that name none.
+/// Converts a request in the internal format. `origin` describes the scraped target, if any, and
+/// `version` is the version of the default scope.
 pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
-    let described = described(body);
+    let request_metadata = request_metadata(body);
     let mut conversion = Conversion {
         origin,
-        described: &described,
+        request_metadata: &request_metadata,
         resources: Vec::new(),
         index: HashMap::new(),
         dropped: Dropped::default(),
         created: HashMap::new(),
     };
-    conversion.note_created(body);
+    conversion.collect_created(body);
     for series in series(body) {
         conversion.series(series);
     }
@@ -82,8 +81,8 @@ pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
     }
 }
 
-/// What the request itself says of its families.
-fn described(body: &[u8]) -> Families {
+/// Reads the metric metadata in a request.
+fn request_metadata(body: &[u8]) -> Families {
     let mut families = Families::new();
     for metadata in field::all(body, 3) {
         let name = field::text(metadata, 2);
@@ -94,30 +93,29 @@ fn described(body: &[u8]) -> Families {
     families
 }
 
-/// A conversion under way.
+/// State of one conversion.
 struct Conversion<'a> {
     origin: &'a Origin,
-    described: &'a Families,
+    request_metadata: &'a Families,
     resources: Vec<Resource<'a>>,
-    /// Places of resources by job and instance.
+    /// Resource index by job and instance.
     index: HashMap<(&'a str, &'a str), usize>,
     dropped: Dropped,
-    /// When counting began, in milliseconds, where a series of its own says it: by the name without
-    /// its suffix, and the other labels.
+    /// Start times in milliseconds from `_created` series, by family name and labels.
     created: HashMap<(&'a str, Vec<u8>), i64>,
 }
 
-/// The labels of a series that say where it belongs.
+/// The labels that determine a series' metric, resource and scope.
 #[derive(Clone, Copy, Default)]
-struct Place<'a> {
+struct SeriesKey<'a> {
     name: &'a str,
     job: &'a str,
     instance: &'a str,
-    /// Name, version and schema.
+    /// Name, version and schema URL.
     scope: [&'a str; 3],
 }
 
-impl<'a> Place<'a> {
+impl<'a> SeriesKey<'a> {
     fn of(labels: Labels<'a>) -> Self {
         let mut place = Self::default();
         for (name, value) in labels.iter() {
@@ -138,15 +136,18 @@ impl<'a> Place<'a> {
 }
 
 impl<'a> Conversion<'a> {
-    /// What is known of the family of a series: the target's own words go before the request's.
+    /// Looks up a series' metadata, preferring the target's over the request's.
     fn family_of(&self, name: &'a str) -> Option<(&'a str, &'a super::Family)> {
         let origin: &'a Origin = self.origin;
-        let described: &'a Families = self.described;
-        origin.families.of(name).or_else(|| described.of(name))
+        let request_metadata: &'a Families = self.request_metadata;
+        origin
+            .families
+            .of(name)
+            .or_else(|| request_metadata.of(name))
     }
 
-    /// Looks for series that say when others began to count.
-    fn note_created(&mut self, body: &'a [u8]) {
+    /// Collects start times from `_created` series.
+    fn collect_created(&mut self, body: &'a [u8]) {
         for series in series(body) {
             let labels = series.labels();
             let name = labels.get(NAME);
@@ -154,23 +155,23 @@ impl<'a> Conversion<'a> {
                 continue;
             };
             if let Some(sample) = series.samples().last().filter(|last| !is_stale(last.value)) {
-                let key = (stem, group::attributes(labels, Form::Gauge));
+                let key = (stem, group::attributes(labels, OtlpType::Gauge));
                 self.created.insert(key, (sample.value * 1000.0) as i64);
             }
         }
     }
 
-    /// The name of the series that one with this name is about, if it says when they began to count.
+    /// Returns the family name if `name` is a `_created` series.
     fn created_stem(&self, name: &'a str) -> Option<&'a str> {
         let stem = name.strip_suffix("_created")?;
         let known = self.origin.families.get(stem);
-        let known = known.or_else(|| self.described.get(stem))?;
+        let known = known.or_else(|| self.request_metadata.get(stem))?;
         known.kind.has_start().then_some(stem)
     }
 
     fn series(&mut self, series: SeriesView<'a>) {
         let labels = series.labels();
-        let place = Place::of(labels);
+        let place = SeriesKey::of(labels);
         if place.name.is_empty() {
             self.dropped.unnamed += series.items();
             return;
@@ -186,7 +187,7 @@ impl<'a> Conversion<'a> {
         }
         let known = self.family_of(place.name);
         for histogram in series.histograms() {
-            let family = self.family(resource, place, known, Form::of_native(histogram));
+            let family = self.family(resource, place, known, OtlpType::of_native(histogram));
             family.native(series, histogram);
         }
         let mut exemplars = Some(series);
@@ -197,8 +198,8 @@ impl<'a> Conversion<'a> {
                 && known.is_some_and(|(family, _)| family == place.name);
             let created = self.created_of(place.name, labels);
             let form = match is_native {
-                true => Form::Exponential,
-                false => Form::of(kind),
+                true => OtlpType::Exponential,
+                false => OtlpType::of(kind),
             };
             let family = self.family(resource, place, known, form);
             let is_taken = match is_native {
@@ -215,24 +216,24 @@ impl<'a> Conversion<'a> {
         }
         let key = (
             super::families::stem(name),
-            group::attributes(labels, Form::Gauge),
+            group::attributes(labels, OtlpType::Gauge),
         );
         let created = self.created.get(&key).or_else(|| {
-            let without = group::attributes(labels, Form::Histogram);
+            let without = group::attributes(labels, OtlpType::Histogram);
             self.created.get(&(key.0, without))
         });
         created.copied().unwrap_or_default()
     }
 
-    /// The place of the resource that a series is of.
-    fn resource(&mut self, place: Place<'a>) -> usize {
+    /// Returns the index of a series' resource.
+    fn resource(&mut self, place: SeriesKey<'a>) -> usize {
         let origin: &'a Origin = self.origin;
         let or = |value: &'a str, name: &str| match value {
             "" => origin.label(name),
             value => value,
         };
         let (job, instance) = (or(place.job, "job"), or(place.instance, "instance"));
-        // Most requests are of one target.
+        // Most requests come from one target.
         if let Some(last) = self.resources.last()
             && last.is(job, instance)
         {
@@ -247,13 +248,13 @@ impl<'a> Conversion<'a> {
     fn family(
         &mut self,
         resource: usize,
-        place: Place<'a>,
+        place: SeriesKey<'a>,
         known: Option<(&'a str, &'a super::Family)>,
-        form: Form,
+        form: OtlpType,
     ) -> &mut Family<'a> {
         let name = match form {
-            // Each of its series is a metric: there is no form that holds them together.
-            Form::Gauge => place.name,
+            // Each series name becomes its own metric.
+            OtlpType::Gauge => place.name,
             _ => known.map_or(place.name, |(family, _)| family),
         };
         let known = known.map(|(_, family)| family);

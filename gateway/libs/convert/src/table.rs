@@ -39,6 +39,8 @@ pub(crate) enum Kind {
     /// A number of mebibytes, which becomes a size.
     Mebibytes,
     Texts,
+    /// A list of OTTL statements or conditions.
+    Ottl,
     /// A comma-separated list.
     Commas,
     Map,
@@ -65,7 +67,7 @@ pub(crate) enum Kind {
     /// A key that other code converts.
     Elsewhere,
     /// An unsupported key, with an alternative. Reported as an error.
-    Refused(&'static str),
+    Unsupported(&'static str),
     /// A key that needs a manually configured component, with an alternative if that is
     /// unavailable.
     ByHand(&'static str, &'static str),
@@ -102,6 +104,7 @@ fields! {
     bytes Bytes
     mebibytes Mebibytes
     texts Texts
+    ottl Ottl
     commas Commas
     map Map
     texts_map TextsMap
@@ -141,16 +144,16 @@ pub(crate) const fn custom(
     field(key, Kind::Custom(convert))
 }
 
-pub(crate) const fn refused(key: &'static str, instead: &'static str) -> Field {
-    field(key, Kind::Refused(instead))
+pub(crate) const fn unsupported(key: &'static str, alternative: &'static str) -> Field {
+    field(key, Kind::Unsupported(alternative))
 }
 
 pub(crate) const fn by_hand(
     key: &'static str,
     component: &'static str,
-    instead: &'static str,
+    alternative: &'static str,
 ) -> Field {
-    field(key, Kind::ByHand(component, instead))
+    field(key, Kind::ByHand(component, alternative))
 }
 
 pub(crate) const fn moved(key: &'static str, to: &'static str) -> Field {
@@ -215,12 +218,13 @@ impl Converter {
     }
 
     /// Whether a component is available. If not, reports an error with an alternative.
-    pub(crate) fn has(&mut self, component: &str, entry: &Entry, instead: &str) -> bool {
+    pub(crate) fn has(&mut self, component: &str, entry: &Entry, alternative: &str) -> bool {
         let there = (self.exists)(component);
         if !there {
             let key = &entry.key;
-            let message =
-                format!("`{key}` is not converted: this version has no `{component}`; {instead}");
+            let message = format!(
+                "`{key}` is not converted: this version has no `{component}`; {alternative}"
+            );
             self.report.error(entry.line, message);
         }
         there
@@ -228,7 +232,7 @@ impl Converter {
 
     /// Returns a value that determines the structure of the result. It is an error if it is a
     /// variable, whose value is not known during conversion.
-    pub(crate) fn decided<'a>(&mut self, map: &'a Node, key: &str) -> &'a str {
+    pub(crate) fn constant<'a>(&mut self, map: &'a Node, key: &str) -> &'a str {
         let text = map.text_of(key);
         if let Some(value) = map.get(key).filter(|_| self.variables.are_in(text)) {
             let message = format!(
@@ -238,6 +242,14 @@ impl Converter {
             self.report.error(value.line, message);
         }
         text
+    }
+
+    /// Reports an error if `key` is set to anything but `value`, the only one that is supported.
+    pub(crate) fn require(&mut self, map: &Node, key: &str, value: &str, alternative: &str) {
+        if let Some(other) = map.get(key).filter(|it| it.text() != Some(value)) {
+            let message = format!("`{key}` is converted only if it is `{value}`: {alternative}");
+            self.report.error(other.line, message);
+        }
     }
 
     /// Converts a map with a field table and reports unknown keys.
@@ -329,17 +341,17 @@ impl Converter {
                 body.block(field.name, inner);
             }
             Kind::Elsewhere | Kind::Also(_) | Kind::Within(_) => {}
-            Kind::Refused(_) | Kind::ByHand(..) | Kind::Ignored(_) | Kind::Moved(_)
+            Kind::Unsupported(_) | Kind::ByHand(..) | Kind::Ignored(_) | Kind::Moved(_)
                 if value.is_off() => {}
-            Kind::ByHand(component, instead) => {
-                if self.has(component, entry, instead) {
+            Kind::ByHand(component, alternative) => {
+                if self.has(component, entry, alternative) {
                     let key = &entry.key;
                     let message = format!("`{key}` is not converted: add a `{component}` manually");
                     self.report.error(entry.line, message);
                 }
             }
-            Kind::Refused(instead) => {
-                let message = format!("`{}` is not converted: {instead}", entry.key);
+            Kind::Unsupported(alternative) => {
+                let message = format!("`{}` is not converted: {alternative}", entry.key);
                 self.report.error(entry.line, message);
             }
             Kind::Ignored(why) => {
@@ -360,6 +372,8 @@ impl Converter {
                     body.set(field.name, body::list(&texts));
                 }
             }
+            Kind::Ottl if value.elements().is_empty() => {}
+            Kind::Ottl => body.set(field.name, self.ottl(value.elements())),
             Kind::Any => body.set(field.name, self.any(value)),
             Kind::Texts | Kind::Map | Kind::TextsMap => {
                 let expression = self.collection(field.kind, value);
@@ -462,6 +476,22 @@ impl Converter {
                 "{}".to_owned()
             }
         }
+    }
+
+    /// Converts OTTL statements to a list with one per line. They are raw strings where possible,
+    /// because they are full of quotes and backslashes.
+    pub(crate) fn ottl<'a>(&mut self, statements: impl IntoIterator<Item = &'a Node>) -> String {
+        let mut list = String::from("[\n");
+        for statement in statements {
+            let (expression, text) = (self.text(statement), statement.text().unwrap_or_default());
+            let is_plain = !text.contains(|it: char| it == '`' || it.is_control());
+            if is_plain && expression == quote(text) {
+                list.push_str(&format!("`{text}`,\n"));
+            } else {
+                list.push_str(&format!("{expression},\n"));
+            }
+        }
+        list + "]"
     }
 
     /// Converts any scalar to a string expression. Null becomes an empty string.

@@ -1,5 +1,5 @@
-//! From a statement as it is written to one that runs: names are looked up, and what is written down is
-//! checked, once.
+//! Compiles syntax trees to executable statements. Names are resolved and literals are checked
+//! once, at load time.
 
 mod arguments;
 mod infer;
@@ -11,11 +11,11 @@ use crate::functions::{Call, Compile, Function, Functions, Run, known};
 use crate::path::{Key, Names, Path, resolve};
 use crate::tree::{self, Expression, Node, Segment};
 use crate::value::{Map, compare};
-use crate::{Error, Failure, Value, math, parser};
+use crate::{CompileError, Failure, Value, math, parser};
 
 pub(crate) use infer::{belongs, infer};
 
-/// An editor with its condition.
+/// An editor call and its `where` condition.
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
     pub(crate) text: String,
@@ -23,7 +23,7 @@ pub(crate) struct Statement {
     pub(crate) editor: Call,
 }
 
-/// What a statement or condition is read for.
+/// The environment that a statement or condition is compiled for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
     pub(crate) level: Level,
@@ -33,13 +33,13 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    pub(crate) fn statement(self, text: &str) -> Result<Statement, Error> {
+    pub(crate) fn statement(self, text: &str) -> Result<Statement, CompileError> {
         let tree::Statement { editor, condition } = parser::statement(text)?;
         let mut compiler = self.compiler();
         let Node::Call(call) = &editor.node else {
-            return Err(Error::new(
+            return Err(CompileError::new(
                 editor.at,
-                "expected an editor, as set(name, \"value\")",
+                "expected an editor call, such as set(name, \"value\")",
             ));
         };
         if call
@@ -50,7 +50,7 @@ impl Target {
                 "editor names must start with a lowercase letter but got '{}'",
                 call.name
             );
-            return Err(Error::new(editor.at, message));
+            return Err(CompileError::new(editor.at, message));
         }
         Ok(Statement {
             text: text.to_owned(),
@@ -62,12 +62,12 @@ impl Target {
         })
     }
 
-    pub(crate) fn condition(self, text: &str) -> Result<Condition, Error> {
+    pub(crate) fn condition(self, text: &str) -> Result<Condition, CompileError> {
         self.compiler().condition(&parser::expression(text)?)
     }
 
-    /// An expression by itself.
-    pub(crate) fn value(self, text: &str) -> Result<Expr, Error> {
+    /// Compiles a value expression.
+    pub(crate) fn value(self, text: &str) -> Result<Expr, CompileError> {
         self.compiler().value(&parser::expression(text)?)
     }
 
@@ -80,14 +80,14 @@ impl Target {
 }
 
 impl Statement {
-    /// Applies the editor to the present item, if that meets the condition.
+    /// Runs the editor on the current item if it meets the condition.
     pub(crate) fn apply(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let is_met = match &self.condition {
-            Condition::Always(is_met) => *is_met,
-            condition => condition.is_met(Scope::of(context))?,
+        let is_true = match &self.condition {
+            Condition::Always(is_true) => *is_true,
+            condition => condition.is_true(Scope::of(context))?,
         };
         match self.editor.function.run {
-            Run::Edit(edit) if is_met => edit(&self.editor.arguments, context),
+            Run::Edit(edit) if is_true => edit(&self.editor.arguments, context),
             _ => Ok(()),
         }
     }
@@ -95,11 +95,11 @@ impl Statement {
 
 struct Compiler {
     target: Target,
-    /// The parameters of the lambdas around the present expression.
+    /// Parameter names of the enclosing lambdas.
     locals: Vec<Vec<String>>,
 }
 
-/// The names that stand for numbers, by what they are about.
+/// The enum symbols available in a context.
 fn symbols(level: Level) -> Vec<(&'static str, i64)> {
     match level {
         Level::Log => SEVERITIES.iter().copied().zip(0..).collect(),
@@ -174,7 +174,7 @@ const TYPES: &[&str] = &[
 ];
 const FLAGS: &[&str] = &["FLAG_NONE", "FLAG_NO_RECORDED_VALUE"];
 
-/// A message with the name that was probably meant.
+/// Formats an error for an unknown name, with a suggestion if there is one.
 fn unknown(what: &str, name: &str, meant: Option<&str>) -> String {
     match meant {
         Some(meant) => format!("{what} {name}, did you mean {meant}?"),
@@ -192,8 +192,8 @@ impl Compiler {
         self.locals.iter().flatten().any(|local| local == name)
     }
 
-    /// What gives a value.
-    fn value(&mut self, expression: &Expression) -> Result<Expr, Error> {
+    /// Compiles an expression that yields a value.
+    fn value(&mut self, expression: &Expression) -> Result<Expr, CompileError> {
         let at = expression.at;
         let literal = match &expression.node {
             Node::Nil => Value::Nil,
@@ -209,7 +209,10 @@ impl Compiler {
                     Some((_, number)) => Value::Int(*number),
                     None => {
                         let meant = nearest(name, symbols.iter().map(|(known, _)| *known));
-                        return Err(Error::new(at, unknown("unknown enum symbol", name, meant)));
+                        return Err(CompileError::new(
+                            at,
+                            unknown("unknown enum symbol", name, meant),
+                        ));
                     }
                 }
             }
@@ -227,7 +230,7 @@ impl Compiler {
                     let value = self.value(value)?;
                     Ok((key.clone(), value))
                 });
-                return Ok(fold_map(entries.collect::<Result<_, Error>>()?));
+                return Ok(fold_map(entries.collect::<Result<_, CompileError>>()?));
             }
             Node::Signed(is_minus, value) => {
                 let value = self.number(value)?;
@@ -242,7 +245,7 @@ impl Compiler {
                 let (left, right) = (self.number(left)?, self.number(right)?);
                 let known = match (&left, &right) {
                     (Expr::Literal(left), Expr::Literal(right)) => {
-                        math::calculate(left.lend(), *operator, right.lend()).ok()
+                        math::calculate(left.borrowed(), *operator, right.borrowed()).ok()
                     }
                     _ => None,
                 };
@@ -252,17 +255,17 @@ impl Compiler {
                 });
             }
             Node::Lambda(..) => {
-                return Err(Error::new(at, "no function takes a lambda here"));
+                return Err(CompileError::new(at, "a lambda is not allowed here"));
             }
             Node::Compare(..) | Node::Not(_) | Node::All(_) | Node::Any(_) => {
-                return Err(Error::new(at, "expected a value, found a condition"));
+                return Err(CompileError::new(at, "expected a value, found a condition"));
             }
         };
         Ok(Expr::Literal(literal))
     }
 
-    /// A value that one can calculate with.
-    fn number(&mut self, expression: &Expression) -> Result<Expr, Error> {
+    /// Compiles an operand of an arithmetic expression.
+    fn number(&mut self, expression: &Expression) -> Result<Expr, CompileError> {
         match &expression.node {
             Node::Nil
             | Node::Bool(_)
@@ -270,14 +273,14 @@ impl Compiler {
             | Node::Bytes(_)
             | Node::List(_)
             | Node::Map(_) => {
-                let message = format!("cannot calculate with {expression}");
-                Err(Error::new(expression.at, message))
+                let message = format!("{expression} is not a valid arithmetic operand");
+                Err(CompileError::new(expression.at, message))
             }
             _ => self.value(expression),
         }
     }
 
-    fn path(&mut self, at: usize, segments: &[Segment]) -> Result<Expr, Error> {
+    fn path(&mut self, at: usize, segments: &[Segment]) -> Result<Expr, CompileError> {
         let name = &segments[0].name;
         if !self.is_local(name) {
             return self
@@ -285,30 +288,30 @@ impl Compiler {
                 .map(|path| Expr::Path(Box::new(path)));
         }
         if segments.len() > 1 {
-            let message = format!("{name} is a parameter: its parts are picked with [\"key\"]");
-            return Err(Error::new(at, message));
+            let message = format!("{name} is a lambda parameter; access its fields with [\"key\"]");
+            return Err(CompileError::new(at, message));
         }
         let keys = self.keys(&segments[0].keys)?;
         Ok(Expr::Local(name.clone(), keys))
     }
 
-    /// A path that leads to telemetry.
-    fn place(&mut self, at: usize, segments: &[Segment]) -> Result<Path, Error> {
+    /// Compiles a path to a telemetry field.
+    fn place(&mut self, at: usize, segments: &[Segment]) -> Result<Path, CompileError> {
         let place = resolve(self.target.level, self.target.names, at, segments)?;
         let last = segments.last().map_or(&[][..], |segment| &segment.keys);
         let keys = self.keys(last)?;
         Ok(Path { place, keys })
     }
 
-    fn keys(&mut self, keys: &[Expression]) -> Result<Vec<Key>, Error> {
+    fn keys(&mut self, keys: &[Expression]) -> Result<Vec<Key>, CompileError> {
         let keys = keys.iter().map(|key| {
             Ok(match self.value(key)? {
                 Expr::Literal(Value::Text(text)) => Key::Text(text.into_owned()),
                 Expr::Literal(Value::Int(index)) => Key::Index(index),
                 Expr::Literal(other) => {
                     let kind = other.type_name();
-                    let message = format!("a key is a string or an int, not a {kind}");
-                    return Err(Error::new(key.at, message));
+                    let message = format!("a key must be a string or an int, got {kind}");
+                    return Err(CompileError::new(key.at, message));
                 }
                 value => Key::Value(value),
             })
@@ -316,7 +319,7 @@ impl Compiler {
         keys.collect()
     }
 
-    fn converter(&mut self, at: usize, call: &tree::Call) -> Result<Call, Error> {
+    fn converter(&mut self, at: usize, call: &tree::Call) -> Result<Call, CompileError> {
         if call
             .name
             .starts_with(|first: char| first.is_ascii_lowercase())
@@ -325,26 +328,29 @@ impl Compiler {
                 "converter names must start with an uppercase letter but got '{}'",
                 call.name
             );
-            return Err(Error::new(at, message));
+            return Err(CompileError::new(at, message));
         }
         self.call(at, call)
     }
 
-    fn call(&mut self, at: usize, call: &tree::Call) -> Result<Call, Error> {
+    fn call(&mut self, at: usize, call: &tree::Call) -> Result<Call, CompileError> {
         let name = &call.name;
         let Some(function) = self.function(name) else {
             let known = known(self.target.functions, self.target.level);
             let meant = nearest(name, known.map(|function| function.name));
-            return Err(Error::new(at, unknown("undefined function", name, meant)));
+            return Err(CompileError::new(
+                at,
+                unknown("undefined function", name, meant),
+            ));
         };
         if let (Run::Edit(_), Some(key)) = (function.run, call.keys.first()) {
             let message = format!("only paths and converters may be indexed, not {name}");
-            return Err(Error::new(key.at, message));
+            return Err(CompileError::new(key.at, message));
         }
         let mut arguments = self.arguments(at, function, &call.arguments)?;
         if let Some(check) = function.check {
             check(&mut arguments, self.target.compile)
-                .map_err(|message| Error::new(at, message))?;
+                .map_err(|message| CompileError::new(at, message))?;
         }
         Ok(Call {
             function,
@@ -353,8 +359,8 @@ impl Compiler {
         })
     }
 
-    /// What is true or false.
-    fn condition(&mut self, expression: &Expression) -> Result<Condition, Error> {
+    /// Compiles a boolean expression.
+    fn condition(&mut self, expression: &Expression) -> Result<Condition, CompileError> {
         let at = expression.at;
         Ok(match &expression.node {
             Node::Bool(value) => Condition::Always(*value),
@@ -400,18 +406,18 @@ impl Compiler {
             },
             Node::Call(call) => Condition::Call(Box::new(self.converter(at, call)?)),
             _ => {
-                let message = "expected a comparison, or a converter that gives true or false";
-                return Err(Error::new(at, message));
+                let message = "expected a comparison or a converter that returns a boolean";
+                return Err(CompileError::new(at, message));
             }
         })
     }
 
-    fn conditions(&mut self, parts: &[Expression]) -> Result<Vec<Condition>, Error> {
+    fn conditions(&mut self, parts: &[Expression]) -> Result<Vec<Condition>, CompileError> {
         parts.iter().map(|part| self.condition(part)).collect()
     }
 }
 
-/// A list that is always the same is a literal.
+/// Folds a list of literals into one literal.
 fn fold_list(values: Vec<Expr>) -> Expr {
     let literals = values.iter().map(|value| value.literal().cloned());
     match literals.collect::<Option<Vec<_>>>() {

@@ -1,4 +1,4 @@
-//! One component, in all detail.
+//! The detail page of a component.
 
 use std::time::SystemTime;
 
@@ -7,9 +7,11 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
-use ui::{Change, Details, Neighbour, Source};
+use ui::{ComponentDetails, HealthChange, Neighbour, Source};
 
-use super::{Visit, Wait, overview::destinations, owner, state, value::statements, with_remote};
+use super::{
+    PageRequest, Wait, overview::destinations, owner, state, value::statements, with_remote,
+};
 use crate::{
     admin::redact,
     app::App,
@@ -21,13 +23,13 @@ use crate::{
 
 #[derive(Deserialize)]
 pub(super) struct Search {
-    /// Words that are searched for in what the component says of itself.
+    /// Search terms for the component's debug information.
     #[serde(default)]
     q: String,
 }
 
 pub(super) async fn page(
-    visit: Visit,
+    visit: PageRequest,
     Path(id): Path<String>,
     Query(search): Query<Search>,
 ) -> Response {
@@ -44,7 +46,7 @@ pub(super) async fn page(
     let rates = Signal::ALL.into_iter().zip(rates.into_iter().flatten());
     accounts.retain(|account| owner(&account.component) == &*view.id);
     let around = |names: &[String]| neighbours(&views, view.module_id(), names);
-    let details = Details {
+    let details = ComponentDetails {
         id: view.id.to_string(),
         module: view.module_id().to_owned(),
         name: view.name.clone(),
@@ -90,26 +92,26 @@ fn source(block: Option<Written>, name: &str) -> Source {
     }
 }
 
-fn change(health: Health) -> Change {
-    Change {
+fn change(health: Health) -> HealthChange {
+    HealthChange {
         at: health.updated,
         state: state(health.state),
         message: redact::text(&health.message).into_owned(),
     }
 }
 
-/// That the destination does not answer, if it does not.
-fn waits(accounts: &[Account]) -> Option<Change> {
+/// Returns the longest-lasting reason why the destination receives no data, if there is one.
+fn waits(accounts: &[Account]) -> Option<HealthChange> {
     let waits = accounts.iter().filter_map(Wait::of);
     let wait = waits.min_by_key(|wait| wait.since)?;
-    Some(Change {
+    Some(HealthChange {
         at: wait.since.unwrap_or_else(SystemTime::now),
         state: wait.state,
         message: wait.message,
     })
 }
 
-/// Components of a space, by their names in it.
+/// Looks up the components of a module by their local names.
 fn neighbours(views: &[NodeView], module: &str, names: &[String]) -> Vec<Neighbour> {
     let found = |name: &String| {
         let mut views = views.iter();

@@ -1,4 +1,4 @@
-//! Exemplars of OTLP as Prometheus has them.
+//! Converts OTLP exemplars to Prometheus exemplars.
 
 use std::fmt::Write;
 
@@ -8,21 +8,20 @@ use crate::attribute::write_value;
 use crate::field::{self, Fields, Value};
 use crate::prometheus::LabelSet;
 
-/// Letters that the labels of one exemplar may have together: OpenMetrics' limit, above which
-/// Prometheus refuses it.
-const LETTERS_MAX: usize = 128;
+/// The OpenMetrics limit on the characters in an exemplar's labels, which Prometheus enforces.
+const LABEL_CHARS_MAX: usize = 128;
 
 /// An exemplar with encoded labels.
 #[derive(Clone, Debug)]
 pub(super) struct Exemplar {
     pub(super) labels: Vec<u8>,
     pub(super) value: f64,
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     pub(super) time: i64,
 }
 
-/// The exemplars in field `number` of a data point, in the order of their times. One without a time
-/// has the point's.
+/// Returns the exemplars in field `number` of a data point, sorted by time. The point's timestamp
+/// is the default.
 pub(super) fn of_point(point: &[u8], number: u32, time: i64, set: &mut LabelSet) -> Vec<Exemplar> {
     let mut exemplars: Vec<Exemplar> = field::all(point, number)
         .filter_map(|message| read(message, time, set))
@@ -67,18 +66,21 @@ fn identify(set: &mut LabelSet, name: &str, id: &[u8]) {
     set.set(name, &text);
 }
 
-/// Adds the attributes that were filtered out, if they all fit.
+/// Adds the filtered attributes if they all fit.
 fn add_attributes(message: &[u8], set: &mut LabelSet) {
-    let letters = |name: &str, value: &str| name.chars().count() + value.chars().count();
-    let mut sum: usize = set.iter().map(|(name, value)| letters(name, value)).sum();
+    let characters = |name: &str, value: &str| name.chars().count() + value.chars().count();
+    let mut sum: usize = set
+        .iter()
+        .map(|(name, value)| characters(name, value))
+        .sum();
     let before = set.clone();
     let mut text = String::new();
     for attribute in Attributes::new(message, 7) {
         text.clear();
         write_value(&mut text, &attribute.value);
         let name = label_name(attribute.key);
-        sum += letters(&name, &text);
-        if sum > LETTERS_MAX || name.is_empty() {
+        sum += characters(&name, &text);
+        if sum > LABEL_CHARS_MAX || name.is_empty() {
             *set = before;
             return;
         }

@@ -1,7 +1,8 @@
-//! Scrapes what is behind the services that `ServiceMonitor` resources of a Kubernetes cluster select.
+//! Scrapes the endpoints of the services selected by `ServiceMonitor` resources in a Kubernetes
+//! cluster.
 //!
-//! The resources are those of Prometheus's operator, which need not run itself: only its custom resource
-//! definitions must be there.
+//! The Prometheus Operator's custom resource definitions must be installed. The operator itself is
+//! not needed.
 //!
 //! ```alloy
 //! prometheus.operator.servicemonitors "default" {
@@ -24,25 +25,27 @@ use serde::Deserialize;
 use super::{
     arguments,
     component::Operator,
-    job::{AttachMetadata, Exchange, Limits, Maker, NamespaceSelector, Objects, ScrapeJob, Source},
+    job::{
+        AttachMetadata, Exchange, JobBuilder, Limits, NamespaceSelector, Objects, ScrapeJob, Source,
+    },
     monitor::{Monitor, Port, read, whole},
     selection::Selection,
 };
 
-/// The component.
+/// The `prometheus.operator.servicemonitors` component.
 pub type Component = Operator<ServiceMonitor>;
 
-/// Which resources count, and where services have their endpoints.
+/// Arguments of `prometheus.operator.servicemonitors`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     #[squash]
     common: arguments::Arguments,
-    /// Whether resources may name files of this machine, for tokens and certificates. Who may write resources
-    /// can then send the content of files that Corten can read to any server.
+    /// Allows resources to refer to local files for tokens and certificates. Any user who can
+    /// create a resource can then send files that Corten can read to any server.
     #[attr(default = false)]
     allow_arbitrary_file_access: bool,
-    /// What becomes a target: `endpoints`, or `endpointslice`, which Kubernetes has in its place.
+    /// Kubernetes role to discover targets with: `endpoints`, or its successor `endpointslice`.
     #[attr(default = Role::Endpoints)]
     kubernetes_role: Role,
 }
@@ -59,7 +62,7 @@ impl Arguments {
     }
 }
 
-/// Says which services are scraped, and how.
+/// The `ServiceMonitor` resource kind.
 #[derive(Clone, Debug)]
 pub struct ServiceMonitor;
 
@@ -106,12 +109,12 @@ impl Monitor for ServiceMonitor {
     fn jobs(
         arguments: &Arguments,
         spec: &serde_json::Value,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
     ) -> (Vec<ScrapeJob>, Vec<String>) {
         whole(read::<Spec>(spec).and_then(|spec| {
             let endpoints = spec.endpoints.iter().enumerate();
             let jobs = endpoints.map(|(at, endpoint)| {
-                let job = spec.job(maker, arguments.kubernetes_role, at, endpoint);
+                let job = spec.job(builder, arguments.kubernetes_role, at, endpoint);
                 job.map_err(|why| format!("endpoints[{at}]: {why}"))
             });
             jobs.collect()
@@ -122,12 +125,12 @@ impl Monitor for ServiceMonitor {
 impl Spec {
     fn job(
         &self,
-        maker: &Maker<'_>,
+        builder: &JobBuilder<'_>,
         role: Role,
         at: usize,
         endpoint: &Endpoint,
     ) -> Result<ScrapeJob, String> {
-        let mut rules = maker.rules()?;
+        let mut rules = builder.rules()?;
         let selection = Selection::new(&self.selector, "service", &mut rules)?;
         let kind = match role {
             Role::EndpointSlice => "endpointslice",
@@ -177,18 +180,18 @@ impl Spec {
             ("", Some(port)) => rules.set("endpoint", &port.to_string())?,
             (port, _) => rules.set("endpoint", port)?,
         }
-        maker.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
+        builder.relabel(&mut rules, "relabelings", &endpoint.relabelings)?;
         Ok(ScrapeJob {
-            name: maker.job_name("serviceMonitor", &at.to_string()),
-            scrape: maker.scrape(&endpoint.exchange, &self.limits)?,
+            name: builder.job_name("serviceMonitor", &at.to_string()),
+            scrape: builder.scrape(&endpoint.exchange, &self.limits)?,
             source: Source::Objects(Objects {
                 role,
-                namespaces: self.namespace_selector.namespaces(maker.namespace),
+                namespaces: self.namespace_selector.namespaces(builder.namespace),
                 selection,
-                has_nodes: maker.has_nodes(self.attach_metadata),
+                has_nodes: builder.has_nodes(self.attach_metadata),
             }),
             rules: rules.done(),
-            series_rules: maker.series_rules(&endpoint.metric_relabelings)?,
+            series_rules: builder.series_rules(&endpoint.metric_relabelings)?,
         })
     }
 }

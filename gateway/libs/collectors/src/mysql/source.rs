@@ -1,14 +1,15 @@
-//! Names of data sources, as Go's driver has them: `user:password@tcp(host:3306)/database?tls=true`.
+//! Parses data source names in the format of the Go driver:
+//! `user:password@tcp(host:3306)/database?tls=true`.
 //!
-//! A name has a password in it, so no error repeats any part of it.
+//! Errors never quote the name, because it contains a password.
 
 use std::fmt;
 
 use mysql_async::{Opts, OptsBuilder, SslOpts};
 use percent_encoding::percent_decode_str;
 
-/// Parameters that tell Go's driver how to hand over values, which is nothing to us.
-const OF_DRIVERS: [&str; 22] = [
+/// Parameters that only configure the Go driver. They are ignored.
+const DRIVER_OPTIONS: [&str; 22] = [
     "allowAllFiles",
     "allowFallbackToPlaintext",
     "allowNativePasswords",
@@ -33,21 +34,21 @@ const OF_DRIVERS: [&str; 22] = [
     "writeTimeout",
 ];
 
-/// A server and how to log in there.
+/// A server's address and credentials.
 #[derive(Clone, Default, PartialEq)]
 pub struct Source {
     user: String,
     password: String,
-    place: Place,
+    place: Endpoint,
     database: String,
     pub(super) encryption: Encryption,
     sends_plain_password: bool,
-    /// Settings of the session, with their values in SQL.
+    /// Session variables, with their values as SQL.
     settings: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Place {
+enum Endpoint {
     Tcp { host: String, port: u16 },
     Unix(String),
 }
@@ -56,14 +57,14 @@ enum Place {
 pub(super) enum Encryption {
     #[default]
     Never,
-    /// If the server can, whoever it is.
+    /// Use TLS if the server supports it, without verification.
     Preferred,
-    /// Whoever the server is.
+    /// Require TLS, without verification.
     Unverified,
     Verified,
 }
 
-impl Default for Place {
+impl Default for Endpoint {
     fn default() -> Self {
         Self::Tcp {
             host: "127.0.0.1".to_owned(),
@@ -73,15 +74,15 @@ impl Default for Place {
 }
 
 impl Source {
-    /// Reads a name. An empty one is the server of this machine.
+    /// Parses a data source name. An empty one means the local server.
     ///
     /// # Errors
-    /// A sentence that goes on behind the source's name.
+    /// Returns a message that continues after the argument's name.
     pub fn parse(name: &str) -> Result<Self, String> {
         if name.is_empty() {
             return Ok(Self::default());
         }
-        // A password and a socket's path can have slashes.
+        // Passwords and socket paths can contain slashes.
         let (before, behind) = name
             .rsplit_once('/')
             .ok_or("has no slash before the database: write user:password@tcp(host:3306)/")?;
@@ -91,7 +92,7 @@ impl Source {
         let mut source = Self {
             user: user.to_owned(),
             password: password.to_owned(),
-            place: Place::parse(place)?,
+            place: Endpoint::parse(place)?,
             database: decoded(database)?,
             ..Self::default()
         };
@@ -111,16 +112,19 @@ impl Source {
                     "0" | "false" | "" => Encryption::Never,
                     "skip-verify" => Encryption::Unverified,
                     "preferred" => Encryption::Preferred,
-                    _ => return Err(
-                        "has a tls that there is not: use true, false, skip-verify or preferred"
-                            .to_owned(),
-                    ),
+                    _ => {
+                        return Err(
+                            "has an invalid tls value: expected true, false, skip-verify or \
+                         preferred"
+                                .to_owned(),
+                        );
+                    }
                 };
             }
             "allowCleartextPasswords" => {
                 self.sends_plain_password = matches!(value, "1" | "true" | "TRUE" | "True")
             }
-            name if OF_DRIVERS.contains(&name) => {}
+            name if DRIVER_OPTIONS.contains(&name) => {}
             name => self
                 .settings
                 .push((name.to_owned(), decoded(&value.replace('+', " "))?)),
@@ -128,20 +132,20 @@ impl Source {
         Ok(())
     }
 
-    /// What Alloy shows as `instance`.
+    /// Value of the `instance` label, as in Alloy.
     pub fn instance(&self) -> String {
         format!("{}/{}", self.place, self.database)
     }
 
-    /// The server's host; none if it is reached by a socket.
+    /// The server's host, or `None` for a Unix socket.
     pub(crate) fn host(&self) -> Option<&str> {
         match &self.place {
-            Place::Tcp { host, .. } => Some(host),
-            Place::Unix(_) => None,
+            Endpoint::Tcp { host, .. } => Some(host),
+            Endpoint::Unix(_) => None,
         }
     }
 
-    /// What the driver is told.
+    /// Builds the driver's options.
     pub(super) fn options(&self, is_encrypted: bool) -> Opts {
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let settings = self.settings.iter();
@@ -157,8 +161,8 @@ impl Source {
                     .collect(),
             );
         match &self.place {
-            Place::Unix(path) => return options.socket(Some(path)).into(),
-            Place::Tcp { host, port } => options = options.ip_or_hostname(host).tcp_port(*port),
+            Endpoint::Unix(path) => return options.socket(Some(path)).into(),
+            Endpoint::Tcp { host, port } => options = options.ip_or_hostname(host).tcp_port(*port),
         }
         if is_encrypted {
             crate::dial::install_tls_provider();
@@ -178,18 +182,19 @@ impl Source {
     }
 }
 
-impl Place {
-    /// Reads `tcp(host:port)` or `unix(path)`, where what is usual can be left out.
+impl Endpoint {
+    /// Parses `tcp(host:port)` or `unix(path)`. Omitted parts get their defaults.
     fn parse(text: &str) -> Result<Self, String> {
-        const WRONG: &str = "has a place that is neither tcp(host:3306) nor unix(/path/to/socket)";
+        const INVALID_DSN: &str =
+            "has an invalid address: expected tcp(host:3306) or unix(/path/to/socket)";
         let (protocol, address) = match text.split_once('(') {
-            Some((protocol, rest)) => (protocol, rest.strip_suffix(')').ok_or(WRONG)?),
+            Some((protocol, rest)) => (protocol, rest.strip_suffix(')').ok_or(INVALID_DSN)?),
             None => (text, ""),
         };
         match protocol {
             "unix" if address.is_empty() => Ok(Self::Unix("/tmp/mysql.sock".to_owned())),
             "unix" => Ok(Self::Unix(address.to_owned())),
-            // Go's driver would take the path for a host.
+            // The Go driver would treat this path as a host.
             "" if address.starts_with('/') => Ok(Self::Unix(address.to_owned())),
             "" | "tcp" if address.is_empty() => Ok(Self::default()),
             "" | "tcp" => {
@@ -197,7 +202,7 @@ impl Place {
                     .rsplit_once(':')
                     .filter(|(_, port)| !port.contains(']'))
                 {
-                    Some((host, port)) => (host, port.parse().map_err(|_| WRONG)?),
+                    Some((host, port)) => (host, port.parse().map_err(|_| INVALID_DSN)?),
                     None => (address, 3306),
                 };
                 let host = host
@@ -206,12 +211,12 @@ impl Place {
                     .to_owned();
                 Ok(Self::Tcp { host, port })
             }
-            _ => Err(WRONG.to_owned()),
+            _ => Err(INVALID_DSN.to_owned()),
         }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp { host, port } if host.contains(':') => {
@@ -233,7 +238,7 @@ fn decoded(text: &str) -> Result<String, String> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(|text| text.into_owned())
-        .map_err(|_| "has an escaped character that is not in UTF-8".to_owned())
+        .map_err(|_| "has a percent-encoded sequence that is not valid UTF-8".to_owned())
 }
 
 #[cfg(test)]
@@ -241,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_read_as_go_s_driver_does() {
+    fn parses_data_source_names_like_go_driver() {
         for (name, instance) in [
             (
                 "user:pass@tcp(host01:3306)/dbname?timeout=5s",
@@ -277,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_shows_no_secret() {
+    fn errors_do_not_reveal_secrets() {
         for name in [
             "user:secret@tcp(db)",
             "user:secret@db:3306/",

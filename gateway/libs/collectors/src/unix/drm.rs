@@ -1,9 +1,9 @@
-//! Graphics cards. Only AMD's driver tells in files how they are used.
+//! Collects GPU statistics. Only the `amdgpu` driver exposes them in sysfs.
 
-use super::{Fault, Unix};
-use crate::{files::Folder, page::Page};
+use super::{CollectError, Unix};
+use crate::{files::Directory, page::Page};
 
-/// Files of a card, and what they are called.
+/// A card's files and their metric names.
 const NUMBERS: [(&str, &str); 7] = [
     ("gpu_busy_percent", "gpu_busy_percent"),
     ("mem_info_gtt_total", "memory_gtt_size_bytes"),
@@ -14,14 +14,14 @@ const NUMBERS: [(&str, &str); 7] = [
     ("mem_info_vram_used", "memory_vram_used_bytes"),
 ];
 
-pub(super) fn drm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
-    // A machine without cards is no failure for the node exporter.
+pub(super) fn drm(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
+    // As in `node_exporter`, having no cards is not a failure.
     for card in unix.options.paths.sys("class/drm").unwrap_or_default() {
-        // Connectors are here too: `card0-DP-1`.
+        // Skip connectors such as `card0-DP-1`.
         let is_card = card
-            .behind("card")
+            .strip_name_prefix("card")
             .is_some_and(|index| index.parse::<u32>().is_ok());
-        let device = Folder::new(card.path.join("device"));
+        let device = Directory::new(card.path.join("device"));
         let get = |file| device.text(file).unwrap_or_default();
         if !is_card || !get("uevent").lines().any(|line| line == "DRIVER=amdgpu") {
             continue;
@@ -37,12 +37,16 @@ pub(super) fn drm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             ("unique_id", &get("unique_id")),
             ("vendor", "amd"),
         ];
-        page.info("node_drm_card_info", "What a graphics card is.", &info);
+        page.info(
+            "node_drm_card_info",
+            "Identifying information about the GPU.",
+            &info,
+        );
         for (file, part) in NUMBERS {
             let value = device.number(file).unwrap_or_default();
             page.gauge(
                 &format!("node_drm_{part}"),
-                "How a graphics card is used.",
+                "A GPU usage statistic from sysfs.",
                 &[name],
                 value,
             );
@@ -54,11 +58,11 @@ pub(super) fn drm(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::unix::testing::{assert_lines, shown};
+    use crate::unix::testing::{assert_lines, collect_from_files};
 
     #[test]
-    fn cards_of_amd_are_shown_and_no_others() {
-        let text = shown(
+    fn exposes_only_amdgpu_cards() {
+        let text = collect_from_files(
             drm,
             &[
                 ("sys/class/drm/card0/device/uevent", "DRIVER=i915\n"),

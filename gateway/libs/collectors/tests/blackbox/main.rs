@@ -1,7 +1,7 @@
-//! Probes of servers that are started here. What is expected of metrics is what the original gives, as
-//! `gateway/tests/exporters_compare/blackbox.py` shows.
+//! Probes against local test servers. The expected metrics are those of `blackbox_exporter`, as
+//! verified by `gateway/tests/exporters_compare/blackbox.py`.
 
-#![expect(clippy::unwrap_used, reason = "what helps a test is a test, too")]
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod dns;
 mod http;
@@ -18,21 +18,21 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// What a probe has found.
-struct Found {
-    /// Values by series, written as in the exposition.
+/// The result of a probe.
+struct ProbeResult {
+    /// Values by series, in exposition syntax.
     values: BTreeMap<String, f64>,
     failure: String,
 }
 
-impl Found {
+impl ProbeResult {
     #[track_caller]
     fn value(&self, series: &str) -> f64 {
         let value = self.values.get(series).copied();
         value.unwrap_or_else(|| panic!("no {series} in {:#?} {}", self.values, self.failure))
     }
 
-    /// Checks single series.
+    /// Asserts the values of individual series.
     #[track_caller]
     fn has(&self, expected: &[(&str, f64)]) {
         for (series, value) in expected {
@@ -40,7 +40,7 @@ impl Found {
         }
     }
 
-    /// Checks why the probe has failed, or that it has not.
+    /// Asserts that the probe failed with `reason`, or succeeded if `reason` is empty.
     #[track_caller]
     fn fails_with(&self, reason: &str) {
         let succeeded = f64::from(u8::from(reason.is_empty()));
@@ -53,8 +53,8 @@ impl Found {
     }
 }
 
-/// Probes with a module, which is written in YAML's short form.
-async fn probe(module: &str, target: &str) -> Found {
+/// Runs a probe with a module written in YAML flow style.
+async fn probe(module: &str, target: &str) -> ProbeResult {
     let modules = Modules::read(&format!("modules: {{ test: {module} }}")).unwrap();
     let request = Request {
         module: "test",
@@ -70,13 +70,13 @@ async fn probe(module: &str, target: &str) -> Found {
         let (series, value) = line.rsplit_once(' ').unwrap();
         (series.to_owned(), value.parse().unwrap())
     });
-    Found {
+    ProbeResult {
         values: values.collect(),
         failure: failure.unwrap().unwrap_or_default(),
     }
 }
 
-/// Lets a function answer every connection to a port of this machine.
+/// Handles every connection to a new loopback port with `answer`.
 async fn serve<F: Future<Output = ()> + Send + 'static>(
     answer: impl Fn(TcpStream) -> F + Send + 'static,
 ) -> u16 {
@@ -90,7 +90,7 @@ async fn serve<F: Future<Output = ()> + Send + 'static>(
     port
 }
 
-/// The head of a request; empty where there is none.
+/// Reads a request head. Empty if the client sends none.
 async fn head(stream: impl AsyncRead + Unpin) -> String {
     let (mut stream, mut text) = (BufReader::new(stream), String::new());
     while !text.ends_with("\r\n\r\n") {

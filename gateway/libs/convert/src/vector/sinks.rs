@@ -1,20 +1,20 @@
 //! Converts Vector sinks.
 
-use super::{ON_DISK, Vector, block, template};
+use super::{QUEUED_IN_WAL, Vector, block, template};
 use crate::{
     body::{Body, label, list, quote},
     events::{self, label_name, name},
-    pipes::{Form, Taker},
     report::Level,
     table::{
-        Converter, Field, also, custom, duration, elsewhere, ignored, map, refused, sorted_object,
-        text, within,
+        Converter, Field, also, custom, duration, elsewhere, ignored, map, moved, sorted_object,
+        text, unsupported, within,
     },
+    wiring::{Consumer, DataModel},
     yaml::{Entry, Node},
 };
 
 /// Alternatives for common sinks that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     (
         "elasticsearch",
         "send OTLP to Elasticsearch with an `otelcol.exporter.otlphttp`",
@@ -24,6 +24,7 @@ const INSTEAD: &[(&str, &str)] = &[
         "http",
         "send OTLP with an `otelcol.exporter.otlphttp`, if the server supports it",
     ),
+    ("kafka", "add an `otelcol.exporter.kafka`"),
     (
         "prometheus_exporter",
         "metrics cannot be exposed for scraping; push them with `prometheus_remote_write`",
@@ -43,9 +44,9 @@ pub(super) const POD_LABELS: &str = "kubernetes.pod_labels";
 const COMMON: &[Field] = &[
     elsewhere("type"),
     elsewhere("inputs"),
-    ignored("acknowledgements", ON_DISK),
+    ignored("acknowledgements", QUEUED_IN_WAL),
     ignored("batch", "requests are sized automatically"),
-    ignored("buffer", ON_DISK),
+    ignored("buffer", QUEUED_IN_WAL),
     ignored(
         "healthcheck",
         "an unreachable backend does not prevent startup",
@@ -54,16 +55,16 @@ const COMMON: &[Field] = &[
 ];
 
 /// Returns a sink's consumer for this kind of data, or `None` if it has none.
-pub(super) fn taker(sink: &Entry, form: Form) -> Option<Taker> {
+pub(super) fn consumer(sink: &Entry, form: DataModel) -> Option<Consumer> {
     let key = label(&sink.key);
     let (form, component) = match (sink.value.text_of("type"), form.describe()) {
-        ("loki", "logs") => (Form::Lines, "loki.process"),
-        ("prometheus_remote_write", "metrics") => (Form::Series, "prometheus.remote_write"),
-        ("opentelemetry", signal) => (Form::Signal(signal), "otelcol.exporter.otlphttp"),
+        ("loki", "logs") => (DataModel::Lines, "loki.process"),
+        ("prometheus_remote_write", "metrics") => (DataModel::Series, "prometheus.remote_write"),
+        ("opentelemetry", signal) => (DataModel::Signal(signal), "otelcol.exporter.otlphttp"),
         ("console", _) => (form, console(form)),
         _ => return None,
     };
-    Some(Taker::new(form, component, &key))
+    Some(Consumer::new(form, component, &key))
 }
 
 /// The components that print data, and their receiver exports.
@@ -73,25 +74,30 @@ const CONSOLES: [(&str, &str); 3] = [
     ("otelcol.exporter.debug", "input"),
 ];
 
-fn console(form: Form) -> &'static str {
+fn console(form: DataModel) -> &'static str {
     match form {
-        Form::Lines => "loki.echo",
-        Form::Series => "prometheus.echo",
-        Form::Signal(_) => "otelcol.exporter.debug",
+        DataModel::Lines => "loki.echo",
+        DataModel::Series => "prometheus.echo",
+        DataModel::Signal(_) => "otelcol.exporter.debug",
     }
 }
 
 pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry) {
-    match converter.decided(&sink.value, "type") {
+    match converter.constant(&sink.value, "type") {
         "loki" => loki(vector, converter, sink),
         "prometheus_remote_write" => remote_write(vector, converter, sink),
         "opentelemetry" => otlp(vector, converter, sink),
         "console" => {
+            if encodes_fields(sink) {
+                let message =
+                    "lines are printed as they were read, without the other fields of the event";
+                converter.report.warn(sink.line, message);
+            }
             let key = label(&sink.key);
             for (component, port) in CONSOLES {
-                if vector.pipes.names(&format!("{component}.{key}.{port}")) {
+                if vector.wiring.names(&format!("{component}.{key}.{port}")) {
                     vector
-                        .pipes
+                        .wiring
                         .sink(block(component, &sink.key, Body::default()));
                 }
             }
@@ -100,23 +106,55 @@ pub(super) fn convert<'a>(vector: &mut Vector<'a>, converter: &mut Converter, si
             let message = format!("`{}` is ignored: it discards all events", sink.key);
             converter.report.add(Level::Info, sink.line, message);
         }
-        "prometheus_exporter" if vector.shows_itself(sink) => {
+        "prometheus_exporter" if vector.exposes_own_metrics(sink) => {
             let message = format!("`{}` is ignored: {OWN_METRICS}", sink.key);
             converter.report.add(Level::Info, sink.line, message);
         }
         kind => {
-            let instead = INSTEAD.iter().find(|(other, _)| *other == kind);
-            let instead = instead.map_or(
+            let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == kind);
+            let alternative = alternative.map_or(
                 "keep it in Vector and send OTLP to that instance",
-                |(_, instead)| instead,
+                |(_, alternative)| alternative,
             );
-            let message = format!("the sink `{}` is not converted: {instead}", sink.key);
+            let message = format!("the sink `{}` is not converted: {alternative}", sink.key);
             converter.report.error(sink.line, message);
         }
     }
 }
 
-fn known(converter: &mut Converter, fields: &'static [Field], sink: &Node) -> Body {
+/// Returns the templates in a sink's labels, structured metadata and tenant.
+pub(super) fn templates(sink: &Node) -> impl Iterator<Item = &str> {
+    let maps = ["labels", "structured_metadata"]
+        .into_iter()
+        .filter_map(|key| sink.get(key));
+    let values = maps
+        .flat_map(Node::entries)
+        .filter(|entry| !entry.key.contains('*'));
+    values
+        .filter_map(|entry| entry.value.text())
+        .chain([sink.text_of("tenant_id")])
+}
+
+/// Whether a sink encodes all fields of an event rather than only its message.
+pub(super) fn encodes_fields(sink: &Entry) -> bool {
+    let codec = sink.value.get("encoding").map(|it| it.text_of("codec"));
+    matches!(sink.value.text_of("type"), "loki" | "console")
+        && !matches!(codec, None | Some("text" | "raw_message"))
+}
+
+/// Reports a `tenant_id` template that cannot be converted.
+fn check_tenant(converter: &mut Converter, sink: &Node) {
+    if let Some(tenant) = sink.get("tenant_id")
+        && tenant
+            .text()
+            .is_some_and(|it| it.contains("{{") || it.contains('%'))
+    {
+        let message = "this `tenant_id` template is not converted: use a constant, or a single field in a Loki sink";
+        converter.report.error(tenant.line, message);
+    }
+}
+
+fn convert_settings(converter: &mut Converter, fields: &'static [Field], sink: &Node) -> Body {
     converter.convert(&[also(COMMON), also(fields)], sink)
 }
 
@@ -130,7 +168,7 @@ pub(super) fn auth(converter: &mut Converter, client: &Node, body: &mut Body) {
     let Some(auth) = client.get("auth") else {
         return;
     };
-    match converter.decided(auth, "strategy") {
+    match converter.constant(auth, "strategy") {
         "basic" => {
             let credentials = converter.convert(BASIC, auth);
             body.block("basic_auth", credentials);
@@ -157,7 +195,7 @@ const TLS: &[Field] = &[
     elsewhere("verify_certificate"),
     elsewhere("verify_hostname"),
     elsewhere("enabled"),
-    refused(
+    unsupported(
         "key_pass",
         "store the key unencrypted, with restricted file permissions",
     ),
@@ -177,9 +215,15 @@ fn client_tls(converter: &mut Converter, client: &Node) -> Body {
         return Body::default();
     };
     let mut made = converter.convert(TLS, tls);
-    let lax = ["verify_certificate", "verify_hostname"];
-    if lax.iter().any(|key| tls.text_of(key) == "false") {
+    if tls.text_of("verify_certificate") == "false" {
         made.set("insecure_skip_verify", "true");
+    } else {
+        converter.require(
+            tls,
+            "verify_hostname",
+            "true",
+            "set `server_name` to a name in the certificate",
+        );
     }
     made
 }
@@ -217,7 +261,7 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
         custom("request", request),
         custom("auth", auth),
         custom("tls", tls),
-        ignored(
+        moved(
             "out_of_order_action",
             "lines are sent with their original timestamps, even if they are out of order",
         ),
@@ -227,7 +271,7 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
             "log lines have no named fields",
         ),
         ignored("remove_timestamp", "log lines have no named fields"),
-        ignored("proxy", "set `proxy_url` in the result"),
+        unsupported("proxy", "set `proxy_url` in the result"),
     ];
     let mut endpoint = Body::default();
     let path = sink.value.get("path").and_then(Node::text);
@@ -247,31 +291,24 @@ fn loki<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry)
             stages.block("stage.tenant", stage);
         }
         _ => {
+            check_tenant(converter, &sink.value);
             let tenant = sink.value.text_of("tenant_id");
             endpoint.set("tenant_id", converter.variables.expression(tenant));
         }
     }
-    endpoint.append(known(converter, ENDPOINT, &sink.value));
-    if sink
-        .value
-        .get("encoding")
-        .is_some_and(|encoding| encoding.text_of("codec") == "json")
-    {
-        let message = "a line is what was read, and no longer JSON with all fields of the event";
-        converter.report.warn(sink.line, message);
-    }
+    endpoint.append(convert_settings(converter, ENDPOINT, &sink.value));
     keep(vector, converter, sink, &mut stages);
     encoding(converter, sink, &mut stages);
     let key = label(&sink.key);
     stages.set("forward_to", list(&[format!("loki.write.{key}.receiver")]));
     vector
-        .pipes
+        .wiring
         .sinks
         .push(block("loki.process", &sink.key, stages));
     let mut write = Body::default();
     write.block("endpoint", endpoint);
     vector
-        .pipes
+        .wiring
         .sinks
         .push(block("loki.write", &sink.key, write));
 }
@@ -281,7 +318,7 @@ fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
     const ENCODING: &[Field] = &[
         elsewhere("codec"),
         elsewhere("except_fields"),
-        refused(
+        unsupported(
             "only_fields",
             "the line keeps all its fields; remove them with `stage.replace`",
         ),
@@ -294,10 +331,21 @@ fn encoding(converter: &mut Converter, sink: &Entry, stages: &mut Body) {
         return;
     };
     converter.part(ENCODING, encoding);
+    if encodes_fields(sink) {
+        let message = "this `codec` is not converted: the result sends each line as it was read, not the encoded event; only `text` and `raw_message` are exact";
+        converter.report.error(encoding.line, message);
+    }
     let fields = encoding.get("except_fields").map(Node::elements);
     for field in fields.unwrap_or_default() {
         let path = field.text().unwrap_or_default().trim_start_matches('.');
-        events::remove(converter, field.line, path, stages);
+        if path == "message" {
+            converter.report.error(
+                field.line,
+                "excluding `message` is not converted: it is the log line",
+            );
+        } else if encodes_fields(sink) {
+            events::remove(path, stages);
+        }
     }
 }
 
@@ -324,7 +372,12 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
                 {
                     all = true;
                 }
-                _ if entry.key.contains('*') => {
+                _ if text.contains('%') => {
+                    let message =
+                        "this label is not converted: time formats in templates are not supported";
+                    converter.report.error(entry.line, message);
+                }
+                _ if entry.key.contains('*') || entry.key.contains("{{") => {
                     let message =
                         "this label is not converted: list each label with a constant name";
                     converter.report.error(entry.line, message);
@@ -341,6 +394,12 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
                         false => text.clone(),
                     };
                     let text: String = parts.iter().map(part).collect();
+                    // Vector omits the label if one of its fields is missing.
+                    let fields = parts.iter().filter(|(is_field, _)| *is_field);
+                    let present: String = fields
+                        .map(|(_, path)| format!(" .{}", name(path)))
+                        .collect();
+                    let text = format!("{{{{ if and true{present} }}}}{text}{{{{ end }}}}");
                     let mut made = Body::default();
                     made.set("source", quote(&target));
                     made.set("template", converter.variables.expression(&text));
@@ -351,9 +410,7 @@ fn keep<'a>(vector: &Vector<'a>, converter: &mut Converter, sink: &'a Entry, sta
             }
         }
         if all {
-            // The pod labels are not known in advance, so `stage.label_keep` cannot be used.
-            events::values("stage.labels", found, stages);
-            events::values("stage.static_labels", fixed, stages);
+            events::with_pod_labels(found, fixed, &vector.read, stages);
         } else if key == "labels" {
             events::only(found, fixed, stages);
         } else {
@@ -374,14 +431,15 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
                 custom("tls", tls),
                 custom("request", request),
                 custom("tenant_id", |converter, sink, body| {
+                    check_tenant(converter, sink);
                     let tenant = sink.get("tenant_id").cloned().unwrap_or_default();
                     let header = ("X-Scope-OrgID".to_owned(), converter.text(&tenant));
                     body.set("headers", sorted_object(vec![header]));
                 }),
             ],
         ),
-        refused("aws", "set `sigv4` in the `endpoint` block of the result"),
-        ignored(
+        unsupported("aws", "set `sigv4` in the `endpoint` block of the result"),
+        unsupported(
             "default_namespace",
             "add the prefix with a `prometheus.relabel` rule",
         ),
@@ -392,14 +450,14 @@ fn remote_write(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry
             "series go stale when they stop receiving samples",
         ),
     ];
-    let write = known(converter, WRITE, &sink.value);
+    let write = convert_settings(converter, WRITE, &sink.value);
     vector
-        .pipes
+        .wiring
         .sinks
         .push(block("prometheus.remote_write", &sink.key, write));
 }
 
-fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
+fn otlp<'a>(vector: &mut Vector<'a>, converter: &mut Converter, sink: &'a Entry) {
     const PROTOCOL: &[Field] = &[
         elsewhere("type"),
         elsewhere("uri"),
@@ -420,10 +478,15 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
         duration("timeout"),
     ];
     const FIELDS: &[Field] = &[elsewhere("protocol")];
-    known(converter, FIELDS, &sink.value);
+    convert_settings(converter, FIELDS, &sink.value);
     let nothing = Node::default();
     let protocol = sink.value.get("protocol").unwrap_or(&nothing);
     converter.convert(PROTOCOL, protocol);
+    let is_lines = |kind: &&str| super::sources::form(kind) == Some(DataModel::Lines);
+    if vector.source_kinds(sink).iter().any(is_lines) {
+        let message = "this sink is not converted exactly: the result builds OTLP records from log lines and their labels, not from the event's fields";
+        converter.report.error(sink.line, message);
+    }
     let uri = protocol.text_of("uri");
     let mut client = Body::default();
     let mut exporter = Body::default();
@@ -437,7 +500,11 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
             let uri = converter.variables.expression(uri);
             exporter.set(&format!("{signal}_endpoint"), uri);
         }
-        None => client.set("endpoint", converter.variables.expression(uri)),
+        None => {
+            let message = "`uri` must end in `/v1/logs`, `/v1/metrics` or `/v1/traces`, because the result appends that path; set the signal's endpoint in the result";
+            converter.report.error(sink.line, message);
+            client.set("endpoint", converter.variables.expression(uri));
+        }
     }
     request(converter, protocol, &mut client);
     let tls = client_tls(converter, protocol);
@@ -446,7 +513,7 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
     }
     if let Some(auth) = protocol.get("auth") {
         let key = label(&sink.key);
-        let (component, credentials) = match converter.decided(auth, "strategy") {
+        let (component, credentials) = match converter.constant(auth, "strategy") {
             "basic" => {
                 const BASIC: &[Field] = &[
                     elsewhere("strategy"),
@@ -462,13 +529,13 @@ fn otlp(vector: &mut Vector<'_>, converter: &mut Converter, sink: &Entry) {
         };
         client.set("auth", format!("{component}.{key}.handler"));
         vector
-            .pipes
+            .wiring
             .sinks
             .push(block(component, &sink.key, credentials));
     }
     exporter.block("client", client);
     vector
-        .pipes
+        .wiring
         .sinks
         .push(block("otelcol.exporter.otlphttp", &sink.key, exporter));
 }

@@ -1,17 +1,20 @@
-//! Addresses and what stands for a connection.
+//! Functions for IP addresses and network flows.
 
 use std::net::IpAddr;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use sha1::{Digest, Sha1};
 
-use super::{Argument, Function, Inputs, Kind, converter, may, need};
+use super::{Argument, Function, Inputs, Kind, converter, optional, required};
 use crate::{Failure, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
         "IsInCIDR",
-        &[need("target", Kind::Text), need("networks", Kind::Texts)],
+        &[
+            required("target", Kind::Text),
+            required("networks", Kind::Texts),
+        ],
         |inputs| {
             let Some(address) = address(&inputs.text(0)?) else {
                 return Ok(false.into());
@@ -47,25 +50,25 @@ pub(super) const TABLE: &[Function] = &[
     converter(
         "CommunityID",
         &[
-            need("source_ip", Kind::Text),
-            need("source_port", Kind::Int),
-            need("destination_ip", Kind::Text),
-            need("destination_port", Kind::Int),
-            may("protocol", Kind::Text),
-            may("seed", Kind::Int),
+            required("source_ip", Kind::Text),
+            required("source_port", Kind::Int),
+            required("destination_ip", Kind::Text),
+            required("destination_port", Kind::Int),
+            optional("protocol", Kind::Text),
+            optional("seed", Kind::Int),
         ],
         community_id,
     ),
 ];
 
-/// An address, as four bytes if it can be.
+/// Parses an IP address. An IPv4-mapped address becomes IPv4.
 fn address(text: &str) -> Option<IpAddr> {
     text.parse()
         .ok()
         .map(|address: IpAddr| address.to_canonical())
 }
 
-/// Addresses with the same first bits.
+/// A CIDR block.
 struct Network {
     address: IpAddr,
     bits: u32,
@@ -97,7 +100,7 @@ impl Network {
     }
 }
 
-/// The protocols by their numbers.
+/// IANA protocol numbers.
 const PROTOCOLS: [(&str, u8); 6] = [
     ("ICMP", 1),
     ("TCP", 6),
@@ -107,7 +110,7 @@ const PROTOCOLS: [(&str, u8); 6] = [
     ("SCTP", 132),
 ];
 
-/// The Community ID of a connection, which is the same in both directions.
+/// Computes the Community ID of a flow, which is the same in both directions.
 fn community_id(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let end = |index: usize, name: &str| {
         let text = inputs.text(index)?;

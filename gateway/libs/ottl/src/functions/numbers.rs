@@ -1,12 +1,12 @@
-//! Numbers, and what is read as numbers.
+//! Numeric functions and number parsing.
 
-use super::{Function, Inputs, Kind, converter, need};
+use super::{Function, Inputs, Kind, converter, required};
 use crate::{Failure, Value};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
         "Log",
-        &[need("target", Kind::DoubleLike)],
+        &[required("target", Kind::DoubleLike)],
         |inputs| match inputs.double_like(0)? {
             Some(number) if number > 0.0 => Ok(number.ln().into()),
             Some(number) => Err(Failure::new(format!(
@@ -15,23 +15,27 @@ pub(super) const TABLE: &[Function] = &[
             None => Err(Failure::new("invalid input: <nil>")),
         },
     ),
-    converter("IsValidLuhn", &[need("target", Kind::TextLike)], |inputs| {
-        let text = inputs.text_like(0)?;
-        let text = text.ok_or_else(|| Failure::new("invalid input: <nil>"))?;
-        is_luhn(&text).map(Value::Bool)
-    }),
+    converter(
+        "IsValidLuhn",
+        &[required("target", Kind::TextLike)],
+        |inputs| {
+            let text = inputs.text_like(0)?;
+            let text = text.ok_or_else(|| Failure::new("invalid input: <nil>"))?;
+            is_luhn(&text).map(Value::Bool)
+        },
+    ),
     converter(
         "ParseInt",
-        &[need("target", Kind::Text), need("base", Kind::Int)],
+        &[required("target", Kind::Text), required("base", Kind::Int)],
         parse_int,
     ),
 ];
 
-/// Whether the last digit is the check digit of those before it.
+/// Validates a Luhn check digit.
 fn is_luhn(text: &str) -> Result<bool, Failure> {
     let digits = text.chars().filter(|letter| *letter != ' ').map(|letter| {
         let digit = letter.to_digit(10);
-        digit.ok_or_else(|| Failure::new(format!("{letter:?} is no digit")))
+        digit.ok_or_else(|| Failure::new(format!("{letter:?} is not a digit")))
     });
     let digits: Vec<u32> = digits.collect::<Result<_, _>>()?;
     let doubled = |digit: u32| digit * 2 / 10 + digit * 2 % 10;
@@ -50,7 +54,7 @@ fn is_luhn(text: &str) -> Result<bool, Failure> {
     Ok(!digits.is_empty() && sum.is_multiple_of(10))
 }
 
-/// A whole number to any base up to 36. With base 0 its prefix says which.
+/// Parses an integer in a base up to 36. With base 0, the prefix determines the base.
 fn parse_int(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let text = inputs.text(0)?;
     if text.is_empty() {

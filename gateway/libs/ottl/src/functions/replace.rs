@@ -1,26 +1,28 @@
-//! Editors that replace what a pattern finds.
+//! Editors that replace matches of a regular expression or glob.
 
 use std::borrow::Cow;
 
 use regex::Regex;
 
 use super::editors::{inputs, target};
-use super::{Argument, Check, Function, Inputs, Kind, Parameter, editor, may, need, written_text};
+use super::{
+    Argument, Check, Function, Inputs, Kind, Parameter, editor, literal_text, optional, required,
+};
 use crate::context::Context;
 use crate::value::MapBuilder;
 use crate::{Failure, Value};
 
-const TARGET: Parameter = need("target", Kind::Path);
-const REPLACEMENT: Parameter = need("replacement", Kind::Text);
-const FUNCTION: Parameter = may("function", Kind::Function);
-const FORMAT: Parameter = may("replacement_format", Kind::Text);
+const TARGET: Parameter = required("target", Kind::Path);
+const REPLACEMENT: Parameter = required("replacement", Kind::Text);
+const FUNCTION: Parameter = optional("function", Kind::Function);
+const FORMAT: Parameter = optional("replacement_format", Kind::Text);
 
 pub(super) const TABLE: &[Function] = &[
     editor(
         "replace_pattern",
         &[
             TARGET,
-            need("regex_pattern", Kind::Pattern),
+            required("regex_pattern", Kind::Pattern),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -31,8 +33,8 @@ pub(super) const TABLE: &[Function] = &[
         "replace_all_patterns",
         &[
             TARGET,
-            need("mode", Kind::WrittenText),
-            need("regex_pattern", Kind::Pattern),
+            required("mode", Kind::WrittenText),
+            required("regex_pattern", Kind::Pattern),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -44,7 +46,7 @@ pub(super) const TABLE: &[Function] = &[
         "replace_match",
         &[
             TARGET,
-            need("pattern", Kind::Glob),
+            required("pattern", Kind::Glob),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -65,7 +67,7 @@ pub(super) const TABLE: &[Function] = &[
         "replace_all_matches",
         &[
             TARGET,
-            need("pattern", Kind::Glob),
+            required("pattern", Kind::Glob),
             REPLACEMENT,
             FUNCTION,
             FORMAT,
@@ -85,20 +87,21 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-const IS_MODE: Check = |arguments, _| match written_text(arguments, 1) {
+const IS_MODE: Check = |arguments, _| match literal_text(arguments, 1) {
     Some("key" | "value") | None => Ok(()),
     Some(mode) => Err(format!(
         "invalid mode {mode}, must be either 'key' or 'value'"
     )),
 };
 
-/// The replacement of a whole value, behind the function and the format.
+/// Computes the replacement for a whole value.
 fn whole(inputs: Inputs<'_>) -> Result<String, Failure> {
     let replacement = inputs.text(2)?;
     finish(inputs, &replacement, 3)
 }
 
-/// What the function, which is argument `function`, and the format behind it make of a replacement.
+/// Applies the optional converter at argument index `function`, then the optional format that
+/// follows it.
 fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<String, Failure> {
     let Argument::Function(converter) = inputs.argument(function) else {
         return Ok(replacement.to_owned());
@@ -120,7 +123,7 @@ fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<Stri
     }
 }
 
-/// Replaces all that a pattern finds in a text. In a replacement `$1` and `${name}` are its groups.
+/// Replaces all matches in `text`. In the replacement, `$1` and `${name}` refer to capture groups.
 fn replace(
     inputs: Inputs<'_>,
     pattern: &Regex,
@@ -132,8 +135,8 @@ fn replace(
     let mut end = 0;
     for groups in pattern.captures_iter(text) {
         let mut expanded = String::new();
-        groups.expand(replacement, &mut expanded);
-        // The first group is the whole match.
+        syntax::pattern::expand(pattern, &groups, replacement, &mut expanded);
+        // Group 0 is the whole match.
         let range = groups.get(0).map_or(end..end, |whole| whole.range());
         out.push_str(&text[end..range.start]);
         match inputs.has(function) {
@@ -170,7 +173,7 @@ fn replace_all_patterns(arguments: &[Argument], context: &mut Context<'_>) -> Re
     let is_keys = &*inputs.text(1)? == "key";
     let mut result = MapBuilder::default();
     let mut is_changed = false;
-    // What a function cannot convert stays as it is.
+    // If the converter fails, the string is left unchanged.
     let replaced = |text: &str| match pattern.is_match(text) {
         true => replace(inputs, &pattern, text, &replacement, 4).ok(),
         false => None,
@@ -196,8 +199,7 @@ fn replace_all_patterns(arguments: &[Argument], context: &mut Context<'_>) -> Re
     }
 }
 
-/// A pattern for whole texts: `*` is any text, `?` a letter, `[a-z]` one of several, `{a,b}` one text of
-/// several.
+/// A glob that matches a whole string. It supports `*`, `?`, `[a-z]` and `{a,b}`.
 #[derive(Clone, Debug)]
 pub(crate) struct Glob(Regex);
 
@@ -254,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn globs_match_whole_texts() {
+    fn globs_match_whole_strings() {
         for (pattern, text, expected) in [
             ("/user/*/list/*", "/user/1/list/a/b", true),
             ("/user/*", "a/user/1", false),

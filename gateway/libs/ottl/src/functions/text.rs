@@ -1,34 +1,37 @@
-//! Texts: their case, their parts, and what is in them.
+//! String functions.
 
 use std::borrow::Cow;
 
-use super::{Function, Inputs, Kind, converter, may, need};
+use super::{Function, Inputs, Kind, converter, optional, required};
 use crate::value::Map;
 use crate::{Failure, Value};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
         "Concat",
-        &[need("vals", Kind::TextLikes), need("delimiter", Kind::Text)],
+        &[
+            required("vals", Kind::TextLikes),
+            required("delimiter", Kind::Text),
+        ],
         concat,
     ),
     converter(
         "ConvertCase",
         &[
-            need("target", Kind::Text),
-            need("to_case", Kind::WrittenText),
+            required("target", Kind::Text),
+            required("to_case", Kind::WrittenText),
         ],
         |inputs| {
             let text = inputs.text(0)?;
             Ok(match &*inputs.text(1)? {
-                "lower" => letters(&text, char::to_lowercase).into(),
-                "upper" => letters(&text, char::to_uppercase).into(),
+                "lower" => characters(&text, char::to_lowercase).into(),
+                "upper" => characters(&text, char::to_uppercase).into(),
                 "snake" => snake(&text).into(),
                 _ => camel(&text).into(),
             })
         },
     )
-    .checked(|arguments, _| match super::written_text(arguments, 1) {
+    .checked(|arguments, _| match super::literal_text(arguments, 1) {
         Some("lower" | "upper" | "snake" | "camel") => Ok(()),
         Some(other) => Err(format!(
             "invalid case: {other}, allowed cases are: lower, upper, snake, camel"
@@ -36,10 +39,10 @@ pub(super) const TABLE: &[Function] = &[
         None => Ok(()),
     }),
     converter("ToLowerCase", TARGET, |inputs| {
-        Ok(letters(&inputs.text(0)?, char::to_lowercase).into())
+        Ok(characters(&inputs.text(0)?, char::to_lowercase).into())
     }),
     converter("ToUpperCase", TARGET, |inputs| {
-        Ok(letters(&inputs.text(0)?, char::to_uppercase).into())
+        Ok(characters(&inputs.text(0)?, char::to_uppercase).into())
     }),
     converter("ToSnakeCase", TARGET, |inputs| {
         Ok(snake(&inputs.text(0)?).into())
@@ -49,19 +52,25 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "HasPrefix",
-        &[need("target", Kind::Text), need("prefix", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("prefix", Kind::Text),
+        ],
         |inputs| Ok(inputs.text(0)?.starts_with(&*inputs.text(1)?).into()),
     ),
     converter(
         "HasSuffix",
-        &[need("target", Kind::Text), need("suffix", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("suffix", Kind::Text),
+        ],
         |inputs| Ok(inputs.text(0)?.ends_with(&*inputs.text(1)?).into()),
     ),
     converter(
         "IsMatch",
         &[
-            need("target", Kind::TextLike),
-            need("pattern", Kind::Pattern),
+            required("target", Kind::TextLike),
+            required("pattern", Kind::Pattern),
         ],
         |inputs| {
             let pattern = inputs.pattern(1)?;
@@ -71,7 +80,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "ExtractPatterns",
-        &[need("target", Kind::Text), need("pattern", Kind::Pattern)],
+        &[
+            required("target", Kind::Text),
+            required("pattern", Kind::Pattern),
+        ],
         extract_patterns,
     )
     .checked(|arguments, _| match arguments.get(1) {
@@ -84,24 +96,27 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter(
         "Split",
-        &[need("target", Kind::Text), need("delimiter", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("delimiter", Kind::Text),
+        ],
         split,
     ),
     converter(
         "Substring",
         &[
-            need("target", Kind::Text),
-            need("start", Kind::Int),
-            need("length", Kind::Int),
-            may("utf8_safe", Kind::WrittenBool),
+            required("target", Kind::Text),
+            required("start", Kind::Int),
+            required("length", Kind::Int),
+            optional("utf8_safe", Kind::WrittenBool),
         ],
         substring,
     ),
     converter(
         "Trim",
         &[
-            need("target", Kind::Text),
-            may("replacement", Kind::WrittenText),
+            required("target", Kind::Text),
+            optional("replacement", Kind::WrittenText),
         ],
         |inputs| {
             let cut = inputs.text_or(1, " ")?;
@@ -116,7 +131,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "TrimPrefix",
-        &[need("target", Kind::Text), need("prefix", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("prefix", Kind::Text),
+        ],
         |inputs| {
             let (text, prefix) = (inputs.text(0)?, inputs.text(1)?);
             let text = text.strip_prefix(&*prefix).unwrap_or(&text);
@@ -125,7 +143,10 @@ pub(super) const TABLE: &[Function] = &[
     ),
     converter(
         "TrimSuffix",
-        &[need("target", Kind::Text), need("suffix", Kind::Text)],
+        &[
+            required("target", Kind::Text),
+            required("suffix", Kind::Text),
+        ],
         |inputs| {
             let (text, suffix) = (inputs.text(0)?, inputs.text(1)?);
             let text = text.strip_suffix(&*suffix).unwrap_or(&text);
@@ -134,7 +155,7 @@ pub(super) const TABLE: &[Function] = &[
     ),
 ];
 
-pub(super) const TARGET: &[super::Parameter] = &[need("target", Kind::Text)];
+pub(super) const TARGET: &[super::Parameter] = &[required("target", Kind::Text)];
 
 pub(super) const NO_GROUP: &str =
     "at least 1 named capture group must be supplied in the given regex";
@@ -162,6 +183,7 @@ fn extract_patterns(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     if let Some(groups) = pattern.captures(&text) {
         for name in pattern.capture_names().flatten() {
             let group = groups.name(name).map_or("", |group| group.as_str());
+            let name = syntax::pattern::group_name(name);
             found.set(name.to_owned(), group.to_owned().into());
         }
     }
@@ -172,7 +194,7 @@ fn split(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let (text, between) = (inputs.text(0)?, inputs.text(1)?);
     let owned = |part: &str| Value::from(part.to_owned());
     Ok(Value::List(match &*between {
-        // Letter by letter, without an empty text at the ends.
+        // Split into characters, without empty strings at either end.
         "" => text
             .chars()
             .map(|letter| letter.to_string().into())
@@ -209,13 +231,13 @@ fn substring(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
             end -= 1;
         }
     }
-    // Half a letter is no text that others would take.
+    // A partial character is invalid UTF-8, which backends reject.
     let part = text.as_bytes().get(start..end).unwrap_or_default();
     Ok(String::from_utf8_lossy(part).into_owned().into())
 }
 
-/// The text with each letter in another case, if that is one letter, too.
-fn letters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) -> String {
+/// Converts the case of each character that maps to a single character.
+fn characters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) -> String {
     let converted = text.chars().map(|letter| {
         let mut converted = convert(letter);
         match (converted.next(), converted.next()) {
@@ -228,7 +250,7 @@ fn letters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) ->
     converted.collect()
 }
 
-/// `HTTPServer name` becomes `http_server_name`. Digits are words of their own.
+/// Converts `HTTPServer name` to `http_server_name`. Digits form separate words.
 fn snake(text: &str) -> String {
     #[derive(Clone, Copy, PartialEq, Eq)]
     enum Case {
@@ -250,7 +272,7 @@ fn snake(text: &str) -> String {
         let before = index.checked_sub(1).map(|index| case(bytes[index]));
         let next = bytes.get(index + 1).map_or(Case::Other, |next| case(*next));
         let own = case(*byte);
-        // The last capital of several begins the next word.
+        // The last of several capitals starts the next word.
         if (before, own, next) == (Some(Case::Upper), Case::Upper, Case::Lower) {
             out.push(b'_');
         }
@@ -271,7 +293,8 @@ fn snake(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// `http server_name` becomes `HttpServerName`. What is neither letter nor digit goes.
+/// Converts `http server_name` to `HttpServerName`. Characters other than letters and digits are
+/// removed.
 fn camel(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let (mut begins, mut after_capital) = (true, false);

@@ -1,4 +1,4 @@
-//! Probes of web servers: one request, the redirects that follow, and what is wanted of the last answer.
+//! The HTTP prober, which sends a request, follows redirects and validates the final response.
 
 mod body;
 mod connection;
@@ -33,68 +33,65 @@ use super::{
 
 const DURATION: Gauge = Gauge::new(
     "probe_http_duration_seconds",
-    "Duration of http request by phase, summed over all redirects",
+    "Time spent in each phase of the HTTP probe, including redirects, in seconds.",
 );
 const CONTENT_LENGTH: Gauge = Gauge::new(
     "probe_http_content_length",
-    "Length of http content response",
+    "Content-Length of the response, or -1 if it is unknown.",
 );
 const BODY_LENGTH: Gauge = Gauge::new(
     "probe_http_uncompressed_body_length",
-    "Length of uncompressed response body",
+    "Size of the response body after decompression, in bytes.",
 );
-const REDIRECTS: Gauge = Gauge::new("probe_http_redirects", "The number of redirects");
-const SSL: Gauge = Gauge::new(
-    "probe_http_ssl",
-    "Indicates if SSL was used for the final redirect",
+const REDIRECTS: Gauge = Gauge::new("probe_http_redirects", "Number of redirects followed.");
+const SSL: Gauge = Gauge::new("probe_http_ssl", "Whether the final request used TLS.");
+const STATUS: Gauge = Gauge::new(
+    "probe_http_status_code",
+    "HTTP status code of the final response.",
 );
-const STATUS: Gauge = Gauge::new("probe_http_status_code", "Response HTTP status code");
-const VERSION: Gauge = Gauge::new(
-    "probe_http_version",
-    "Returns the version of HTTP of the probe response",
-);
+const VERSION: Gauge = Gauge::new("probe_http_version", "HTTP version of the final response.");
 const FAILED_BY_REGEX: Gauge = Gauge::new(
     "probe_failed_due_to_regex",
-    "Indicates if probe failed due to regex",
+    "Whether a regular expression check failed the probe.",
 );
 const LAST_MODIFIED: Gauge = Gauge::new(
     "probe_http_last_modified_timestamp_seconds",
-    "Returns the Last-Modified HTTP response header in unixtime",
+    "The response's Last-Modified header, as a Unix time.",
 );
 
-/// How many redirects are followed.
+/// Maximum number of redirects to follow.
 const REDIRECTS_MAX: usize = 10;
 
-/// Servers know the original by the beginning of this.
+/// Servers recognize blackbox_exporter by this prefix.
 const AGENT: &str = concat!("Blackbox Exporter/", env!("CARGO_PKG_VERSION"));
 
-/// Headers that are kept from other hosts than the first, as Go's client does.
-const OF_ONE_HOST: [HeaderName; 3] = [
+/// Headers that are removed on a redirect to another host, as Go's client does.
+const SAME_HOST_HEADERS: [HeaderName; 3] = [
     header::AUTHORIZATION,
     header::COOKIE,
     header::WWW_AUTHENTICATE,
 ];
 
-/// The next request: the first, or the one that a redirect asks for.
-struct Next {
+/// The next request to send: the initial one or a redirect.
+struct NextRequest {
     url: Url,
-    /// Where its host is; none if that is still to be found, or the proxy's to find.
+    /// Addresses of the host. Empty if it is not resolved yet, or if the proxy resolves it.
     addresses: Vec<SocketAddr>,
-    /// What the server is called in the request.
+    /// Value of the `Host` header.
     host: String,
-    /// The name that its certificate must carry.
+    /// Name to verify the certificate against.
     name: String,
     method: Method,
     headers: HeaderMap,
     body: Bytes,
 }
 
-/// The answer that counts.
-struct Answer {
+/// The final response.
+struct FinalResponse {
     response: Response<Incoming>,
     connection: Connection,
     began: Instant,
-    /// Whether it is a redirect that is not followed.
+    /// Whether it is a redirect that was not followed.
     is_left: bool,
 }
 
@@ -117,10 +114,10 @@ impl HttpSettings {
             report.add(&DURATION, phase, 0.0);
         }
         let answer = self.follow(first, report).await?;
-        self.judge(answer, report).await
+        self.validate(answer, report).await
     }
 
-    async fn first(&self, target: &str, report: &mut Report) -> Result<Next, String> {
+    async fn first(&self, target: &str, report: &mut Report) -> Result<NextRequest, String> {
         let has_scheme = target.starts_with("http://") || target.starts_with("https://");
         let target = match has_scheme {
             true => target.to_owned(),
@@ -128,7 +125,7 @@ impl HttpSettings {
         };
         let mut url: Url = target
             .parse()
-            .map_err(|error| format!("the target is no URL: {error}"))?;
+            .map_err(|error| format!("the target is not a valid URL: {error}"))?;
         let host = bare_host(&url);
         let is_found_by_proxy =
             self.skip_resolve_phase_with_proxy && self.proxy().route(&url)?.is_some();
@@ -146,7 +143,7 @@ impl HttpSettings {
             let given = credentials::basic(&decoded(url.username()), &password)?;
             headers.insert(header::AUTHORIZATION, given);
         }
-        // It is in the header now, and in no message.
+        // Keep the credentials out of error messages.
         let _ = url.set_username("").and_then(|()| url.set_password(None));
         let agent = HeaderValue::from_static(AGENT);
         if !headers.contains_key(header::AUTHORIZATION)
@@ -158,7 +155,7 @@ impl HttpSettings {
         let method = match &*self.method {
             "" => Method::GET,
             method => Method::from_bytes(method.as_bytes())
-                .map_err(|_| format!("{method:?} is no method of HTTP"))?,
+                .map_err(|_| format!("invalid HTTP method {method:?}"))?,
         };
         let body = match &*self.body_file {
             "" => Bytes::from(self.body.clone()),
@@ -166,8 +163,8 @@ impl HttpSettings {
                 .map_err(|error| format!("cannot read body_file {file}: {error}"))?
                 .into(),
         };
-        let given_name = given_host.as_deref().map(called_without_port);
-        Ok(Next {
+        let given_name = given_host.as_deref().map(host_without_port);
+        Ok(NextRequest {
             name: given_name.map_or(host, str::to_owned),
             host: given_host.unwrap_or_else(|| authority(&url)),
             url,
@@ -178,11 +175,11 @@ impl HttpSettings {
         })
     }
 
-    /// The headers that the module has, and what it calls the server, if it does.
+    /// Returns the module's headers, and its `Host` override if any.
     fn headers(&self) -> Result<(HeaderMap, Option<String>), String> {
         let (mut headers, mut host) = (HeaderMap::new(), None);
         for (name, value) in &self.headers {
-            let wrong = || format!("the header {name:?} cannot be sent");
+            let wrong = || format!("invalid header {name:?}");
             if name.eq_ignore_ascii_case("host") {
                 host = Some(value.clone());
                 continue;
@@ -194,10 +191,10 @@ impl HttpSettings {
         Ok((headers, host))
     }
 
-    /// Adds `http_headers`, of which the values may stand in files.
+    /// Adds `http_headers`, whose values can come from files.
     fn add_own_headers(&self, headers: &mut HeaderMap) -> Result<(), String> {
         for (name, given) in &self.http_headers {
-            let wrong = || format!("the header {name:?} of http_headers cannot be sent");
+            let wrong = || format!("invalid header {name:?} in http_headers");
             let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
             let mut values: Vec<String> = given.values.clone();
             values.extend(
@@ -224,8 +221,12 @@ impl HttpSettings {
         Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback)
     }
 
-    /// Asks, and goes where redirects lead.
-    async fn follow(&self, mut next: Next, report: &mut Report) -> Result<Answer, String> {
+    /// Sends the request and follows redirects.
+    async fn follow(
+        &self,
+        mut next: NextRequest,
+        report: &mut Report,
+    ) -> Result<FinalResponse, String> {
         let (first_host, mut jar) = (bare_host(&next.url), Jar::default());
         let (mut tls, mut redirects) = (self.tls_config.clone(), 0);
         loop {
@@ -252,13 +253,13 @@ impl HttpSettings {
             jar.keep(&next.url, response.headers());
             let location = response.headers().get(header::LOCATION);
             let location =
-                location.filter(|location| leads_on(response.status()) && !location.is_empty());
+                location.filter(|location| is_redirect(response.status()) && !location.is_empty());
             redirects += usize::from(location.is_some());
             report.set(&REDIRECTS, redirects as f64);
             let is_left =
                 location.is_some() && (redirects > REDIRECTS_MAX || !self.follows_redirects());
             let Some(location) = location.filter(|_| !is_left) else {
-                return Ok(Answer {
+                return Ok(FinalResponse {
                     response,
                     connection,
                     began: Instant::now(),
@@ -266,8 +267,8 @@ impl HttpSettings {
                 });
             };
             let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
-            if next.turn(&location, response.status(), &first_host)? {
-                // The name that the module gives a server is not that of another.
+            if next.redirect_to(&location, response.status(), &first_host)? {
+                // The configured server name does not apply to another host.
                 tls.server_name.clear();
                 let begun = Instant::now();
                 next.addresses = self.find(&next.url).await?;
@@ -276,7 +277,7 @@ impl HttpSettings {
         }
     }
 
-    /// The addresses of a host that a redirect has named, those of the preferred protocol first.
+    /// Resolves the host of a redirect, with the preferred IP version first.
     async fn find(&self, url: &Url) -> Result<Vec<SocketAddr>, String> {
         if self.skip_resolve_phase_with_proxy && self.proxy().route(url)?.is_some() {
             return Ok(Vec::new());
@@ -287,10 +288,10 @@ impl HttpSettings {
         Ok(addresses)
     }
 
-    /// Reports on the last answer, and looks whether it is what is wanted. All of it is looked at; the first thing
-    /// that is wrong is what the probe fails with.
-    async fn judge(&self, answer: Answer, report: &mut Report) -> Result<(), String> {
-        let Answer {
+    /// Reports metrics for the final response and validates it. All checks run, and the first
+    /// failure is returned.
+    async fn validate(&self, answer: FinalResponse, report: &mut Report) -> Result<(), String> {
+        let FinalResponse {
             response,
             connection,
             began,
@@ -309,9 +310,9 @@ impl HttpSettings {
             let since = modified.duration_since(SystemTime::UNIX_EPOCH);
             report.set(&LAST_MODIFIED, since.unwrap_or_default().as_secs_f64());
         }
-        let mut verdict = self.judge_status(status);
+        let mut verdict = self.validate_status(status);
         if verdict.is_ok() {
-            verdict = self.judge_headers(&head.headers);
+            verdict = self.validate_headers(&head.headers);
             report.set(&FAILED_BY_REGEX, f64::from(u8::from(verdict.is_err())));
         }
         let has_patterns = !self.fail_if_body_matches_regexp.is_empty()
@@ -326,7 +327,7 @@ impl HttpSettings {
             if is_kept {
                 verdict = match &body.trouble {
                     Some(trouble) => Err(trouble.clone()),
-                    None => self.judge_body(&body.text),
+                    None => self.validate_body(&body.text),
                 };
                 report.set(&FAILED_BY_REGEX, f64::from(u8::from(verdict.is_err())));
             }
@@ -335,35 +336,37 @@ impl HttpSettings {
         report.add(&DURATION, "transfer", began.elapsed().as_secs_f64());
         let versions = &self.valid_http_versions;
         if !versions.is_empty() && !versions.iter().any(|valid| valid == version) {
-            verdict = verdict.and(Err(format!("it speaks {version}, which is not valid")));
+            verdict = verdict.and(Err(format!("{version} is not in valid_http_versions")));
         }
         if let Some(handshake) = &connection.handshake {
             report.set(&SSL, 1.0);
             handshake.report(report);
             if self.fail_if_ssl {
-                verdict = verdict.and(Err("the last request was encrypted".to_owned()));
+                verdict = verdict.and(Err(
+                    "the final request used TLS, and fail_if_ssl is set".to_owned()
+                ));
             }
         } else if self.fail_if_not_ssl {
-            verdict = verdict.and(Err("the last request was not encrypted".to_owned()));
+            verdict = verdict.and(Err(
+                "the final request did not use TLS, and fail_if_not_ssl is set".to_owned(),
+            ));
         }
         verdict
     }
 
-    fn judge_status(&self, status: u16) -> Result<(), String> {
+    fn validate_status(&self, status: u16) -> Result<(), String> {
         let is_valid = match &*self.valid_status_codes {
             [] => (200..300).contains(&status),
             valid => valid.contains(&status),
         };
         match is_valid {
             true => Ok(()),
-            false => Err(format!(
-                "it answered with the status {status}, which is not valid"
-            )),
+            false => Err(format!("unexpected HTTP status {status}")),
         }
     }
 
-    fn judge_headers(&self, headers: &HeaderMap) -> Result<(), String> {
-        let judge = |rules: &[HeaderRule], must_match: bool| {
+    fn validate_headers(&self, headers: &HeaderMap) -> Result<(), String> {
+        let validate = |rules: &[HeaderRule], must_match: bool| {
             for rule in rules {
                 let name = &rule.header;
                 let mut values = headers.get_all(name.as_str()).iter().peekable();
@@ -378,20 +381,24 @@ impl HttpSettings {
                     regexp.is_some_and(|regexp| regexp.is_match(value.as_bytes()))
                 };
                 match (values.any(fits), must_match) {
-                    (true, false) => return Err(format!("the header {name} matches a pattern")),
+                    (true, false) => {
+                        return Err(format!("the header {name} matches fail_if_header_matches"));
+                    }
                     (false, true) => {
-                        return Err(format!("the header {name} does not match its pattern"));
+                        return Err(format!(
+                            "the header {name} does not match fail_if_header_not_matches"
+                        ));
                     }
                     _ => {}
                 }
             }
             Ok(())
         };
-        judge(&self.fail_if_header_matches, false)?;
-        judge(&self.fail_if_header_not_matches, true)
+        validate(&self.fail_if_header_matches, false)?;
+        validate(&self.fail_if_header_not_matches, true)
     }
 
-    fn judge_body(&self, body: &[u8]) -> Result<(), String> {
+    fn validate_body(&self, body: &[u8]) -> Result<(), String> {
         let mut unwanted = self.fail_if_body_matches_regexp.iter();
         if let Some(pattern) = unwanted.find(|pattern| pattern.is_match(body)) {
             return Err(format!("the body matches {pattern:?}"));
@@ -404,20 +411,20 @@ impl HttpSettings {
     }
 }
 
-impl Next {
-    /// Becomes the request that a redirect asks for. Whether it names a server.
-    fn turn(
+impl NextRequest {
+    /// Turns this into the request for a redirect. Returns whether the location has its own host.
+    fn redirect_to(
         &mut self,
         location: &str,
         status: StatusCode,
         first_host: &str,
     ) -> Result<bool, String> {
         let url = self.url.join(location);
-        let url = url.map_err(|error| format!("it redirects to {location:?}: {error}"))?;
+        let url = url.map_err(|error| format!("invalid redirect to {location:?}: {error}"))?;
         if !matches!(url.scheme(), "http" | "https") {
-            return Err(format!("it redirects to {location:?}, which is not HTTP"));
+            return Err(format!("redirect to {location:?} is not HTTP or HTTPS"));
         }
-        // A path alone leads to the same server under the same name, even one that the module has given it.
+        // A relative redirect keeps the server and its name, including a configured `Host`.
         let is_path = Url::parse(location).is_err() && !location.starts_with("//");
         if !is_path {
             self.host = authority(&url);
@@ -425,7 +432,7 @@ impl Next {
         }
         let host = bare_host(&url);
         if host != first_host && !host.ends_with(&format!(".{first_host}")) {
-            for name in OF_ONE_HOST {
+            for name in SAME_HOST_HEADERS {
                 self.headers.remove(name);
             }
         }
@@ -445,18 +452,18 @@ impl Next {
     }
 }
 
-/// Whether a status asks to go elsewhere.
-fn leads_on(status: StatusCode) -> bool {
+/// Whether a status is a redirect.
+fn is_redirect(status: StatusCode) -> bool {
     matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308)
 }
 
-/// The host of a URL, an address without its brackets.
+/// The host of a URL, without IPv6 brackets.
 fn bare_host(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     host.trim_matches(['[', ']']).to_owned()
 }
 
-/// The host of a URL, with its port where that is not the usual one.
+/// The host of a URL, with its port unless that is the default.
 fn authority(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     match url.port() {
@@ -465,14 +472,14 @@ fn authority(url: &Url) -> String {
     }
 }
 
-fn called_without_port(host: &str) -> &str {
+fn host_without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() && !name.contains(':') => name,
         _ => host,
     }
 }
 
-/// What the header says, or -1 where only the end of the body does.
+/// The declared content length, or -1 if it is unknown.
 fn content_length(headers: &HeaderMap, body: &Incoming) -> f64 {
     let stated = headers.get(header::CONTENT_LENGTH);
     let stated = stated.and_then(|value| value.to_str().ok()?.trim().parse::<u64>().ok());

@@ -1,19 +1,19 @@
-//! The sums and counts of histograms and summaries as metrics of their own.
+//! Extracts the sum or count of a histogram or summary as a separate metric.
 
 use protos::otlp::common::v1::KeyValue;
 use protos::otlp::metrics::v1::number_data_point::Value as Number;
 use protos::otlp::metrics::v1::{NumberDataPoint, Sum, metric::Data};
 
-use super::convert::beside;
+use super::convert::sibling;
 use super::{CUMULATIVE, add, kind_name};
 use crate::Failure;
 use crate::context::Context;
 use crate::functions::editors::inputs;
-use crate::functions::{Argument, Function, Kind, Parameter, editor, may, need};
+use crate::functions::{Argument, Function, Kind, Parameter, editor, optional, required};
 
 const PARAMETERS: &[Parameter] = &[
-    need("monotonic", Kind::WrittenBool),
-    may("suffix", Kind::WrittenText),
+    required("monotonic", Kind::WrittenBool),
+    optional("suffix", Kind::WrittenText),
 ];
 
 pub(super) const TABLE: &[Function] = &[
@@ -25,7 +25,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
 ];
 
-/// What is taken of a data point.
+/// The fields of a data point that extraction needs.
 struct Point<'m> {
     attributes: &'m [KeyValue],
     times: (u64, u64),
@@ -96,7 +96,7 @@ fn extract(
         aggregation_temporality: temporality,
         is_monotonic: inputs.bool_or(0, false)?,
     };
-    let mut extracted = beside(&metric, &inputs.text_or(1, suffix)?, Data::Sum(sum));
+    let mut extracted = sibling(&metric, &inputs.text_or(1, suffix)?, Data::Sum(sum));
     if !is_sum {
         extracted.unit = "1".to_owned();
     }

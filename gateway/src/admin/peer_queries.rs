@@ -1,0 +1,182 @@
+//! Queries between cluster members, for pages that show data from all nodes.
+//!
+//! They use the same transport as forwarded data, so only members can send them. A member that does
+//! not support a query refuses it, and is listed as not responding.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::findings;
+use crate::{
+    app::App,
+    batch::{Metadata, Refusal, Reservation, Tenant},
+    cluster::{Open, PeerHandler, PeerRequest, TakeFuture, Taken},
+    trail::TraceId,
+};
+
+/// The name of the peer handler for queries. It is not a valid component ID.
+const HANDLER: &str = "?";
+
+/// A query to another member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum PeerQuery {
+    /// Requests a member's counts for a tenant, as a [`TenantCounts`].
+    Tenant(String),
+    /// Requests a member's [`findings::Finding`]s for a hexadecimal trace ID.
+    Trace(String),
+}
+
+/// Parses a hexadecimal trace ID. The 64-bit IDs of some tracers are padded with leading zeros.
+pub(super) fn trace_id(text: &str) -> Option<TraceId> {
+    let is_id = matches!(text.len(), 16 | 32) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let number = is_id.then(|| u128::from_str_radix(text, 16).ok())??;
+    (number != 0).then(|| number.to_be_bytes())
+}
+
+/// One member's counts for a tenant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct TenantCounts {
+    /// Items accepted from clients.
+    pub(super) taken: u64,
+    /// Items queued for destinations.
+    pub(super) queued: u64,
+    /// Stored size of the queued items, in bytes.
+    pub(super) bytes: u64,
+}
+
+/// The responses to a query.
+pub(super) struct PeerResponses<T> {
+    /// Responses by member name. A node without a cluster has an empty name.
+    pub(super) given: BTreeMap<String, T>,
+    /// Members that did not respond.
+    pub(super) silent: Vec<String>,
+}
+
+/// Responds to queries from other members until the returned guard is dropped.
+pub(super) fn open(app: &Arc<App>) -> Open {
+    let handler = Arc::new(Handler(Arc::downgrade(app)));
+    app.services().tier().open_door(HANDLER, handler)
+}
+
+/// Queries all members, including this one.
+pub(super) async fn query_all<T: DeserializeOwned>(
+    app: &App,
+    question: &PeerQuery,
+) -> PeerResponses<T> {
+    let standing = app.services().tier().standing();
+    let peers = standing.map(|standing| standing.peers).unwrap_or_default();
+    let others = peers.iter().filter(|peer| !peer.is_self);
+    let asked = others.map(|peer| async move {
+        let answer = send(app, &peer.name, question).await;
+        (peer.name.clone(), answer)
+    });
+    let me = peers.iter().find(|peer| peer.is_self);
+    let me = me.map(|peer| peer.name.clone()).unwrap_or_default();
+    let own = async { (me, Some(answer(app, question).await)) };
+    let (own, others) = futures::join!(own, join_all(asked));
+    let (mut given, mut silent) = (BTreeMap::new(), Vec::new());
+    for (name, text) in others.into_iter().chain([own]) {
+        match text.and_then(|text| serde_json::from_str(&text).ok()) {
+            Some(answer) => drop(given.insert(name, answer)),
+            None => silent.push(name),
+        }
+    }
+    PeerResponses { given, silent }
+}
+
+async fn send(app: &App, member: &str, question: &PeerQuery) -> Option<String> {
+    let parcel = PeerRequest {
+        component: HANDLER.to_owned(),
+        signal: protos::Signal::Logs,
+        tenant: Tenant::default(),
+        metadata: Metadata::default(),
+        client: None,
+        body: serde_json::to_vec(question).ok()?.into(),
+    };
+    match app.services().tier().send(member, parcel).await {
+        Ok(taken) => taken.message,
+        Err(why) => {
+            tracing::debug!(member, "member did not respond to a query: {why:?}");
+            None
+        }
+    }
+}
+
+/// Returns this node's response as JSON.
+async fn answer(app: &App, question: &PeerQuery) -> String {
+    let answer = match question {
+        PeerQuery::Tenant(name) => serde_json::to_string(&holding(app, name)),
+        PeerQuery::Trace(id) => match trace_id(id) {
+            Some(id) => serde_json::to_string(&findings::of(app, &id).await),
+            None => return String::new(),
+        },
+    };
+    answer.unwrap_or_default()
+}
+
+fn holding(app: &App, tenant: &str) -> TenantCounts {
+    let mut holding = TenantCounts::default();
+    for account in app.services().ledger().accounts() {
+        if account.tenant != tenant {
+            continue;
+        }
+        if !account.is_destination() {
+            // Items that a processor drops also count as accepted by it, although they did not come
+            // from a client.
+            holding.taken += account.accepted.saturating_sub(account.lost());
+        }
+        if let Some(owed) = &account.owed {
+            holding.queued += owed.items;
+            holding.bytes += owed.bytes;
+        }
+    }
+    holding
+}
+
+/// Handles queries from other members.
+struct Handler(Weak<App>);
+
+impl Handler {
+    async fn read(&self, question: &Bytes) -> Result<Taken, Refusal> {
+        let question = serde_json::from_slice(question)
+            .map_err(|error| Refusal::invalid("question", format!("unsupported query: {error}")))?;
+        let app = self.0.upgrade();
+        let app =
+            app.ok_or_else(|| Refusal::unavailable("stopping", "this node is shutting down"))?;
+        Ok(Taken {
+            rejected: 0,
+            message: Some(answer(&app, &question).await),
+        })
+    }
+}
+
+impl PeerHandler for Handler {
+    fn take(&self, parcel: PeerRequest, _: Option<Arc<Reservation>>) -> TakeFuture<'_> {
+        Box::pin(async move { self.read(&parcel.body).await })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_trace_ids() {
+        let id = "4bf92f3577b34da6a3ce929d0e0e4736";
+        let bytes = trace_id(id).unwrap();
+        assert_eq!((bytes[0], bytes[15]), (0x4b, 0x36));
+        assert_eq!(trace_id(&id.to_uppercase()), Some(bytes));
+        assert_eq!(trace_id(&id[16..]).unwrap()[..8], [0; 8]);
+        for other in ["", "team-a", "+bf92f3577b34da6", &id[1..], &"0".repeat(32)] {
+            assert_eq!(trace_id(other), None, "{other}");
+        }
+    }
+}
