@@ -281,11 +281,11 @@ fn unsupported_grpc_arguments_are_rejected() {
         ("headers = { \"a\" = \"\\n\" }", "the value of \"a\""),
         (
             "headers = { \"Connection\" = \"close\" }",
-            "written by the protocol itself",
+            "set by the protocol itself",
         ),
         (
             "headers = { \"grpc-timeout\" = \"1S\" }",
-            "written by the protocol itself",
+            "set by the protocol itself",
         ),
         ("authority = \"a b\"", "\"a b\" is not a valid host name"),
         (
@@ -294,7 +294,7 @@ fn unsupported_grpc_arguments_are_rejected() {
         ),
         (
             "tls { ca_file = \"x\"\n ca_pem = \"y\" }",
-            "keep one of them",
+            "mutually exclusive",
         ),
         ("tls { tpm { enabled = true } }", "trusted platform module"),
         ("unknown = 1", "unknown"),
@@ -316,18 +316,18 @@ fn unsupported_grpc_arguments_are_rejected() {
         ),
         (
             "sending_queue { batch { flush_timeout = \"0s\" } }",
-            "must be positive",
+            "must be greater than 0",
         ),
         (
             "sending_queue { queue_size = 0 }",
-            "must be greater than zero",
+            "must be greater than 0",
         ),
         ("sending_queue { budget_bytes = \"0\" }", "budget_bytes"),
         ("sending_queue { budget_age = \"10ms\" }", "at least \"1s\""),
         ("sending_queue { on_full = \"forget\" }", "drop_oldest"),
         (
             "sending_queue { on_full = \"drop_oldest\"\n block_on_overflow = true }",
-            "there is always room",
+            "never blocks",
         ),
         (
             "retry_on_failure { multiplier = 1 }",

@@ -463,7 +463,7 @@ fn unsupported_http_arguments_are_rejected() {
         ),
         (
             "client { endpoint = \"http://a\"\n compression_params { level = 99 } }",
-            "outside of 0 to 9",
+            "outside the range 0 to 9",
         ),
         ("client { endpoint = \"http://a\" }", ""),
     ] {
