@@ -150,7 +150,7 @@ otelcol.exporter.otlp \"x\" {
 fn build_errors_are_reported() {
     expect(
         "otelcol.exporter.otlp \"x\" {\n\tclient { endpoint = \"tempo:x\" }\n}\n",
-        &["1 error is no address: write host:port"],
+        &["1 error is not a valid address: write host:port"],
     );
     let cycle = "local.file \"a\" { filename = local.file.b.content }\n\
                  local.file \"b\" { filename = local.file.a.content }\n";
@@ -292,9 +292,8 @@ fn ignored_arguments_warn_with_reason() {
                  max_segment_age = \"1h\"\n\t}}\n}}\n"
             ),
             &[
-                "5 warning drain_timeout has no effect: what is not sent",
                 "9 warning enabled has no effect: lines are always on disk",
-                "10 warning max_segment_age has no effect: what is not sent stays",
+                "10 warning max_segment_age has no effect: unsent lines stay",
             ][..],
         ),
         (
@@ -312,7 +311,7 @@ fn ignored_arguments_warn_with_reason() {
              tls {\n\t\t\tmin_version = \"1.0\"\n\t\t}\n\t}\n}\n"
                 .to_owned(),
             &[
-                "3 warning endpoint has a path, which is left out",
+                "3 warning endpoint has a path, which is ignored",
                 "6 warning the oldest supported version is TLS 1.2",
             ],
         ),
