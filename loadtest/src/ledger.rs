@@ -1,5 +1,5 @@
-//! The gateway's own account of every item, read from its metrics page, and whether it balances:
-//! for each destination, signal and tenant, accepted = delivered + queued + dropped.
+//! Reads the gateway's item counters from its metrics page and checks that they balance: for each
+//! destination, signal and tenant, accepted = delivered + queued + dropped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,12 +11,12 @@ use crate::{Error, fetch};
 /// The counter of items by component, signal, tenant, outcome and reason.
 const ITEMS: &str = "corten_ledger_items_total";
 
-/// The gauge of items that a destination still owes.
+/// The gauge of items queued for a destination.
 const QUEUED: &str = "corten_queue_items";
 
-/// Whose account it is.
+/// The labels that identify an account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Holder {
+pub struct AccountKey {
     /// The component.
     pub component: String,
     /// The signal.
@@ -25,36 +25,36 @@ pub struct Holder {
     pub tenant: String,
 }
 
-/// One account.
+/// The item counts of one component, signal and tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {
-    /// Items taken.
+    /// Items accepted.
     pub accepted: u64,
-    /// Items not taken, so owed to nobody.
+    /// Items refused, which the client still holds.
     pub refused: u64,
-    /// Items that the destination took.
+    /// Items delivered.
     pub delivered: u64,
-    /// Items given up, by reason.
+    /// Items dropped, by reason.
     pub dropped: BTreeMap<String, u64>,
-    /// Items still owed.
+    /// Items still queued.
     pub queued: u64,
 }
 
-/// All accounts of a gateway at one moment.
+/// A snapshot of all accounts of a gateway.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
-    accounts: BTreeMap<Holder, Account>,
-    /// The components that deliver: those that have a queue or have delivered anything.
+    accounts: BTreeMap<AccountKey, Account>,
+    /// The components that have a queue or have delivered items.
     destinations: BTreeSet<String>,
 }
 
 impl Account {
-    /// Whether everything that was accepted is somewhere.
+    /// Returns whether every accepted item is delivered, queued or dropped.
     pub fn balances(&self) -> bool {
         self.accepted == self.delivered + self.queued + self.dropped()
     }
 
-    /// Items given up, for whatever reason.
+    /// Returns the number of items dropped for any reason.
     pub fn dropped(&self) -> u64 {
         self.dropped.values().sum()
     }
@@ -82,20 +82,20 @@ impl Ledger {
         Self::parse(&text)
     }
 
-    /// The ledgers of all nodes of a cluster, together.
+    /// Reads and sums the ledgers of all nodes of a cluster.
     pub async fn read_all(addresses: impl IntoIterator<Item = String>) -> Result<Self, Error> {
         let mut all = Self::default();
         for address in addresses {
             let ledger = Self::read(&address).await?;
             all.destinations.extend(ledger.destinations);
-            for (holder, account) in ledger.accounts {
-                all.accounts.entry(holder).or_default().add(&account);
+            for (key, account) in ledger.accounts {
+                all.accounts.entry(key).or_default().add(&account);
             }
         }
         Ok(all)
     }
 
-    /// Reads the Prometheus or OpenMetrics text of a metrics page.
+    /// Parses a metrics page in Prometheus or OpenMetrics text format.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut ledger = Self::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -106,22 +106,22 @@ impl Ledger {
             let broken = || Error::new(format!("cannot read the metric {line:?}"));
             let (labels, value) = sample(&line[name.len()..]).ok_or_else(broken)?;
             let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
-            let holder = Holder {
+            let key = AccountKey {
                 component: label("component"),
                 signal: label("signal"),
                 tenant: label("tenant"),
             };
             let outcome = label("outcome");
             if name == QUEUED || outcome == "delivered" {
-                ledger.destinations.insert(holder.component.clone());
+                ledger.destinations.insert(key.component.clone());
             }
-            let account = ledger.accounts.entry(holder).or_default();
+            let account = ledger.accounts.entry(key).or_default();
             match (name, outcome.as_str()) {
                 (QUEUED, _) => account.queued += value,
                 (_, "accepted") => account.accepted += value,
                 (_, "refused") => account.refused += value,
                 (_, "delivered") => account.delivered += value,
-                // Kept, but not for delivery: the destination does not have it.
+                // Dead letters did not reach the destination, so they count as dropped.
                 (_, "dropped" | "dead_lettered") => {
                     *account.dropped.entry(label("reason")).or_default() += value
                 }
@@ -131,34 +131,34 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// The accounts of one component, all signals and tenants together.
+    /// Sums the accounts of a component over all signals and tenants.
     pub fn of_component(&self, component: &str) -> Account {
-        self.sum(|holder| holder.component == component)
+        self.sum(|key| key.component == component)
     }
 
-    /// The accounts of one component and signal, all tenants together.
+    /// Sums the accounts of a component and signal over all tenants.
     pub fn of_signal(&self, component: &str, signal: &str) -> Account {
-        self.sum(|holder| holder.component == component && holder.signal == signal)
+        self.sum(|key| key.component == component && key.signal == signal)
     }
 
     /// The destinations' accounts that do not balance.
     pub fn imbalances(&self) -> Vec<Imbalance> {
         self.accounts
             .iter()
-            .filter(|(holder, account)| {
-                self.destinations.contains(&holder.component) && !account.balances()
+            .filter(|(key, account)| {
+                self.destinations.contains(&key.component) && !account.balances()
             })
-            .map(|(holder, account)| Imbalance {
-                holder: holder.clone(),
+            .map(|(key, account)| Imbalance {
+                key: key.clone(),
                 account: account.clone(),
             })
             .collect()
     }
 
-    fn sum(&self, wanted: impl Fn(&Holder) -> bool) -> Account {
+    fn sum(&self, wanted: impl Fn(&AccountKey) -> bool) -> Account {
         let mut sum = Account::default();
-        for (holder, account) in &self.accounts {
-            if wanted(holder) {
+        for (key, account) in &self.accounts {
+            if wanted(key) {
                 sum.add(account);
             }
         }
@@ -169,21 +169,21 @@ impl Ledger {
 /// An account that does not balance.
 #[derive(Clone, Debug)]
 pub struct Imbalance {
-    /// Whose it is.
-    pub holder: Holder,
-    /// What it says.
+    /// The labels of the account.
+    pub key: AccountKey,
+    /// The counts.
     pub account: Account,
 }
 
 impl fmt::Display for Imbalance {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (holder, account) = (&self.holder, &self.account);
+        let (key, account) = (&self.key, &self.account);
         write!(
             out,
             "{} {} tenant {:?}: accepted {} is not delivered {} + queued {} + dropped {}",
-            holder.component,
-            holder.signal,
-            holder.tenant,
+            key.component,
+            key.signal,
+            key.tenant,
             account.accepted,
             account.delivered,
             account.queued,
@@ -192,7 +192,7 @@ impl fmt::Display for Imbalance {
     }
 }
 
-/// The labels and the value of a sample, from behind its name.
+/// Parses the labels and value that follow a sample's name.
 fn sample(text: &str) -> Option<(BTreeMap<String, String>, u64)> {
     let mut labels = BTreeMap::new();
     let mut rest = text;
@@ -213,7 +213,7 @@ fn sample(text: &str) -> Option<(BTreeMap<String, String>, u64)> {
     (value >= 0.0 && value.fract() == 0.0).then_some((labels, value as u64))
 }
 
-/// A label's value up to its closing quote, and what follows that.
+/// Parses a label value up to its closing quote, and returns it with the remaining text.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut characters = text.char_indices();
@@ -262,12 +262,12 @@ corten_queue_items_other{component="?"} nonsense
             ledger
                 .accounts
                 .keys()
-                .any(|holder| holder.tenant == "odd \"name\"\n{}")
+                .any(|key| key.tenant == "odd \"name\"\n{}")
         );
     }
 
     #[test]
-    fn one_item_too_few_is_an_imbalance() {
+    fn missing_item_is_an_imbalance() {
         let page = PAGE.replace(
             "\"delivered\",reason=\"\"} 20",
             "\"delivered\",reason=\"\"} 19",
@@ -282,7 +282,7 @@ corten_queue_items_other{component="?"} nonsense
     }
 
     #[test]
-    fn a_broken_page_is_an_error_and_not_an_empty_ledger() {
+    fn malformed_page_is_an_error() {
         for line in [
             "corten_queue_items{component=\"x\"} -1",
             "corten_queue_items{component=\"x} 1",

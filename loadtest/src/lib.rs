@@ -1,7 +1,7 @@
-//! The proof: generators, stand-in backends, faults, and an oracle that counts every item.
+//! Load generators, mock backends, fault injection and an oracle that accounts for every item.
 //!
-//! Nothing here knows the gateway's code. The system under test is any command that speaks OTLP, and
-//! what it promised is judged by what went in, what was acknowledged and what came out:
+//! This crate does not depend on the gateway's code. The system under test is any command that
+//! speaks OTLP. It is judged by what was sent, acknowledged and delivered:
 //!
 //! ```text
 //! generate -> load -> client ==OTLP==> system under test ==OTLP==> backend
@@ -12,7 +12,7 @@
 //!                                          verdict
 //! ```
 //!
-//! The readers of OTLP in here are deliberately not the gateway's: see [`Delivery`].
+//! The OTLP parsers here are deliberately independent of the gateway's: see [`Delivery`].
 
 pub mod act;
 pub mod backend;
@@ -43,9 +43,9 @@ pub mod scrape;
 mod signal;
 mod sink;
 mod skim;
-pub mod stage;
 pub mod sut;
 pub mod system;
+pub mod test_bed;
 pub mod testkit;
 pub mod throughput;
 mod tier;
@@ -63,6 +63,6 @@ pub use number::Number;
 pub use oracle::Oracle;
 pub use power::{Moment, Power};
 pub use signal::Signal;
-pub use usage::{Holdings, Usage};
+pub use usage::{HandleCounts, Usage};
 pub use verdict::{ACKED_MIN, Verdict};
 pub use wire::Malformed;

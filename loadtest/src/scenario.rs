@@ -1,4 +1,4 @@
-//! A test from beginning to end: traffic, acts by the clock, drain, a last probe, and the count.
+//! Runs a complete test: load, scheduled faults, drain, a final probe and the report.
 
 use std::{io::Write, time::Duration};
 
@@ -11,112 +11,114 @@ use crate::{
     error::Context,
     ledger::Ledger,
     report::{Report, Row},
-    stage::Stage,
+    test_bed::TestBed,
     traffic::Traffic,
 };
 
-/// How often the clock is looked at.
+/// The scheduling interval.
 const TICK: Duration = Duration::from_millis(100);
 
-/// How long the system may take to agree with itself once everything has arrived: it counts a
-/// delivery when the answer is on disk, which is after the backend counted it.
+/// Time limit for the ledger to balance after everything has arrived. The gateway counts a delivery
+/// only once it is recorded on disk, which is after the backend has counted it.
 const SETTLE: Duration = Duration::from_secs(10);
 
-/// What happens in a test.
+/// The plan of a test.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// What is sent.
+    /// The traffic to send.
     pub traffic: Traffic,
-    /// How long it is sent.
+    /// The duration of the load.
     pub duration: Duration,
-    /// What is done meanwhile, in the order of its time.
+    /// The faults to apply, in chronological order.
     pub script: Vec<Due>,
-    /// How long what was acknowledged may take to arrive afterwards.
+    /// Time limit for acknowledged data to arrive after the load ends.
     pub drain: Duration,
-    /// The system's component for each destination, if it keeps Corten's ledger.
+    /// The exporter component for each destination, if the system exposes Corten's ledger.
     pub ledger: Vec<(Protocol, String)>,
     /// Whether the system is left running at the end.
     pub keep: bool,
 }
 
 impl Scenario {
-    /// Plays it, telling `progress` a line each second. It is an error if it could not be played
-    /// or was interrupted (ctrl-c); whether the system passed is in the report.
+    /// Runs the scenario and writes a line to `progress` each second. Fails if it cannot run or is
+    /// interrupted with Ctrl-C. The report says whether the system passed.
     pub async fn play(
         &self,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
         tokio::select! {
-            report = self.play_on(stage, progress) => report,
+            report = self.play_on(test_bed, progress) => report,
             _ = tokio::signal::ctrl_c() => Err(Error::new("interrupted")),
         }
     }
 
     async fn play_on(
         &self,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
         let mut clock = Clock::start();
-        stage.start_load(&self.traffic);
+        test_bed.start_load(&self.traffic);
         for due in &self.script {
             clock
-                .run_until(clock.start + due.at, stage, progress, |_| false)
+                .run_until(clock.start + due.at, test_bed, progress, |_| false)
                 .await?;
-            let told = stage.perform(&due.act).await?;
-            say(
+            let told = test_bed.perform(&due.act).await?;
+            print_progress(
                 progress,
                 &format!("{:>4}s  -- {told}", clock.start.elapsed().as_secs()),
             )?;
         }
         clock
-            .run_until(clock.start + self.duration, stage, progress, |_| false)
+            .run_until(clock.start + self.duration, test_bed, progress, |_| false)
             .await?;
-        self.end(stage, clock, progress).await
+        self.end(test_bed, clock, progress).await
     }
 
-    /// Ends a load that somebody else has started and lets it drain, probes and counts. What was
-    /// done meanwhile is that somebody's to judge.
+    /// Stops a load that the caller started, then drains, probes and reports. The caller checks the
+    /// faults that it applied.
     pub(crate) async fn finish(
         &self,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
-        self.end(stage, Clock::start(), progress).await
+        self.end(test_bed, Clock::start(), progress).await
     }
 
     async fn end(
         &self,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         mut clock: Clock,
         progress: &mut (dyn Write + Send),
     ) -> Result<Report, Error> {
-        stage.stop_load().await?;
-        let told = "the load has ended, what was acknowledged drains";
-        say(
+        test_bed.stop_load().await?;
+        let told = "the load has ended, waiting for acknowledged data to drain";
+        print_progress(
             progress,
             &format!("{:>4}s  -- {told}", clock.start.elapsed().as_secs()),
         )?;
 
         let end = Instant::now() + self.drain;
         clock
-            .run_until(end, stage, progress, |stage| stage.outstanding() == 0)
+            .run_until(end, test_bed, progress, |test_bed| {
+                test_bed.outstanding() == 0
+            })
             .await?;
-        let alive = stage.probe(&self.traffic).await?;
+        let alive = test_bed.probe(&self.traffic).await?;
         let ledger = if self.ledger.is_empty() {
             None
         } else {
-            Some(self.settle(stage).await?)
+            Some(self.settle(test_bed).await?)
         };
-        say(progress, &line(stage, clock.start))?;
+        print_progress(progress, &line(test_bed, clock.start))?;
         let ended = if self.keep {
             None
         } else {
-            Some(stage.end().await?)
+            Some(test_bed.end().await?)
         };
         let ended = ended.map(|status| (status.success(), status.to_string()));
-        let report = self.report(stage, ledger.as_ref());
+        let report = self.report(test_bed, ledger.as_ref());
         Ok(Report {
             alive,
             ended,
@@ -125,8 +127,8 @@ impl Scenario {
         })
     }
 
-    fn report(&self, stage: &Stage, ledger: Option<&Ledger>) -> Report {
-        let verdicts = stage.verdicts();
+    fn report(&self, test_bed: &TestBed, ledger: Option<&Ledger>) -> Report {
+        let verdicts = test_bed.verdicts();
         let mut rows = Vec::new();
         for signal in Signal::ALL
             .iter()
@@ -136,8 +138,8 @@ impl Scenario {
                 rows.push(Row {
                     signal: *signal,
                     destination: verdict.destination.clone(),
-                    sent: stage.gauge(*signal).sent(),
-                    refusal: stage.gauge(*signal).refusal().map(String::from),
+                    sent: test_bed.gauge(*signal).sent(),
+                    refusal: test_bed.gauge(*signal).refusal().map(String::from),
                     tally: verdict.of_signal(*signal),
                     account: self
                         .component(&verdict.destination)
@@ -154,19 +156,20 @@ impl Scenario {
                 .iter()
                 .map(|due| due.act.clone())
                 .collect::<Vec<Act>>(),
-            done: stage.done(),
-            counts: stage.counts(),
-            outage: stage.outage(),
-            usage: stage.usage(),
+            done: test_bed.done(),
+            counts: test_bed.counts(),
+            outage: test_bed.outage(),
+            usage: test_bed.usage(),
             ..Report::default()
         }
     }
 
-    /// The system's ledger, once the destinations' queues are empty and it balances, or as it is in the end.
-    async fn settle(&self, stage: &Stage) -> Result<Ledger, Error> {
+    /// Returns the ledger once the queues are empty and it balances, or its last state at the time
+    /// limit.
+    async fn settle(&self, test_bed: &TestBed) -> Result<Ledger, Error> {
         let deadline = Instant::now() + SETTLE;
         loop {
-            let ledger = Ledger::read_all(stage.admins()).await?;
+            let ledger = Ledger::read_all(test_bed.admins()).await?;
             let queued = |(_, component): &(_, String)| ledger.of_component(component).queued;
             let queued: u64 = self.ledger.iter().map(queued).sum();
             if (queued == 0 && ledger.imbalances().is_empty()) || Instant::now() >= deadline {
@@ -199,19 +202,19 @@ impl Clock {
         }
     }
 
-    /// Lets time pass until `end` or until `enough`, with a line of progress each second.
+    /// Waits until `end` or until `enough` returns true, and writes a progress line each second.
     async fn run_until(
         &mut self,
         end: Instant,
-        stage: &mut Stage,
+        test_bed: &mut TestBed,
         progress: &mut (dyn Write + Send),
-        enough: impl Fn(&Stage) -> bool,
+        enough: impl Fn(&TestBed) -> bool,
     ) -> Result<(), Error> {
-        while Instant::now() < end && !enough(stage) {
+        while Instant::now() < end && !enough(test_bed) {
             sleep(TICK.min(end - Instant::now())).await;
-            stage.check_alive()?;
+            test_bed.check_alive()?;
             if Instant::now() >= self.next_line {
-                say(progress, &line(stage, self.start))?;
+                print_progress(progress, &line(test_bed, self.start))?;
                 self.next_line = Instant::now() + Duration::from_secs(1);
             }
         }
@@ -219,15 +222,15 @@ impl Clock {
     }
 }
 
-fn line(stage: &Stage, start: Instant) -> String {
-    let sent = stage.sent();
+fn line(test_bed: &TestBed, start: Instant) -> String {
+    let sent = test_bed.sent();
     let mut text = format!(
         "{:>4}s  sent {:>9}  acknowledged {:>9}",
         start.elapsed().as_secs(),
         sent.items,
         sent.acked
     );
-    for verdict in stage.verdicts() {
+    for verdict in test_bed.verdicts() {
         let total = verdict.total();
         text.push_str(&format!(
             "  {} {:>9} (queued {})",
@@ -237,7 +240,7 @@ fn line(stage: &Stage, start: Instant) -> String {
     text
 }
 
-pub(crate) fn say(progress: &mut (dyn Write + Send), text: &str) -> Result<(), Error> {
+pub(crate) fn print_progress(progress: &mut (dyn Write + Send), text: &str) -> Result<(), Error> {
     let written = writeln!(progress, "{text}").and_then(|()| progress.flush());
     written.context(|| "report progress".into())
 }

@@ -18,7 +18,7 @@ use crate::{
     batch::MemoryBudget,
     cluster::ClusterNode,
     ledger::Ledger,
-    net::{Gate, Listeners},
+    net::{AdminAuth, Listeners},
     storage,
     telemetry::{LiveDebugging, Logs, Metrics, MetricsEndpoints},
     trail::Trail,
@@ -38,7 +38,7 @@ struct Shared {
     storage: OnceLock<PathBuf>,
     memory: MemoryBudget,
     listeners: Listeners,
-    gate: Gate,
+    gate: AdminAuth,
     beside: Beside,
     ledger: Ledger,
     queues: QueueRegistry,
@@ -62,8 +62,8 @@ impl Services {
             tier: OnceLock::new(),
             storage: OnceLock::new(),
             memory,
-            listeners: Listeners::default(),
-            gate: Gate::default(),
+            listeners: Listeners::new(&metrics),
+            gate: AdminAuth::default(),
             beside: Beside::default(),
             ledger: Ledger::new(&metrics),
             queues: QueueRegistry::default(),
@@ -163,7 +163,7 @@ impl Services {
     }
 
     /// The TLS and authentication settings of the admin server.
-    pub fn gate(&self) -> &Gate {
+    pub fn gate(&self) -> &AdminAuth {
         &self.shared.gate
     }
 

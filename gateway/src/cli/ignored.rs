@@ -73,11 +73,6 @@ const TABLE: &[IgnoredFlag] = &[
     ),
     switch(false, "server.http.enable-graphql", GRAPHQL),
     switch(false, "server.http.enable-graphql-playground", GRAPHQL),
-    switch(
-        false,
-        "server.http.enable-pprof",
-        "Go profiles do not exist in this program",
-    ),
     text(
         "server.http.memory-addr",
         "components communicate in-process, without HTTP",
@@ -248,7 +243,6 @@ mod tests {
             "--feature.prometheus.metric-validation-scheme=utf8",
             "--server.http.enable-graphql",
             "--server.http.enable-graphql-playground=true",
-            "--server.http.enable-pprof=true",
         ] {
             for command in COMMANDS {
                 let (kept, warnings) = filtered(command, &[flag, "a.alloy"]);
@@ -263,7 +257,6 @@ mod tests {
             "--cluster.discover-peers=",
             "--cluster.enable-tls=false",
             "--disable-reporting",
-            "--server.http.enable-pprof=0",
         ] {
             let (kept, warnings) = filtered("run", &[flag, "a.alloy"]);
             assert_eq!((kept.len(), warnings.len()), (1, 0), "{flag}");

@@ -17,23 +17,25 @@ pub struct Cost {
     /// The time covered, at most one hour.
     pub lasted: Duration,
     /// The tables.
-    pub parts: Vec<Part>,
+    pub parts: Vec<CostTable>,
 }
 
 /// The table for one dimension.
 #[derive(Clone, Debug, Default)]
-pub struct Part {
+pub struct CostTable {
     /// The title, such as `Services`.
     pub title: String,
     /// The top entries, in descending order.
-    pub spenders: Vec<Spender>,
+    pub spenders: Vec<CostEntry>,
+    /// The heading of the column with distinct counts, such as `Series`. Empty if there is none.
+    pub count_heading: String,
     /// The number of entries that are not shown.
     pub more: usize,
 }
 
 /// A service, a metric, a label or a tenant.
 #[derive(Clone, Debug, Default)]
-pub struct Spender {
+pub struct CostEntry {
     /// The name, which may be empty.
     pub name: String,
     /// `logs`, `metrics`, `profiles` or `traces`.
@@ -63,7 +65,7 @@ impl Cost {
             } @else {
                 p.note {
                     "Data that this node accepted for its destinations in the last " (units::duration(self.lasted))
-                    ". Sizes are uncompressed, and all figures are estimated from samples."
+                    ". Sizes are uncompressed, and all figures are estimated from samples. Counts of series and values include only the sampled batches, so they can be too low."
                 }
             }
             @for part in &self.parts { (part.table()) }
@@ -72,9 +74,9 @@ impl Cost {
     }
 }
 
-impl Part {
+impl CostTable {
     fn table(&self) -> Markup {
-        let has_values = self.spenders.iter().any(|spender| spender.values.is_some());
+        let has_values = !self.count_heading.is_empty();
         html! {
             h2 { (self.title) }
             div.scroll {
@@ -86,8 +88,8 @@ impl Part {
                             th.number { "Size" }
                             th { "Share" }
                             th.number { "Items" }
-                            @if has_values { th.number { "Values" } }
-                            th { "Cut it" }
+                            @if has_values { th.number { (self.count_heading) } }
+                            th { "Reduce" }
                         }
                     }
                     tbody { @for spender in &self.spenders { (spender.row(has_values)) } }
@@ -98,7 +100,7 @@ impl Part {
     }
 }
 
-impl Spender {
+impl CostEntry {
     fn row(&self, has_values: bool) -> Markup {
         let percent = self.share * 100.0;
         html! {
@@ -113,12 +115,12 @@ impl Spender {
                     (format!("{percent:.0} %"))
                 }
                 td.number { (units::short(self.items as f64)) }
-                @if has_values { td.number { (self.values.map(|values| units::whole(values as u64)).unwrap_or_default()) } }
+                @if has_values { td.number { (self.values.map(|values| units::short(values as f64)).unwrap_or_default()) } }
                 td {
                     @if let (Some(component), Some(rule)) = (&self.component, &self.rule) {
                         details {
                             summary { "Rule" }
-                            p.note { "In a " (component) " before the destination:" }
+                            p.note { "Add to " code { (component) } " before the destination:" }
                             pre.code { (rule) }
                         }
                     }
@@ -135,17 +137,18 @@ mod tests {
 
     #[test]
     fn names_are_escaped_and_rules_are_shown() {
-        let spender = Spender {
+        let spender = CostEntry {
             name: "<b>shop</b>".into(),
             share: 0.25,
             component: Some("loki.process".into()),
             rule: Some("stage.match { }".into()),
-            ..Spender::default()
+            ..CostEntry::default()
         };
-        let part = Part {
+        let part = CostTable {
             title: "Services".into(),
-            spenders: vec![spender, Spender::default()],
+            spenders: vec![spender, CostEntry::default()],
             more: 3,
+            ..CostTable::default()
         };
         let cost = Cost {
             lasted: Duration::from_secs(1800),

@@ -1,5 +1,5 @@
-//! A cold backlog: how fast it grows while nobody takes it, how soon a gateway that was killed is
-//! ready with it, and how fast it is delivered then.
+//! The backlog benchmark: ingestion rate during an outage, startup time after a kill, and drain
+//! rate from a cold cache.
 
 use std::{
     fmt, fs,
@@ -23,53 +23,53 @@ use crate::{
     client::{Protocol, Target},
     generate::{Generator, Profile},
     load::{Gauge, Load},
-    scenario::say,
-    stage::Stage,
+    scenario::print_progress,
+    test_bed::TestBed,
     tier::Tier,
 };
 
-/// Items in a request: what a collector merges.
+/// Items per request, typical for a collector.
 const ITEMS: usize = 512;
 
-/// Connections, and requests in flight on each: enough for large groups.
+/// Connections, and requests in flight on each. Together they produce large commit groups.
 const CONNECTIONS: usize = 4;
 const IN_FLIGHT: usize = 8;
 
-/// How long the gateway may take to be ready, far beyond the second that is wanted.
+/// The startup timeout, far above the target of one second.
 const READY_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long the delivery may take for each gigabyte.
+/// The drain timeout per gigabyte.
 const DRAIN_LIMIT: Duration = Duration::from_secs(120);
 
-/// How often is looked.
-const LOOK: Duration = Duration::from_millis(5);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What a backlog showed.
+/// The results of the backlog benchmark.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backlog {
-    /// Bytes of bodies acknowledged.
+    /// Body bytes acknowledged.
     pub bytes: u64,
     /// Items acknowledged.
     pub items: u64,
-    /// How long they took to be acknowledged.
+    /// The time to ingest them.
     pub filled: Duration,
-    /// What that cost.
+    /// Resource usage during ingestion.
     pub filling: Usage,
-    /// Bytes that the storage takes up on disk.
+    /// The size of the storage directory.
     pub on_disk: u64,
-    /// From the start of the process until it was ready.
+    /// The time from restart to readiness.
     pub ready: Duration,
-    /// From then until the last item had arrived.
+    /// The time from readiness until the last item arrived.
     pub drained: Duration,
-    /// CPU time from the start until then.
+    /// CPU time from restart until the last item arrived.
     pub draining_cpu: Duration,
-    /// The largest resident memory of all.
+    /// Peak resident memory.
     pub resident_peak: u64,
     /// Items acknowledged that did not arrive.
     pub lost: u64,
 }
 
-/// Fills `bytes` of logs, kills the gateway, and lets it deliver them.
+/// Queues `bytes` of logs, kills the gateway, restarts it and measures the delivery.
 pub async fn backlog(
     program: PathBuf,
     bytes: u64,
@@ -90,51 +90,57 @@ pub async fn backlog(
         storage.clone_from(&wiring.storage);
         system.prepare(&mut Tier::default(), wiring, Encoding::Identity)
     };
-    let mut stage = Stage::set(1, &[Protocol::Grpc], Check::Skim, prepare).await?;
-    stage.backend(Protocol::Grpc)?.inject(Fault::Down).await?;
+    let mut test_bed = TestBed::set(1, &[Protocol::Grpc], Check::Skim, prepare).await?;
+    test_bed
+        .backend(Protocol::Grpc)?
+        .inject(Fault::Down)
+        .await?;
     let mut found = Backlog::default();
-    fill(&mut stage, bytes, &mut found).await?;
-    say(
+    fill(&mut test_bed, bytes, &mut found).await?;
+    print_progress(
         progress,
         &format!("{} MB are queued", found.bytes / 1_000_000),
     )?;
-    stage.system().kill().await?;
-    found.filling = stage.usage();
+    test_bed.system().kill().await?;
+    found.filling = test_bed.usage();
     forget(&storage, &mut found.on_disk);
-    stage
+    test_bed
         .backend(Protocol::Grpc)?
         .inject(Fault::Healthy)
         .await?;
-    stage.system().restart()?;
-    found.ready = stage.wait_ready(READY_LIMIT).await?;
+    test_bed.system().restart()?;
+    found.ready = test_bed.wait_ready(READY_LIMIT).await?;
     let (start, gigabytes) = (Instant::now(), bytes.div_ceil(1_000_000_000));
     let limit = DRAIN_LIMIT * u32::try_from(gigabytes).unwrap_or(u32::MAX);
-    while stage.outstanding() > 0 && start.elapsed() < limit {
-        stage.check_alive()?;
-        sleep(LOOK).await;
+    while test_bed.outstanding() > 0 && start.elapsed() < limit {
+        test_bed.check_alive()?;
+        sleep(POLL_INTERVAL).await;
     }
     found.drained = start.elapsed();
-    let usage = stage.usage();
+    let usage = test_bed.usage();
     found.draining_cpu = usage.cpu.saturating_sub(found.filling.cpu);
     found.resident_peak = usage.resident_peak;
-    found.lost = stage.outstanding();
+    found.lost = test_bed.outstanding();
     Ok(found)
 }
 
-/// Sends as fast as it is acknowledged until so many bytes are owed.
-async fn fill(stage: &mut Stage, bytes: u64, found: &mut Backlog) -> Result<(), Error> {
+/// Sends at the maximum rate until `bytes` are queued.
+async fn fill(test_bed: &mut TestBed, bytes: u64, found: &mut Backlog) -> Result<(), Error> {
     let generator = Arc::new(Generator::new(Profile::new(Signal::Logs, ITEMS)));
     let (gauge, stop) = (Arc::new(Gauge::default()), watch::Sender::new(false));
     let load = Load {
         connections: CONNECTIONS,
         in_flight: IN_FLIGHT,
-        ..Load::new(Target::new(Protocol::Grpc, stage.wiring().grpc.to_string()))
+        ..Load::new(Target::new(
+            Protocol::Grpc,
+            test_bed.wiring().grpc.to_string(),
+        ))
     };
-    let (oracle, stopping) = (Arc::clone(stage.oracle()), stop.subscribe());
+    let (oracle, stopping) = (Arc::clone(test_bed.oracle()), stop.subscribe());
     let start = Instant::now();
     let enough = async {
         while gauge.sent().bytes < bytes {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         stop.send_replace(true);
     };
@@ -142,10 +148,10 @@ async fn fill(stage: &mut Stage, bytes: u64, found: &mut Backlog) -> Result<(), 
     loaded?;
     let sent = gauge.sent();
     (found.filled, found.bytes, found.items) = (start.elapsed(), sent.bytes, sent.acked);
-    stage.check_alive()
+    test_bed.check_alive()
 }
 
-/// Adds up what all files take up, and asks the kernel to forget what it keeps of them in memory.
+/// Sums the disk usage of all files, and evicts them from the page cache.
 fn forget(directory: &Path, on_disk: &mut u64) {
     use std::os::unix::fs::MetadataExt;
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -156,7 +162,7 @@ fn forget(directory: &Path, on_disk: &mut u64) {
             *on_disk += entry
                 .metadata()
                 .map_or(0, |metadata| metadata.blocks() * 512);
-            // A hint: what is not forgotten only makes the delivery faster.
+            // Best effort: pages that stay cached only make the delivery faster.
             drop(file.sync_all());
             let _ = rustix::fs::fadvise(file.as_fd(), 0, None, Advice::DontNeed);
         }
@@ -171,7 +177,7 @@ impl fmt::Display for Backlog {
         writeln!(
             out,
             "backlog of {megabytes:.0} MB in {} items: acknowledged at {:.0} MB/s, {:.2} bytes \
-             written and {:.2} on disk for each, {:.2} CPU-s/GB",
+             written and {:.2} on disk per byte, {:.2} CPU-s/GB",
             self.items,
             rate(self.filled),
             self.filling.written as f64 / self.bytes as f64,

@@ -1,9 +1,8 @@
-//! The benchmark: systems side by side, each fed by the same generator into the same sink.
+//! Benchmarks several systems with the same generator and sink.
 //!
-//! What counts is the system's own CPU time for each item, from the first request until the last
-//! item has arrived, for everything shares the machine's cores: the rate on the clock says as much
-//! about the harness as about the system. Repeats are interleaved, so that a slow minute of the
-//! machine hits every system. A figure with an item lost is void.
+//! The main result is the system's CPU time per item, from the first request until the last item
+//! arrives. Wall-clock throughput also depends on the harness, which shares the CPUs. Repeats are
+//! interleaved, so that host noise affects all systems. A result with lost items is void.
 
 mod backlog;
 mod peer;
@@ -37,44 +36,44 @@ use crate::{
     client::{Prepared, Protocol, Target},
     generate::{BODIES, Generator, Profile},
     load::{Gauge, Load, Sent, now},
-    scenario::say,
-    stage::Stage,
+    scenario::print_progress,
     sut::Wiring,
+    test_bed::TestBed,
     tier::{self, Tier},
 };
 
-/// Requests that are made up beforehand when compressed ones are sent over and over.
+/// The number of precompressed requests that are sent repeatedly.
 const REPLAY: u64 = BODIES as u64;
 
-/// How long what was acknowledged may take to arrive after a load.
+/// The timeout for acknowledged items to arrive after the load ends.
 const DRAIN: Duration = Duration::from_secs(60);
 
-/// What to measure.
+/// Benchmark settings.
 pub struct Options {
-    /// The systems, each in every row.
+    /// The systems to compare.
     pub systems: Vec<System>,
     /// Signals.
     pub signals: Vec<Signal>,
-    /// Items in a request.
+    /// Items per request.
     pub items: Vec<usize>,
     /// Encodings.
     pub encodings: Vec<Encoding>,
-    /// How often each figure is taken; the table has medians.
+    /// Repeats of each measurement. The table shows medians.
     pub repeats: usize,
     /// How long each load lasts, after a warm-up of a fifth of that.
     pub duration: Duration,
     /// Connections.
     pub connections: usize,
-    /// Requests in flight on each.
+    /// Requests in flight per connection.
     pub in_flight: usize,
-    /// Items a second; none for as many as are taken.
+    /// Items per second, or `None` for the maximum rate.
     pub rate: Option<f64>,
 }
 
 /// One measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
-    /// Items acknowledged, in the time of `wall`.
+    /// Items acknowledged during `wall`.
     pub items: u64,
     /// Bytes of their bodies, as encoded.
     pub bytes: u64,
@@ -82,40 +81,40 @@ pub struct Sample {
     pub wall: Duration,
     /// The system's CPU time, until the last item had arrived.
     pub cpu: Duration,
-    /// The harness's own CPU time, generator and sink, in the same span.
+    /// The CPU time of the generator and sink in the same period.
     pub harness_cpu: Duration,
     /// The system's resident memory before any load.
     pub resident_idle: u64,
-    /// The system's largest resident memory.
+    /// The system's peak resident memory.
     pub resident_peak: u64,
     /// Bytes that the system wrote to storage.
     pub written: u64,
-    /// Latency of the acknowledgement, in the middle.
+    /// Median acknowledgement latency.
     pub p50: Duration,
-    /// Latency of the acknowledgement, for all but one of a hundred.
+    /// 99th percentile acknowledgement latency.
     pub p99: Duration,
-    /// Items acknowledged that did not arrive, or were refused for good.
+    /// Acknowledged items that did not arrive, plus permanently refused items.
     pub lost: u64,
 }
 
 impl Sample {
-    /// Items a second, by the clock.
+    /// Items per second of wall-clock time.
     pub fn rate(&self) -> f64 {
         self.items as f64 / self.wall.as_secs_f64()
     }
 
-    /// CPU seconds for each gigabyte of bodies.
+    /// CPU seconds per gigabyte of bodies.
     pub fn cpu_per_gigabyte(&self) -> f64 {
         self.cpu.as_secs_f64() / (self.bytes.max(1) as f64 / 1e9)
     }
 
-    /// Items for each second of the system's CPU time.
+    /// Items per second of the system's CPU time.
     pub fn rate_per_core(&self) -> f64 {
         self.items as f64 / self.cpu.as_secs_f64().max(0.001)
     }
 }
 
-/// Measures everything, telling `progress` about each measurement.
+/// Runs all measurements, and writes each result to `progress`.
 pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result<Table, Error> {
     let mut table = Table::default();
     for signal in &options.signals {
@@ -143,7 +142,7 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
                             encoding: *encoding,
                             system: system.name.clone(),
                         };
-                        say(
+                        print_progress(
                             progress,
                             &format!("{cell} {repeat}/{}: {sample}", options.repeats),
                         )?;
@@ -156,7 +155,7 @@ pub async fn run(options: &Options, progress: &mut (dyn Write + Send)) -> Result
     Ok(table)
 }
 
-/// Distinct requests in an encoding, none of them known to an oracle.
+/// Precompresses distinct requests that no oracle tracks.
 fn compress(generator: &Generator, encoding: Encoding) -> Result<Arc<Vec<Prepared>>, Error> {
     let profile = generator.profile();
     let requests = (0..REPLAY).map(|turn| {
@@ -170,7 +169,7 @@ fn compress(generator: &Generator, encoding: Encoding) -> Result<Arc<Vec<Prepare
     Ok(Arc::new(requests.collect::<Result<_, _>>()?))
 }
 
-/// Measures one system once, in a life of its own.
+/// Measures one system once, in a new process.
 async fn measure(
     options: &Options,
     system: &System,
@@ -188,18 +187,18 @@ async fn measure(
         .as_nanos() as u32;
     let mut tier = Tier::default();
     let mut prepare = |wiring: &Wiring| system.prepare(&mut tier, wiring, load.encoding);
-    let mut stage = Stage::set(run, destinations, Check::Skim, &mut prepare).await?;
+    let mut test_bed = TestBed::set(run, destinations, Check::Skim, &mut prepare).await?;
     for number in 1..system.nodes {
-        let wiring = stage.wiring().another(&format!("data-{number}"))?;
+        let wiring = test_bed.wiring().another(&format!("data-{number}"))?;
         let command = prepare(&wiring)?;
-        stage.add_peer(wiring, command, true).await?;
+        test_bed.add_peer(wiring, command, true).await?;
     }
     if system.is_clustered() {
-        let admins: Vec<String> = stage.admins().collect();
+        let admins: Vec<String> = test_bed.admins().collect();
         tier::agree(&admins).await?;
     }
-    let admin = stage.wiring().admin.to_string();
-    let sampling = sample(options, system, &mut stage, generator, load);
+    let admin = test_bed.wiring().admin.to_string();
+    let sampling = sample(options, system, &mut test_bed, generator, load);
     let Some(visitor) = system.visitor else {
         return sampling.await;
     };
@@ -209,26 +208,26 @@ async fn measure(
     }
 }
 
-/// Puts a system that runs under load.
+/// Measures a running system under load.
 async fn sample(
     options: &Options,
     system: &System,
-    stage: &mut Stage,
+    test_bed: &mut TestBed,
     generator: &Arc<Generator>,
     load: &Load,
 ) -> Result<Sample, Error> {
-    let idle = stage.usage();
-    let warm_up = drive(stage, load, generator, options.duration / 5).await?;
-    drain(stage, &[warm_up.sent()]).await?;
-    let (before, own_before) = (stage.usage(), own_usage());
+    let idle = test_bed.usage();
+    let warm_up = drive(test_bed, load, generator, options.duration / 5).await?;
+    drain(test_bed, &[warm_up.sent()]).await?;
+    let (before, own_before) = (test_bed.usage(), own_usage());
     let start = Instant::now();
-    let gauge = drive(stage, load, generator, options.duration).await?;
+    let gauge = drive(test_bed, load, generator, options.duration).await?;
     let wall = start.elapsed();
-    drain(stage, &[warm_up.sent(), gauge.sent()]).await?;
-    let (after, own_after) = (stage.usage(), own_usage());
+    drain(test_bed, &[warm_up.sent(), gauge.sent()]).await?;
+    let (after, own_after) = (test_bed.usage(), own_usage());
 
     let (sent, latency) = (gauge.sent(), gauge.latency());
-    let arrived = stage.counts().items;
+    let arrived = test_bed.counts().items;
     let owed = if system.delivers() {
         sent.acked + warm_up.sent().acked
     } else {
@@ -245,17 +244,19 @@ async fn sample(
         written: after.written - before.written,
         p50: latency.quantile(0.5),
         p99: latency.quantile(0.99),
-        lost: owed.saturating_sub(arrived).max(stage.outstanding()) + sent.refused + sent.abandoned,
+        lost: owed.saturating_sub(arrived).max(test_bed.outstanding())
+            + sent.refused
+            + sent.abandoned,
     })
 }
 
 async fn drive(
-    stage: &mut Stage,
+    test_bed: &mut TestBed,
     load: &Load,
     generator: &Arc<Generator>,
     duration: Duration,
 ) -> Result<Arc<Gauge>, Error> {
-    let addresses: Vec<String> = stage.receivers().collect();
+    let addresses: Vec<String> = test_bed.receivers().collect();
     let shared = |address: &String| Load {
         target: Target {
             address: address.clone(),
@@ -275,23 +276,23 @@ async fn drive(
     });
     let running = loads
         .iter()
-        .map(|load| load.run(generator, stage.oracle(), &gauge, &stopping));
+        .map(|load| load.run(generator, test_bed.oracle(), &gauge, &stopping));
     try_join_all(running).await?;
     timer.abort();
-    stage.check_alive()?;
+    test_bed.check_alive()?;
     Ok(gauge)
 }
 
-/// Waits until as many items have arrived as were acknowledged, or for as long as there is
-/// patience for: what is missing then is lost.
-async fn drain(stage: &mut Stage, sent: &[Sent]) -> Result<(), Error> {
+/// Waits until all acknowledged items have arrived. Items still missing at the timeout count as
+/// lost.
+async fn drain(test_bed: &mut TestBed, sent: &[Sent]) -> Result<(), Error> {
     let acked: u64 = sent.iter().map(|sent| sent.acked).sum();
     let deadline = Instant::now() + DRAIN;
-    while !stage.verdicts().is_empty()
-        && (stage.outstanding() > 0 || stage.counts().items < acked)
+    while !test_bed.verdicts().is_empty()
+        && (test_bed.outstanding() > 0 || test_bed.counts().items < acked)
         && Instant::now() < deadline
     {
-        stage.check_alive()?;
+        test_bed.check_alive()?;
         sleep(Duration::from_millis(5)).await;
     }
     Ok(())

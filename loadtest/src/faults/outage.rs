@@ -1,7 +1,7 @@
-//! A backend that is away for long while the load goes on, and the gateway is killed in the middle.
+//! A long backend outage under load, with kills during it.
 //!
-//! Its data waits on the disk and not in memory, in hardly more space than it takes on the wire; the
-//! other backend gets everything as if nothing were; and when it is back, it catches up.
+//! The backlog must stay on disk with little overhead, memory must stay flat, the other backend
+//! must be unaffected, and delivery must catch up afterwards.
 
 use std::{io::Write, time::Duration};
 
@@ -11,31 +11,32 @@ use super::{
     Options, Outcome, disk,
     rig::{Parts, READY_LIMIT, Rig},
 };
-use crate::{Error, backend::Fault, client::Protocol, scenario::say, stage::Stage};
+use crate::{Error, backend::Fault, client::Protocol, scenario::print_progress, test_bed::TestBed};
 
-/// How long the load runs before the outage, so that memory is what it is under load.
+/// The warm-up before the outage, so that the memory baseline is taken under load.
 const BEFORE: Duration = Duration::from_secs(3);
 
-/// How much more memory the gateway may take in an outage than before: RocksDB's write buffer and
-/// records on their way to readers, which are full soon and stay so.
+/// The maximum memory growth during the outage. It covers RocksDB's write buffer and the read
+/// buffers, which fill early and then stay constant.
 const GROWTH_MAX: u64 = 192 << 20;
 
-/// Disk bytes for each byte owed, at most.
+/// The maximum disk usage per queued byte.
 const AMPLIFICATION_MAX: f64 = 1.15;
 
-/// Bytes owed from which on that means something: log files are of 64 MiB, however full.
-const OWED_MIN: u64 = 512 << 20;
+/// The minimum backlog for checking disk usage, because log files are 64 MiB even when nearly
+/// empty.
+const BACKLOG_MIN: u64 = 512 << 20;
 
-/// How long the other backend may be behind, by what comes in.
+/// The maximum lag of the other backend, as time at the ingestion rate.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
-/// How much faster than it grows a backlog must shrink, from the size on that is measured.
+/// The minimum ratio of drain rate to ingestion rate, for a large enough backlog.
 const DRAIN_MIN: f64 = 3.0;
 
-/// How long catching up may take, by how long the outage was.
+/// The timeout for catching up, as a multiple of the outage.
 const CATCH_UP: u32 = 4;
 
-/// How often memory and lag are looked at.
+/// The sampling interval for memory and lag.
 const SAMPLE: Duration = Duration::from_millis(250);
 
 struct Seen {
@@ -44,7 +45,8 @@ struct Seen {
     disk: u64,
 }
 
-/// Takes the HTTP backend away for as long as the options say, and kills the gateway as often.
+/// Stops the HTTP backend for the configured duration, and kills the gateway the configured number
+/// of times.
 pub(super) async fn run(
     options: &Options,
     outcome: &mut Outcome,
@@ -66,10 +68,10 @@ async fn play(
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     rig.wait(BEFORE).await?;
-    let resident = rig.stage.usage().resident;
+    let resident = rig.test_bed.usage().resident;
     let (acked, sent, disk_before) = (
         rig.acked(),
-        rig.stage.sent(),
+        rig.test_bed.sent(),
         disk::allocated_bytes(rig.storage()),
     );
     rig.inject(Protocol::Http, Fault::Down).await?;
@@ -78,16 +80,16 @@ async fn play(
     let part = options.duration / u32::try_from(parts).unwrap_or(u32::MAX);
     let mut seen = watch(rig, part).await?;
     for _ in 1..parts {
-        rig.stage.system().kill().await?;
+        rig.test_bed.system().kill().await?;
         rig.crashed();
-        rig.stage.system().restart()?;
-        let ready = rig.stage.wait_ready(READY_LIMIT).await?;
-        let owed = rig.stage.oracle().outstanding(Protocol::Http.as_str());
-        say(
+        rig.test_bed.system().restart()?;
+        let ready = rig.test_bed.wait_ready(READY_LIMIT).await?;
+        let owed = rig.test_bed.oracle().outstanding(Protocol::Http.as_str());
+        print_progress(
             progress,
             &format!("killed, and ready after {ready:.2?} with {owed} items queued"),
         )?;
-        // What was asked for while it was away comes at once: that is no lag.
+        // Clients retry in a burst after the restart, which must not count as lag.
         rig.wait(BEFORE.min(part / 2)).await?;
         let later = watch(rig, part).await?;
         seen = Seen {
@@ -96,9 +98,9 @@ async fn play(
             disk: later.disk,
         };
     }
-    let now = rig.stage.sent();
+    let now = rig.test_bed.sent();
     let (owed, bytes) = (rig.acked() - acked, now.bytes - sent.bytes);
-    judge(
+    evaluate(
         options,
         outcome,
         &seen,
@@ -108,14 +110,14 @@ async fn play(
     catch_up(options, rig, outcome).await
 }
 
-/// Looks on for a part of the outage.
+/// Samples memory, lag and disk usage for part of the outage.
 async fn watch(rig: &mut Rig, time: Duration) -> Result<Seen, Error> {
     let end = Instant::now() + time;
     let (mut resident, mut lag) = (0, 0);
     while Instant::now() < end {
         rig.wait(SAMPLE).await?;
-        resident = rig.stage.usage().resident.max(resident);
-        let behind = rig.stage.oracle().outstanding(Protocol::Grpc.as_str());
+        resident = rig.test_bed.usage().resident.max(resident);
+        let behind = rig.test_bed.oracle().outstanding(Protocol::Grpc.as_str());
         lag = behind.max(lag);
     }
     let disk = disk::allocated_bytes(rig.storage());
@@ -126,7 +128,7 @@ async fn watch(rig: &mut Rig, time: Duration) -> Result<Seen, Error> {
     })
 }
 
-fn judge(
+fn evaluate(
     options: &Options,
     outcome: &mut Outcome,
     seen: &Seen,
@@ -137,7 +139,7 @@ fn judge(
     let grown = seen.disk.saturating_sub(disk_before);
     let amplification = grown as f64 / bytes as f64;
     outcome.figure(format!(
-        "away for {:?}: {owed} items of {} MB queued, {} MB more on disk ({amplification:.2})",
+        "down for {:?}: {owed} items of {} MB queued, {} MB more on disk ({amplification:.2})",
         options.duration,
         bytes / 1_000_000,
         grown / 1_000_000
@@ -156,27 +158,27 @@ fn judge(
     outcome.require((seen.lag as f64) < lag_max, || {
         format!("the other backend was {} items behind", seen.lag)
     });
-    if bytes >= OWED_MIN {
+    if bytes >= BACKLOG_MIN {
         outcome.require(amplification <= AMPLIFICATION_MAX, || {
             format!("{amplification:.2} bytes on disk for each byte queued")
         });
     }
 }
 
-/// The backend is back: it must get all that it missed, while the load goes on.
+/// Restores the backend, and checks that the backlog drains while the load continues.
 async fn catch_up(options: &Options, rig: &mut Rig, outcome: &mut Outcome) -> Result<(), Error> {
     let name = Protocol::Http.as_str();
-    let backlog = rig.stage.oracle().outstanding(name);
-    let before = rig.stage.backend(Protocol::Http)?.counts().items;
+    let backlog = rig.test_bed.oracle().outstanding(name);
+    let before = rig.test_bed.backend(Protocol::Http)?.counts().items;
     let (start, acked) = (Instant::now(), rig.acked());
     rig.inject(Protocol::Http, Fault::Healthy).await?;
-    // As little as is always on its way.
+    // The amount that is normally in flight.
     let little = (options.rate * 3.0 / 2.0) as u64;
-    let caught_up = move |stage: &Stage| stage.oracle().outstanding(name) <= little;
+    let caught_up = move |test_bed: &TestBed| test_bed.oracle().outstanding(name) <= little;
     let limit = options.duration * CATCH_UP + READY_LIMIT;
     let caught_up = rig.wait_until(limit, caught_up).await?;
     let took = start.elapsed().as_secs_f64();
-    let delivered = rig.stage.backend(Protocol::Http)?.counts().items - before;
+    let delivered = rig.test_bed.backend(Protocol::Http)?.counts().items - before;
     let ingested = rig.acked() - acked;
     let ratio = delivered as f64 / (ingested as f64).max(1.0);
     outcome.figure(format!(

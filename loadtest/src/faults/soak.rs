@@ -1,5 +1,4 @@
-//! Everything that backends can do wrong, mixed at random and with reloads, for as long as wanted:
-//! memory, files and threads must stay what they are.
+//! Random backend faults and reloads. Memory, open files and threads must not grow.
 
 use std::{io::Write, time::Duration};
 
@@ -11,43 +10,42 @@ use super::{
     rig::{DESTINATIONS, Parts, Rig},
 };
 use crate::{
-    Error, Holdings,
+    Error, HandleCounts,
     backend::{Fault, Hint, Refusal},
-    scenario::say,
+    scenario::print_progress,
 };
 
-/// How long each backend does one thing, in milliseconds.
+/// The duration of each fault, in milliseconds.
 const SPELL: std::ops::RangeInclusive<u64> = 500..=3000;
 
-/// How often duplicates are allowed for.
+/// The interval at which the allowance for duplicates is updated.
 const PIECE: Duration = Duration::from_millis(250);
 
-/// How often a spell begins with a reload.
+/// The probability that a period starts with a reload.
 const RELOADS: f64 = 0.5;
 
-/// How long everything is healthy before holdings are counted, at the start and in the end.
+/// The fault-free time before files and threads are counted, at the start and the end.
 const PEACE: Duration = Duration::from_secs(3);
 
-/// Files, sockets above all, and threads beyond what there were at the start: connections to backends
-/// may be more or fewer.
+/// The allowed increase in files and threads, because the number of backend connections varies.
 const HOLDINGS_SLACK: u64 = 32;
 
-/// From this length on a slope of memory means something.
+/// The minimum run length for checking the memory slope.
 const SLOPE_TIME_MIN: Duration = Duration::from_secs(30 * 60);
 
-/// Bytes an hour that memory may grow by in the second half of a run that is so long.
+/// The maximum memory growth in the second half of such a run, in bytes per hour.
 const SLOPE_MAX: f64 = 16_777_216.0;
 
-/// Bytes between the second and the last quarter of a shorter one.
+/// The maximum growth from the second to the last quarter of a shorter run.
 const STEP_MAX: u64 = 96 << 20;
 
-/// What there was at a moment.
+/// A memory sample.
 struct Sample {
     at: Duration,
     resident: u64,
 }
 
-/// Mixes faults for as long as the options say.
+/// Runs random faults for the configured duration.
 pub(super) async fn run(
     options: &Options,
     outcome: &mut Outcome,
@@ -70,7 +68,7 @@ async fn play(
 ) -> Result<(), Error> {
     let mut rng = StdRng::seed_from_u64(options.seed);
     rig.wait(PEACE).await?;
-    let before = Holdings::of(rig.stage.system().id());
+    let before = HandleCounts::of(rig.test_bed.system().id());
     let (start, mut samples) = (Instant::now(), Vec::new());
     let (mut spells, mut reloads, mut told) = (0u64, 0u64, 0);
     while start.elapsed() < options.duration {
@@ -86,19 +84,19 @@ async fn play(
         let spell = Instant::now() + Duration::from_millis(rng.random_range(SPELL));
         while Instant::now() < spell {
             rig.wait(PIECE).await?;
-            // A backend that loses its answers gets everything again.
+            // Lost responses cause duplicates.
             rig.crashed();
         }
         spells += 1;
         samples.push(Sample {
             at: start.elapsed(),
-            resident: rig.stage.usage().resident,
+            resident: rig.test_bed.usage().resident,
         });
         let minute = start.elapsed().as_secs() / 60;
         if minute > told {
             told = minute;
-            let (acked, owed) = (rig.acked(), rig.stage.outstanding());
-            say(
+            let (acked, owed) = (rig.acked(), rig.test_bed.outstanding());
+            print_progress(
                 progress,
                 &format!("{minute:>4} min  {acked} acknowledged, {owed} queued"),
             )?;
@@ -107,12 +105,12 @@ async fn play(
     for protocol in DESTINATIONS {
         rig.inject(protocol, Fault::Healthy).await?;
     }
-    let drained = |stage: &crate::stage::Stage| stage.outstanding() < 5000;
+    let drained = |test_bed: &crate::test_bed::TestBed| test_bed.outstanding() < 5000;
     rig.wait_until(Duration::from_secs(60), drained).await?;
     rig.wait(PEACE).await?;
-    let after = Holdings::of(rig.stage.system().id());
+    let after = HandleCounts::of(rig.test_bed.system().id());
     outcome.figure(format!(
-        "{spells} spells, {reloads} reloads; files {} then {}, threads {} then {}",
+        "{spells} fault periods, {reloads} reloads; files {} then {}, threads {} then {}",
         before.files, after.files, before.threads, after.threads
     ));
     outcome.require(reloads > 0, || "vacuous: nothing was reloaded".into());
@@ -125,7 +123,7 @@ async fn play(
             after.threads, before.threads
         )
     });
-    judge_memory(options, &samples, outcome);
+    evaluate_memory(options, &samples, outcome);
     Ok(())
 }
 
@@ -146,10 +144,10 @@ fn draw(rng: &mut StdRng) -> Fault {
     faults.choose(rng).cloned().unwrap_or(Fault::Healthy)
 }
 
-fn judge_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome) {
+fn evaluate_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome) {
     let quarter = samples.len() / 4;
     if quarter == 0 {
-        return outcome.fail("vacuous: too short to tell about memory");
+        return outcome.fail("vacuous: the run is too short to check memory");
     }
     let middle = |from: usize| {
         let mut resident: Vec<_> = samples[from..from + quarter]
@@ -179,7 +177,7 @@ fn judge_memory(options: &Options, samples: &[Sample], outcome: &mut Outcome) {
     }
 }
 
-/// Bytes a second, by least squares.
+/// The memory slope in bytes per second, by least squares.
 fn slope(samples: &[Sample]) -> f64 {
     let count = samples.len() as f64;
     let time = |sample: &Sample| sample.at.as_secs_f64();
@@ -199,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slope_is_bytes_a_second() {
+    fn slope_is_in_bytes_per_second() {
         let samples: Vec<_> = (0..10)
             .map(|second| Sample {
                 at: Duration::from_secs(second),

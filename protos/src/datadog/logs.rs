@@ -1,4 +1,4 @@
-//! Log records, and what an application has written into them as JSON.
+//! Translates log records, including JSON embedded in their messages.
 
 use opentelemetry_proto::tonic::{
     common::v1::{AnyValue, InstrumentationScope, any_value::Value},
@@ -7,19 +7,19 @@ use opentelemetry_proto::tonic::{
 
 use super::{
     metrics::resource_of,
-    names::{of_tags, translated},
-    span::wide,
+    names::{split_tags, translated},
+    span::full_trace_id,
     tree::Tree,
 };
 use crate::{
     lenient::{self, MILLISECOND},
-    spans::{Elements, FormatError, Spans},
+    translate::{ElementCounter, FormatError, RequestBuilder},
 };
 
-/// Under which names a record says when it was written, the best one first.
+/// Timestamp field names in order of preference.
 const TIMES: [&str; 4] = ["timestamp", "@timestamp", "date", "_timestamp"];
 
-/// What a record says of itself, by the names in a message that is JSON: the first one counts.
+/// Reserved attributes and their aliases in a JSON message. The first match wins.
 const RESERVED: [(&str, &[&str]); 6] = [
     ("message", &["message"]),
     ("status", &["status", "level", "severity"]),
@@ -29,31 +29,31 @@ const RESERVED: [(&str, &[&str]); 6] = [
     ("ddtags", &["ddtags"]),
 ];
 
-/// What is known of the trace that wrote a record, and of its service.
-const OF_TRACE: [&str; 3] = ["dd.trace_id", "dd.span_id", "_dd.p.tid"];
-const OF_SERVICE: [(&str, &str); 3] = [
+/// Fields that identify the record's trace and service.
+const TRACE_FIELDS: [&str; 3] = ["dd.trace_id", "dd.span_id", "_dd.p.tid"];
+const SERVICE_FIELDS: [(&str, &str); 3] = [
     ("dd.service", "service.name"),
     ("dd.env", "deployment.environment.name"),
     ("dd.version", "service.version"),
 ];
 
-/// How records are read.
+/// Options for translating log records.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
-    /// Whether the fields of a message that is JSON become those of the record.
+    /// Whether to merge the fields of a JSON message into the record.
     pub decode_json_message: bool,
-    /// The present time, in nanoseconds since 1970.
+    /// The current time in Unix nanoseconds.
     pub now: u64,
-    /// Reads a date and time of RFC 3339 as nanoseconds since 1970.
+    /// Parses an RFC 3339 timestamp into Unix nanoseconds.
     pub date: fn(&str) -> Option<u64>,
 }
 
-/// Adds a record. One that says nothing is how the agent finds out whether a server is there.
+/// Adds a record. Empty records are the agent's connectivity checks and are skipped.
 pub(super) fn add(
     record: &Tree<'_>,
     options: LogOptions,
-    mut elements: Elements,
-    items: &mut Spans,
+    mut elements: ElementCounter,
+    items: &mut RequestBuilder,
 ) -> Result<(), FormatError> {
     if record.members().is_empty() {
         return Ok(());
@@ -72,13 +72,13 @@ pub(super) fn add(
         outer: record,
     };
     let tags = record.get("ddtags").text().split(',');
-    let (mut resource, mut attributes) = of_tags(&fields.reserved("hostname"), tags);
+    let (mut resource, mut attributes) = split_tags(&fields.reserved("hostname"), tags);
     let service = fields.reserved("service");
     if !service.is_empty() {
         resource.put_text("service.name", service);
     }
-    for (name, translated) in OF_SERVICE {
-        let value = fields.get(name).shown();
+    for (name, translated) in SERVICE_FIELDS {
+        let value = fields.get(name).to_text();
         if !value.is_empty() {
             resource.put_text(translated, value);
         }
@@ -92,7 +92,7 @@ pub(super) fn add(
         attributes.put(&name, value);
     }
     let status = fields.reserved("status");
-    let high = fields.get("_dd.p.tid").shown();
+    let high = fields.get("_dd.p.tid").to_text();
     let high = u64::from_str_radix(&high, 16).unwrap_or_default();
     let record = LogRecord {
         time_unix_nano: fields.time(options.date).unwrap_or_default(),
@@ -103,12 +103,12 @@ pub(super) fn add(
             value: Some(Value::StringValue(fields.reserved("message"))),
         }),
         attributes: attributes.into_inner(),
-        trace_id: match id(&fields.get("dd.trace_id").shown()) {
+        trace_id: match id(&fields.get("dd.trace_id").to_text()) {
             0 => Vec::new(),
-            id if id >> 64 == 0 => wide(high, id as u64),
+            id if id >> 64 == 0 => full_trace_id(high, id as u64),
             id => id.to_be_bytes().to_vec(),
         },
-        span_id: match id(&fields.get("dd.span_id").shown()) as u64 {
+        span_id: match id(&fields.get("dd.span_id").to_text()) as u64 {
             0 => Vec::new(),
             id => id.to_be_bytes().to_vec(),
         },
@@ -121,14 +121,14 @@ pub(super) fn add(
     )
 }
 
-/// The fields of a record, and those of its message, which say better what the application meant.
+/// The fields of a record and of its JSON message. The message takes precedence.
 struct Fields<'t> {
     inner: &'t Tree<'t>,
     outer: &'t Tree<'t>,
 }
 
 impl<'t> Fields<'t> {
-    /// A field. Some tracers write those that begin with `dd.` into an object of that name.
+    /// Looks up a field. Some tracers nest `dd.*` fields in a `dd` object.
     fn get(&self, name: &str) -> &'t Tree<'t> {
         let nested = |fields: &'t Tree<'t>| match name.split_once('.') {
             Some((object, name)) => fields.get(object).get(name),
@@ -141,15 +141,15 @@ impl<'t> Fields<'t> {
             .unwrap_or(&Tree::Null)
     }
 
-    /// What a record says of itself.
+    /// Looks up a reserved attribute.
     fn reserved(&self, name: &str) -> String {
         let names = RESERVED.iter().find(|(reserved, _)| *reserved == name);
         let mut names = names.into_iter().flat_map(|(_, names)| names.iter());
         let inner = names.find_map(|name| {
-            let found = self.inner.get(name).shown();
+            let found = self.inner.get(name).to_text();
             Some(found).filter(|found| !found.is_empty())
         });
-        let text = inner.unwrap_or_else(|| self.outer.get(name).shown());
+        let text = inner.unwrap_or_else(|| self.outer.get(name).to_text());
         text.into_owned()
     }
 
@@ -167,16 +167,17 @@ impl<'t> Fields<'t> {
         })
     }
 
-    /// What stays an attribute, by its names: that of the message goes before that of the record.
+    /// Returns the remaining fields, which become attributes. Message fields override record
+    /// fields.
     fn others(&self) -> impl Iterator<Item = (&'t str, Value)> {
         let is_other = |name: &str, is_inner: bool| {
             let is_reserved = RESERVED.iter().any(|(reserved, names)| match is_inner {
                 true => names.contains(&name),
                 false => *reserved == name,
             });
-            let is_known = OF_TRACE.contains(&name)
+            let is_known = TRACE_FIELDS.contains(&name)
                 || TIMES.contains(&name)
-                || OF_SERVICE.iter().any(|(known, _)| *known == name);
+                || SERVICE_FIELDS.iter().any(|(known, _)| *known == name);
             !name.is_empty() && !is_reserved && !is_known
         };
         let outer = self.outer.members().iter().map(|pair| (pair, false));
@@ -192,7 +193,7 @@ impl<'t> Fields<'t> {
     }
 }
 
-/// An id as Datadog writes it: in decimal digits, or in hexadecimal ones if it came by OpenTelemetry.
+/// Parses an ID, which is decimal, or hexadecimal if it originated in OpenTelemetry.
 fn id(text: &str) -> u128 {
     let is_hexadecimal = text.len() == 32 || text.bytes().any(|byte| byte.is_ascii_alphabetic());
     let radix = if is_hexadecimal { 16 } else { 10 };

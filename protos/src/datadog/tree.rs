@@ -1,5 +1,5 @@
-//! What a body holds, whether it is JSON, MessagePack or protobuf: Datadog's senders write the same messages in all of
-//! them.
+//! A format-independent value tree. Datadog clients send the same messages as JSON, MessagePack or
+//! protobuf.
 
 use std::borrow::Cow;
 
@@ -11,13 +11,13 @@ use crate::{
     Fields, field,
     json::{Parser, Problem},
     msgpack::{Head, Reader},
-    spans::{Elements, FormatError},
+    translate::{ElementCounter, FormatError},
     varint,
 };
 
 type Result<T> = std::result::Result<T, FormatError>;
 
-/// Levels of lists and maps within each other.
+/// Maximum nesting depth.
 const LEVELS: u32 = 50;
 
 /// A value.
@@ -26,7 +26,7 @@ pub(super) enum Tree<'a> {
     #[default]
     Null,
     Bool(bool),
-    /// A whole number: ids need all 64 bits, and times a sign.
+    /// An integer, wide enough for both unsigned 64-bit IDs and signed timestamps.
     Int(i128),
     Double(f64),
     Text(Cow<'a, str>),
@@ -35,7 +35,7 @@ pub(super) enum Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    /// The value of a key; null without one.
+    /// Returns the value of a key, or null.
     pub(super) fn get(&self, wanted: &str) -> &Self {
         let mut found = self
             .members()
@@ -58,7 +58,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// A text; that of another type is empty.
+    /// Returns the string, or an empty one for other types.
     pub(super) fn text(&self) -> &str {
         match self {
             Self::Text(text) => text,
@@ -66,8 +66,8 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// A text, or a number as it would be written.
-    pub(super) fn shown(&self) -> Cow<'_, str> {
+    /// Formats a scalar as a string.
+    pub(super) fn to_text(&self) -> Cow<'_, str> {
         match self {
             Self::Text(text) => Cow::Borrowed(text),
             Self::Bool(value) => value.to_string().into(),
@@ -77,7 +77,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// A number without a sign. Some senders write ids with one.
+    /// Returns an unsigned integer. Some clients send IDs as signed.
     pub(super) fn uint(&self) -> u64 {
         match self {
             Self::Int(number) => *number as u64,
@@ -100,7 +100,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// The value of an attribute; nothing for null.
+    /// Converts to an attribute value. Returns `None` for null.
     pub(super) fn value(&self) -> Option<Value> {
         Some(match self {
             Self::Null => return None,
@@ -121,7 +121,7 @@ impl<'a> Tree<'a> {
             }
             Self::Map(members) => {
                 let values = members.iter().map(|(key, value)| KeyValue {
-                    key: key.shown().into_owned(),
+                    key: key.to_text().into_owned(),
                     value: Some(AnyValue {
                         value: value.value(),
                     }),
@@ -134,28 +134,28 @@ impl<'a> Tree<'a> {
         })
     }
 
-    /// Reads JSON.
-    pub(super) fn json(text: &'a str, elements: &mut Elements) -> Result<Self> {
+    /// Parses JSON.
+    pub(super) fn json(text: &'a str, elements: &mut ElementCounter) -> Result<Self> {
         let mut parser = Parser::new(text.as_bytes())?;
-        let read = of_json(&mut parser, elements, LEVELS)?;
+        let read = read_json(&mut parser, elements, LEVELS)?;
         parser.end()?;
         Ok(read)
     }
 
-    /// Reads MessagePack.
-    pub(super) fn msgpack(body: &'a [u8], elements: Elements) -> Result<Self> {
+    /// Parses MessagePack.
+    pub(super) fn msgpack(body: &'a [u8], elements: ElementCounter) -> Result<Self> {
         let mut reader = Reader {
             rest: body,
             elements,
         };
-        of_msgpack(&mut reader, LEVELS)
+        read_msgpack(&mut reader, LEVELS)
     }
 
-    /// Reads a message of protobuf.
+    /// Parses a protobuf message.
     pub(super) fn protobuf(
         message: &'a [u8],
         schema: &Schema,
-        elements: &mut Elements,
+        elements: &mut ElementCounter,
     ) -> Result<Self> {
         let mut members: Vec<(Self, Self)> = Vec::new();
         let mut fields = Fields::new(message);
@@ -208,46 +208,46 @@ fn named<'a>(name: &'static str) -> Tree<'a> {
     Tree::Text(Cow::Borrowed(name))
 }
 
-/// The list or map that collects the values of a field.
+/// Returns the list or map that collects a repeated field.
 fn member<'m, 'a>(
     members: &'m mut Vec<(Tree<'a>, Tree<'a>)>,
     name: &'static str,
     empty: Tree<'a>,
 ) -> &'m mut Tree<'a> {
-    let place = members.iter().position(|(key, _)| key.text() == name);
-    let place = place.unwrap_or_else(|| {
+    let index = members.iter().position(|(key, _)| key.text() == name);
+    let index = index.unwrap_or_else(|| {
         members.push((named(name), empty));
         members.len() - 1
     });
-    &mut members[place].1
+    &mut members[index].1
 }
 
-/// The fields of a message: their numbers, the names that they have in JSON, and what is in them.
+/// The fields of a message: number, JSON name and type.
 pub(super) type Schema = [(u32, &'static str, Kind)];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     One(Scalar),
     List(Scalar),
-    /// By texts.
+    /// A map with string keys.
     Map(Scalar),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Scalar {
     Text,
-    /// A number or a truth value.
+    /// An integer or boolean.
     Int,
     Zigzag,
     Fixed,
-    /// A trace's id, as a number of 128 bits.
+    /// A 128-bit trace ID.
     Id,
     Double,
     Message(&'static Schema),
 }
 
 impl Scalar {
-    fn read<'a>(self, value: field::Value<'a>, elements: &mut Elements) -> Result<Tree<'a>> {
+    fn read<'a>(self, value: field::Value<'a>, elements: &mut ElementCounter) -> Result<Tree<'a>> {
         use field::Value::{Bytes, Fixed64, Varint};
         Ok(match (self, value) {
             (Self::Text, Bytes(text)) => Tree::Text(String::from_utf8_lossy(text)),
@@ -270,11 +270,15 @@ impl Scalar {
 }
 
 fn deeper(levels: u32) -> Result<u32> {
-    let why = || FormatError::new(format!("more than {LEVELS} levels"));
+    let why = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
     levels.checked_sub(1).ok_or_else(why)
 }
 
-fn of_json<'a>(parser: &mut Parser<'a>, elements: &mut Elements, levels: u32) -> Result<Tree<'a>> {
+fn read_json<'a>(
+    parser: &mut Parser<'a>,
+    elements: &mut ElementCounter,
+    levels: u32,
+) -> Result<Tree<'a>> {
     elements.count()?;
     if parser.null()? {
         return Ok(Tree::Null);
@@ -286,10 +290,10 @@ fn of_json<'a>(parser: &mut Parser<'a>, elements: &mut Elements, levels: u32) ->
         Some(b'"') => Ok(Tree::Text(parser.string()?)),
         Some(b'[') => {
             let levels = deeper(levels)?;
-            parser.open(b'[', "a list")?;
+            parser.open(b'[', "an array")?;
             let mut list = Vec::new();
             while parser.element(list.is_empty())? {
-                list.push(of_json(parser, elements, levels)?);
+                list.push(read_json(parser, elements, levels)?);
             }
             Ok(Tree::List(list))
         }
@@ -298,7 +302,7 @@ fn of_json<'a>(parser: &mut Parser<'a>, elements: &mut Elements, levels: u32) ->
             parser.open(b'{', "an object")?;
             let mut members = Vec::new();
             while let Some(key) = parser.key(members.is_empty())? {
-                members.push((Tree::Text(key), of_json(parser, elements, levels)?));
+                members.push((Tree::Text(key), read_json(parser, elements, levels)?));
             }
             Ok(Tree::Map(members))
         }
@@ -312,7 +316,7 @@ fn of_json<'a>(parser: &mut Parser<'a>, elements: &mut Elements, levels: u32) ->
     }
 }
 
-fn of_msgpack<'a>(reader: &mut Reader<'a>, levels: u32) -> Result<Tree<'a>> {
+fn read_msgpack<'a>(reader: &mut Reader<'a>, levels: u32) -> Result<Tree<'a>> {
     Ok(match reader.head()? {
         Head::Nil => Tree::Null,
         Head::Bool(value) => Tree::Bool(value),
@@ -327,15 +331,15 @@ fn of_msgpack<'a>(reader: &mut Reader<'a>, levels: u32) -> Result<Tree<'a>> {
         Head::List(length) => {
             let (levels, mut list) = (deeper(levels)?, Vec::new());
             for _ in 0..length {
-                list.push(of_msgpack(reader, levels)?);
+                list.push(read_msgpack(reader, levels)?);
             }
             Tree::List(list)
         }
         Head::Map(length) => {
             let (levels, mut members) = (deeper(levels)?, Vec::new());
             for _ in 0..length {
-                let key = of_msgpack(reader, levels)?;
-                members.push((key, of_msgpack(reader, levels)?));
+                let key = read_msgpack(reader, levels)?;
+                members.push((key, read_msgpack(reader, levels)?));
             }
             Tree::Map(members)
         }

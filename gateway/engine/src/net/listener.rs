@@ -1,12 +1,13 @@
-//! Listening sockets that outlive who listens on them.
+//! Listening sockets that outlive their servers.
 //!
-//! A reload stops one server and starts another on the same address. The socket goes back to the
-//! registry in between and stays open, so the kernel queues new connections and refuses none.
+//! A reload stops one server and starts another on the same address. The socket returns to the
+//! registry in between and stays open, so the kernel queues new connections instead of refusing
+//! them.
 
 use std::{
     collections::HashMap,
     fmt, io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
     pin::Pin,
@@ -19,6 +20,7 @@ use std::{
     time::Duration,
 };
 
+use socket2::{Domain, Type};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpSocket, TcpStream, UdpSocket, UnixListener, UnixStream},
@@ -27,46 +29,50 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::boxed;
+use super::connection_metrics::{ConnectionFamilies, ConnectionMetrics};
+use crate::{boxed, telemetry::Metrics};
 
-/// Connections that the kernel holds while nobody accepts: a burst of clients that come back after
-/// a restart.
+/// The listen backlog, sized for a burst of clients that reconnect after a restart.
 const BACKLOG: u32 = 1024;
 
-/// Bytes of datagrams that the kernel holds while nobody takes them.
+/// The receive buffer size of UDP sockets.
 const DATAGRAMS_BYTES: usize = 1 << 20;
 
-/// How long a socket stays open after its server has let go of it. The next server of a reload takes
-/// it when the last request of this one has ended, which a server waits for 5 s at most; and an
-/// address that a reload takes out of the configuration must not be kept for long.
+/// How long a socket stays open without a server. It must exceed the 5 s for which the old server
+/// drains during a reload, but an address that was removed from the configuration should be freed
+/// soon.
 const KEEP_OPEN: Duration = Duration::from_secs(15);
 
-/// How long a server waits for an address that another has: a reload may give it from one component to the next,
-/// and the old one lets go of it when the requests under way have ended.
+/// How long to wait for an address that another component uses. A reload can move it between
+/// components, and the old one releases it after its requests in flight.
 const HANDOVER: Duration = Duration::from_secs(2);
 
-/// How often it is looked whether the address is free.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often to check whether the address is free.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Address {
-    /// `host:port`; an empty host is every interface.
+    /// A TCP `host:port`. An empty host or a wildcard address means all interfaces, over IPv4 and
+    /// IPv6.
     Tcp(String),
-    /// The path of a socket in the file system.
+    /// Like `Tcp`, but only IPv4 is accepted, also on a wildcard address.
+    Tcp4(String),
+    /// The path of a Unix socket.
     Unix(PathBuf),
-    /// `host:port` for datagrams.
+    /// A UDP `host:port`.
     Udp(String),
 }
 
 impl Address {
-    /// The address that an endpoint and a transport of Alloy's describe.
+    /// Parses Alloy's `transport` and `endpoint` arguments.
     ///
     /// # Errors
-    /// If the transport has no listener here, or the endpoint is not one of the transport's.
+    /// If the transport is not supported, or the endpoint is invalid for it.
     pub fn new(transport: &str, endpoint: &str) -> Result<Self, String> {
         match transport {
             "tcp" | "tcp4" | "tcp6" => match has_port(endpoint) {
+                true if transport == "tcp4" => Ok(Self::Tcp4(endpoint.to_owned())),
                 true => Ok(Self::Tcp(endpoint.to_owned())),
                 false => Err(format!(
                     "endpoint {endpoint:?} is not host:port, as in \"0.0.0.0:4317\""
@@ -75,15 +81,16 @@ impl Address {
             "unix" if endpoint.is_empty() => Err("endpoint is empty, expected a path".to_owned()),
             "unix" => Ok(Self::Unix(endpoint.into())),
             other => Err(format!(
-                "transport {other:?} is not supported, use \"tcp\" or \"unix\" (OTLP has no \
-                 datagrams)"
+                "transport {other:?} is not supported, use \"tcp\" or \"unix\" (OTLP does not \
+                 run over UDP)"
             )),
         }
     }
 
     fn shares_port(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Tcp(one), Self::Tcp(other)) | (Self::Udp(one), Self::Udp(other)) => {
+            (Self::Tcp(one) | Self::Tcp4(one), Self::Tcp(other) | Self::Tcp4(other))
+            | (Self::Udp(one), Self::Udp(other)) => {
                 one.rsplit(':').next() == other.rsplit(':').next()
             }
             _ => false,
@@ -91,7 +98,7 @@ impl Address {
     }
 }
 
-/// Whether an endpoint ends with the number of a port.
+/// Whether an endpoint ends with a port number.
 pub fn has_port(endpoint: &str) -> bool {
     let port = endpoint.rsplit_once(':').map(|(_, port)| port);
     port.is_some_and(|port| u16::from_str(port).is_ok())
@@ -100,7 +107,9 @@ pub fn has_port(endpoint: &str) -> bool {
 impl fmt::Display for Address {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tcp(endpoint) | Self::Udp(endpoint) => formatter.write_str(endpoint),
+            Self::Tcp(endpoint) | Self::Tcp4(endpoint) | Self::Udp(endpoint) => {
+                formatter.write_str(endpoint)
+            }
             Self::Unix(path) => path.display().fmt(formatter),
         }
     }
@@ -112,8 +121,9 @@ pub struct Listeners {
     slots: Arc<Mutex<HashMap<Address, Slot>>>,
     keep_open: Duration,
     handover: Duration,
-    /// Whether no server follows any more.
+    /// Whether the process is shutting down.
     is_closing: Arc<AtomicBool>,
+    metrics: ConnectionFamilies,
 }
 
 impl Default for Listeners {
@@ -123,35 +133,44 @@ impl Default for Listeners {
             keep_open: KEEP_OPEN,
             handover: HANDOVER,
             is_closing: Arc::default(),
+            metrics: ConnectionFamilies::default(),
         }
     }
 }
 
 #[derive(Debug)]
 enum Slot {
-    /// A server listens on it.
+    /// In use by a server.
     Taken,
-    /// It waits for its next server, until this task closes it.
+    /// Waiting for the next server, until the task closes it.
     Idle(Socket, AbortOnDropHandle<()>),
 }
 
 impl Listeners {
-    /// Gives the socket of an address to a server: one that is still open, or a new one. One that another
-    /// server has is waited for, for a moment.
+    /// Creates a registry that reports connection counts to `metrics`.
+    pub fn new(metrics: &Metrics) -> Self {
+        Self {
+            metrics: ConnectionFamilies::new(metrics),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the socket for an address, reusing one that is still open. Waits briefly if another
+    /// server uses it.
     ///
     /// # Errors
-    /// A sentence that names the address and says what to do.
+    /// A message that names the address and the fix.
     #[boxed]
     pub async fn open(&self, address: &Address) -> Result<Listener, String> {
         let patience = Instant::now() + self.handover;
         let kept = loop {
             match self.take(address) {
-                Err(_) if Instant::now() < patience => sleep(LOOK).await,
+                Err(_) if Instant::now() < patience => sleep(RETRY_INTERVAL).await,
                 taken => break taken?,
             }
         };
         let (address, registry) = (address.clone(), self.clone());
-        // Made before the socket, so that the address is free again if there will be none.
+        // Created before the socket, so that dropping it frees the address if binding fails.
         let mut listener = Listener {
             socket: kept,
             address,
@@ -159,15 +178,20 @@ impl Listeners {
         };
         while listener.socket.is_none() {
             match Socket::bind(&listener.address).await {
-                Err(_) if self.make_room(&listener.address, patience) => sleep(LOOK).await,
-                bound => listener.socket = Some(bound?),
+                Err(_) if self.make_room(&listener.address, patience) => {
+                    sleep(RETRY_INTERVAL).await
+                }
+                bound => {
+                    listener.socket = Some(bound?);
+                    tracing::info!(address = %listener.address, "listening");
+                }
             }
         }
         Ok(listener)
     }
 
-    /// From now on a socket is closed when its server lets go of it: the process ends, and clients are to
-    /// go elsewhere instead of waiting for an answer.
+    /// Makes sockets close as soon as their servers stop, so that during shutdown clients fail over
+    /// instead of waiting.
     pub fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
     }
@@ -177,14 +201,14 @@ impl Listeners {
             None => Ok(None),
             Some(Slot::Idle(socket, _)) => Ok(Some(socket)),
             Some(Slot::Taken) => Err(format!(
-                "cannot listen on {address}: another component of this configuration does, give \
-                 one of them another endpoint"
+                "cannot listen on {address}: another component already listens there; change \
+                 the endpoint of one of them"
             )),
         }
     }
 
-    /// Closes the sockets that wait on the port of an address under another host, as after a reload from `127.0.0.1`
-    /// to `0.0.0.0`. Whether there were some, or may be before patience ends.
+    /// Closes idle sockets with the same port and another host, as after a reload from `127.0.0.1`
+    /// to `0.0.0.0`. Returns whether binding is worth retrying.
     fn make_room(&self, wanted: &Address, patience: Instant) -> bool {
         let mut may_work = false;
         self.lock().retain(|address, slot| {
@@ -197,13 +221,13 @@ impl Listeners {
     }
 
     fn give_back(&self, address: Address, socket: Socket) {
-        // Outside of a runtime the process is ending, and the socket with it.
+        // Without a runtime the process is exiting, so the socket is closed.
         let runtime = tokio::runtime::Handle::try_current().ok();
         let Some(runtime) = runtime.filter(|_| !self.is_closing.load(Ordering::Relaxed)) else {
             return self.forget(&address);
         };
         let (registry, waiting) = (self.clone(), address.clone());
-        // Locked first: the task must find its socket there.
+        // Lock first, so that the task finds its socket in the map.
         let mut slots = self.lock();
         let closer = runtime.spawn(async move {
             sleep(registry.keep_open).await;
@@ -224,7 +248,7 @@ impl Listeners {
     }
 }
 
-/// A socket that one server listens on; dropped, it goes back to the registry.
+/// The socket of one server. It returns to the registry on drop.
 #[derive(Debug)]
 pub struct Listener {
     socket: Option<Socket>,
@@ -233,25 +257,25 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// The next connection.
+    /// Accepts the next connection.
     ///
     /// # Errors
-    /// If the system has none to give, because of a limit of its own; a later call may succeed.
+    /// If the kernel fails, usually because of a resource limit. A later call may succeed.
     pub async fn accept(&self) -> io::Result<Stream> {
         match self.socket() {
             Socket::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Answers are small and somebody waits for each. A connection that has broken off
-                // already is found out by its reader.
+                // Responses are small and latency matters. If this fails, the connection is already
+                // closed, which the next read reports.
                 let _ = stream.set_nodelay(true);
                 Ok(Stream::Tcp(stream))
             }
             Socket::Unix { listener, .. } => Ok(Stream::Unix(listener.accept().await?.0)),
-            Socket::Udp(_) => Err(io::Error::other("datagrams have no connections")),
+            Socket::Udp(_) => Err(io::Error::other("UDP sockets do not accept connections")),
         }
     }
 
-    /// The socket that datagrams arrive at, where it is one for these.
+    /// The UDP socket, if this is one.
     pub fn datagrams(&self) -> Option<&UdpSocket> {
         match self.socket() {
             Socket::Udp(socket) => Some(socket),
@@ -259,12 +283,12 @@ impl Listener {
         }
     }
 
-    /// The address as it was asked for.
+    /// The configured address.
     pub fn address(&self) -> &Address {
         &self.address
     }
 
-    /// The address as the system has it, where it has one: the port 0 has become a real one.
+    /// The bound address, with the actual port if the configured one is 0. `None` for Unix sockets.
     pub fn local_address(&self) -> Option<SocketAddr> {
         match self.socket() {
             Socket::Tcp(listener) => listener.local_addr().ok(),
@@ -273,10 +297,14 @@ impl Listener {
         }
     }
 
+    pub(super) fn metrics(&self) -> ConnectionMetrics {
+        self.registry.metrics.of(&self.address)
+    }
+
     fn socket(&self) -> &Socket {
         self.socket
             .as_ref()
-            .expect("the socket is there from open to drop")
+            .expect("the socket exists until the listener is dropped")
     }
 }
 
@@ -289,8 +317,6 @@ impl Drop for Listener {
     }
 }
 
-// === sockets ===
-
 #[derive(Debug)]
 enum Socket {
     Tcp(TcpListener),
@@ -301,7 +327,7 @@ enum Socket {
     Udp(UdpSocket),
 }
 
-/// Takes the file of a Unix socket away when its listener goes.
+/// Removes the file of a Unix socket on drop.
 #[derive(Debug)]
 struct Unlink(PathBuf);
 
@@ -314,11 +340,13 @@ impl Drop for Unlink {
 impl Socket {
     async fn bind(address: &Address) -> Result<Self, String> {
         match address {
-            Address::Tcp(endpoint) => bind(endpoint, listen)
-                .await
-                .map(Self::Tcp)
-                .map_err(|error| explain(address, &error)),
-            Address::Udp(endpoint) => bind(endpoint, receive)
+            Address::Tcp(endpoint) | Address::Tcp4(endpoint) => {
+                bind(endpoint, matches!(address, Address::Tcp4(_)), listen)
+                    .await
+                    .map(Self::Tcp)
+                    .map_err(|error| explain(address, &error))
+            }
+            Address::Udp(endpoint) => bind(endpoint, false, receive)
                 .await
                 .map(Self::Udp)
                 .map_err(|error| explain(address, &error)),
@@ -337,17 +365,33 @@ impl Socket {
     }
 }
 
-/// A socket on the first address of an endpoint on which there can be one.
-async fn bind<S>(endpoint: &str, on: impl Fn(SocketAddr) -> io::Result<S>) -> io::Result<S> {
-    // An empty host means every interface of both families, where the machine has both.
-    let candidates: Vec<SocketAddr> = match endpoint.strip_prefix(':').map(u16::from_str) {
-        Some(Ok(port)) => vec![([0_u16; 8], port).into(), ([0_u8; 4], port).into()],
+/// Binds to the first usable address of an endpoint.
+async fn bind<S>(
+    endpoint: &str,
+    ipv4_only: bool,
+    on: impl Fn(SocketAddr) -> io::Result<S>,
+) -> io::Result<S> {
+    let wildcard = endpoint.strip_prefix(':').map(u16::from_str);
+    let mut candidates: Vec<SocketAddr> = match wildcard {
+        Some(Ok(port)) => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
         _ => tokio::net::lookup_host(endpoint).await?.collect(),
     };
+    // As in Go, every wildcard address accepts both IPv4 and IPv6. A host without IPv6 falls back to IPv4.
+    if let [only] = candidates[..]
+        && only.ip().is_unspecified()
+    {
+        let hosts: [IpAddr; 2] = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
+        candidates = hosts.map(|host| (host, only.port()).into()).into();
+    }
+    candidates.retain(|candidate| !ipv4_only || candidate.is_ipv4());
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     for candidate in candidates {
         match on(candidate) {
             Ok(socket) => return Ok(socket),
+            // Falling back to IPv4 would leave IPv6 clients talking to the other process.
+            Err(error) if is_dual_stack(candidate) && error.kind() == io::ErrorKind::AddrInUse => {
+                return Err(error);
+            }
             Err(error) => last = error,
         }
     }
@@ -360,20 +404,32 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     } else {
         TcpSocket::new_v6()?
     };
+    if is_dual_stack(address) {
+        socket2::SockRef::from(&socket).set_only_v6(false)?;
+    }
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
 fn receive(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = std::net::UdpSocket::bind(address)?;
+    let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    if is_dual_stack(address) {
+        socket.set_only_v6(false)?;
+    }
+    socket.bind(&address.into())?;
     socket.set_nonblocking(true)?;
-    // As much as the system allows: what does not fit is lost.
-    let _ = socket2::SockRef::from(&socket).set_recv_buffer_size(DATAGRAMS_BYTES);
-    UdpSocket::from_std(socket)
+    // The kernel caps the size at `net.core.rmem_max`, and drops packets that do not fit.
+    let _ = socket.set_recv_buffer_size(DATAGRAMS_BYTES);
+    UdpSocket::from_std(socket.into())
 }
 
-/// Removes the socket that a process left behind when it was killed; one that answers stays.
+/// Whether a socket on this address must accept IPv4 too, regardless of `net.ipv6.bindv6only`.
+fn is_dual_stack(address: SocketAddr) -> bool {
+    address.ip() == Ipv6Addr::UNSPECIFIED
+}
+
+/// Removes a socket file left by a killed process. A socket that accepts connections is kept.
 async fn remove_stale(path: &Path) -> io::Result<()> {
     match std::fs::symlink_metadata(path) {
         Ok(metadata) if metadata.file_type().is_socket() => {}
@@ -393,18 +449,16 @@ fn explain(address: &Address, error: &io::Error) -> String {
             "another process has it; stop that one (ss -ltnp shows it) or choose another endpoint"
         }
         io::ErrorKind::PermissionDenied => {
-            "this user may not; ports below 1024 need CAP_NET_BIND_SERVICE, a socket file needs a \
-             folder that can be written to"
+            "permission denied; ports below 1024 need CAP_NET_BIND_SERVICE, and a Unix socket \
+             needs a writable directory"
         }
         io::ErrorKind::AddrNotAvailable => {
-            "no interface of this machine has that address; 0.0.0.0 is all of them"
+            "no interface of this host has that address; use 0.0.0.0 for all interfaces"
         }
         _ => return format!("cannot listen on {address}: {error}"),
     };
     format!("cannot listen on {address}: {advice}")
 }
-
-// === streams ===
 
 /// An accepted connection.
 #[derive(Debug)]
@@ -416,12 +470,12 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The address of the other side, if it has one.
+    /// The peer's IP address, or `None` for a Unix socket.
     pub fn peer(&self) -> Option<IpAddr> {
         self.ends()[0].map(|address| address.ip())
     }
 
-    /// The addresses of the other side and of this one, if they have some.
+    /// The peer's and the local address, or `None` for a Unix socket.
     pub fn ends(&self) -> [Option<SocketAddr>; 2] {
         let canonical = |address: io::Result<SocketAddr>| {
             let address = address.ok()?;
@@ -498,9 +552,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_goes_from_one_server_to_the_next_without_closing() {
+    async fn socket_is_handed_over_without_closing() {
         let listeners = Listeners {
-            handover: LOOK * 5,
+            handover: RETRY_INTERVAL * 5,
             ..Listeners::default()
         };
         let first = listeners.open(&loopback()).await.unwrap();
@@ -509,7 +563,7 @@ mod tests {
         assert!(busy.contains("127.0.0.1:0: another component"), "{busy}");
         let client = TcpStream::connect(address).await.unwrap();
         let leaving = async {
-            sleep(LOOK).await;
+            sleep(RETRY_INTERVAL).await;
             drop(first);
         };
         let next = loopback();
@@ -524,7 +578,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_nobody_takes_over_is_closed() {
+    async fn unused_socket_is_closed() {
         let listeners = Listeners {
             keep_open: Duration::from_millis(5),
             ..Listeners::default()
@@ -542,7 +596,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refusals_name_the_address_and_the_way_out() {
+    async fn errors_name_the_address_and_the_fix() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = taken.local_addr().unwrap().to_string();
         let address = Address::new("tcp", &endpoint).unwrap();
@@ -552,24 +606,40 @@ mod tests {
             error.contains(&endpoint) && error.contains("another process has it"),
             "{error}"
         );
-        // What failed is not remembered as taken.
+        // A failed attempt does not keep the address reserved.
         drop(taken);
         assert!(listeners.open(&address).await.is_ok());
         let elsewhere = Address::new("tcp", "192.0.2.1:4317").unwrap();
         let error = listeners.open(&elsewhere).await.unwrap_err();
-        assert!(error.contains("no interface of this machine"), "{error}");
+        assert!(error.contains("no interface of this host"), "{error}");
     }
 
     #[tokio::test]
-    async fn an_empty_host_is_every_interface() {
-        let address = Address::new("tcp", ":0").unwrap();
+    async fn wildcard_addresses_accept_every_ip_version_of_the_host() {
+        let mut hosts = vec![IpAddr::from(Ipv4Addr::LOCALHOST)];
+        if std::net::TcpListener::bind("[::1]:0").is_ok() {
+            hosts.push(Ipv6Addr::LOCALHOST.into());
+        }
+        for endpoint in [":0", "0.0.0.0:0", "[::]:0"] {
+            let address = Address::new("tcp", endpoint).unwrap();
+            let listener = Listeners::default().open(&address).await.unwrap();
+            let port = listener.local_address().unwrap().port();
+            for host in &hosts {
+                let _client = TcpStream::connect((*host, port)).await.unwrap();
+                assert_eq!(listener.accept().await.unwrap().peer(), Some(*host));
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn tcp4_listens_on_ipv4_only() {
+        let address = Address::new("tcp4", ":0").unwrap();
         let listener = Listeners::default().open(&address).await.unwrap();
-        let port = listener.local_address().unwrap().port();
-        assert!(TcpStream::connect(("127.0.0.1", port)).await.is_ok());
+        assert!(listener.local_address().unwrap().is_ipv4());
     }
 
     #[tokio::test]
-    async fn a_unix_socket_left_behind_is_replaced_and_a_live_one_is_not() {
+    async fn stale_unix_socket_is_replaced_and_live_one_is_kept() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("otlp.sock");
         let address = Address::new("unix", path.to_str().unwrap()).unwrap();
@@ -582,7 +652,7 @@ mod tests {
     }
 
     #[test]
-    fn other_transports_and_endpoints_are_refused_by_name() {
+    fn invalid_transports_and_endpoints_are_rejected() {
         for (transport, endpoint, expected) in [
             ("udp", "0.0.0.0:4317", "transport \"udp\" is not supported"),
             ("tcp", "0.0.0.0", "\"0.0.0.0\" is not host:port"),
@@ -595,7 +665,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_goes_at_once_to_another_host() {
+    async fn port_can_move_to_another_host_immediately() {
         let listeners = Listeners::default();
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = free.local_addr().unwrap().port();

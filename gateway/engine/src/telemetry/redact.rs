@@ -1,16 +1,17 @@
-//! Takes out of what is shown what looks like a secret where the configuration does not call it one: passwords in
-//! addresses, and headers and parameters that authenticate.
+//! Hides likely secrets that the configuration does not declare as such: passwords in URLs, header
+//! values, and parameters with credential-like names.
 
 use std::{borrow::Cow, collections::HashMap, ops::Range};
 
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
 
-/// What stands in its place, as for arguments that are secrets.
+/// The placeholder, the same as for arguments of type secret.
 const HIDDEN: &str = "(secret)";
 
-/// Names of what authenticates. What ends with `_file` names a file.
-const SECRETS: [&str; 11] = [
+/// Substrings of names that indicate credentials. Names that end in `_file` are paths, and are
+/// exempt.
+const SECRETS: [&str; 13] = [
     "apikey",
     "authorization",
     "bearertoken",
@@ -18,13 +19,34 @@ const SECRETS: [&str; 11] = [
     "cookie",
     "credential",
     "honeycombteam",
+    "ingestionkey",
+    "licensekey",
     "passwd",
     "password",
     "secret",
     "token",
 ];
 
-/// A text without the passwords of the addresses in it, and without their parameters that authenticate.
+/// Headers whose values are known not to be credentials. Vendors invent header names for their keys, so the values
+/// of all other headers are hidden.
+const HARMLESS_HEADERS: [&str; 14] = [
+    "accept",
+    "accept-charset",
+    "accept-encoding",
+    "accept-language",
+    "cache-control",
+    "connection",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "host",
+    "origin",
+    "user-agent",
+    "x-prometheus-remote-write-version",
+    "x-scope-orgid",
+];
+
+/// Hides passwords and credential parameters in the URLs in a string.
 pub fn text(text: &str) -> Cow<'_, str> {
     match text.contains("://") {
         true => Cow::Owned(without_parameters(&without_passwords(text))),
@@ -78,8 +100,8 @@ fn without_parameters(text: &str) -> String {
     shown
 }
 
-/// The same for a text of the configuration language: without the texts in the values of what authenticates, and of
-/// other secrets, which are named here. Its lines stay where they are.
+/// Hides credentials in configuration source, and the values of the arguments named in `secrets`.
+/// Line numbers are preserved.
 pub fn source(text: &str, secrets: &[&str]) -> String {
     let is_secret = |name: &str| authenticates(name) || secrets.contains(&name);
     let file = SourceFile::new("", text);
@@ -91,14 +113,14 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
             let lines = "\n".repeat(written.matches('\n').count());
             hidden.push((span, format!("\"{HIDDEN}\"{lines}")));
         } else {
-            // It may be a configuration itself.
-            let inside = notes(written, false, authenticates).into_iter();
+            // The string may itself be a configuration document.
+            let inside = secret_ranges(written, false, authenticates).into_iter();
             hidden.extend(inside.map(|note| (moved(note, span.start), HIDDEN.to_owned())));
         }
     }
     for comment in lexed.comments.iter().flat_map(|group| &group.comments) {
         let span = range(comment.span);
-        let found = notes(file.slice(comment.span), true, is_secret).into_iter();
+        let found = secret_ranges(file.slice(comment.span), true, is_secret).into_iter();
         hidden.extend(found.map(|note| (moved(note, span.start), HIDDEN.to_owned())));
     }
     hidden.sort_by_key(|(span, _)| span.start);
@@ -117,8 +139,8 @@ fn moved(range: Range<usize>, by: usize) -> Range<usize> {
     range.start + by..range.end + by
 }
 
-/// The texts in a configuration, and whether they are a secret's value. The names of variables and of members in such a
-/// value are none.
+/// Returns the string literals in a configuration, and whether each is part of a secret's value.
+/// Environment variable names and object keys are not.
 fn texts(
     file: &SourceFile,
     tokens: &[Token],
@@ -126,24 +148,35 @@ fn texts(
 ) -> Vec<(Span, bool)> {
     let kind = |at: Option<usize>| at.and_then(|at| tokens.get(at)).map(|token| token.kind);
     let (mut depth, mut within, mut found) = (0_u32, None, Vec::new());
+    // The depth inside the object literal of an attribute such as `headers`.
+    let mut header_map = None;
     for (at, token) in tokens.iter().enumerate() {
         let before = at.checked_sub(1);
         match token.kind {
             TokenKind::Assign if within.is_none() => {
                 let name = before.map(|before| file.slice(tokens[before].span));
                 let name = name.unwrap_or_default().trim_matches('"');
-                within = (is_secret(name) || name == "value" && has_secret_key(file, tokens, at))
-                    .then_some(depth);
+                let value = kind(Some(at + 1));
+                let is_hidden = is_secret(name)
+                    || header_map == Some(depth) && !is_harmless_header(name)
+                    // A function call or a reference can build the map from any string.
+                    || holds_headers(name) && value == Some(TokenKind::Ident)
+                    || name == "value" && has_secret_key(file, tokens, at);
+                within = is_hidden.then_some(depth);
+                if holds_headers(name) && value == Some(TokenKind::LeftCurly) {
+                    header_map = header_map.or(Some(depth + 1));
+                }
             }
             TokenKind::LeftCurly | TokenKind::LeftBracket | TokenKind::LeftParen => depth += 1,
             TokenKind::RightCurly | TokenKind::RightBracket | TokenKind::RightParen => {
                 depth = depth.saturating_sub(1);
                 within = within.filter(|begun| depth >= *begun);
+                header_map = header_map.filter(|inside| depth >= *inside);
             }
             TokenKind::Terminator | TokenKind::Comma => {
                 within = within.filter(|begun| depth > *begun);
             }
-            // One without an end is no word of the language.
+            // An unterminated string is lexed as an illegal token.
             TokenKind::String | TokenKind::Illegal => {
                 let around = at.checked_sub(2);
                 let called = around.map(|at| file.slice(tokens[at].span));
@@ -164,7 +197,7 @@ fn texts(
     found
 }
 
-/// Whether the block around a token has a `key` that authenticates, as that of a header may.
+/// Whether the enclosing block has a `key` that makes its `value` a secret, as in a `header` block.
 fn has_secret_key(file: &SourceFile, tokens: &[Token], at: usize) -> bool {
     let is_border =
         |token: &Token| matches!(token.kind, TokenKind::LeftCurly | TokenKind::RightCurly);
@@ -174,16 +207,34 @@ fn has_secret_key(file: &SourceFile, tokens: &[Token], at: usize) -> bool {
         .position(is_border)
         .unwrap_or(tokens.len() - at);
     let mut statements = tokens[start..at + length].windows(3);
-    statements
-        .any(|words| file.slice(words[0].span) == "key" && authenticates(file.slice(words[2].span)))
+    let key = statements.find(|words| file.slice(words[0].span) == "key");
+    let key = key.map_or("", |words| file.slice(words[2].span).trim_matches('"'));
+    let block = start
+        .checked_sub(1)
+        .map(|name| file.slice(tokens[name].span));
+    authenticates(key) || block.is_some_and(holds_headers) && !is_harmless_header(key)
 }
 
-/// What ends a value that has no quotes.
+/// Whether an attribute or block of this name can hold HTTP headers or gRPC metadata.
+fn holds_headers(name: &str) -> bool {
+    name.trim_end_matches('s').ends_with("header")
+}
+
+fn is_harmless_header(name: &str) -> bool {
+    let mut harmless = HARMLESS_HEADERS.iter();
+    harmless.any(|harmless| harmless.eq_ignore_ascii_case(name))
+}
+
+/// Characters that end an unquoted value.
 const ENDS: [char; 6] = ['\n', '\r', '"', '`', ',', '}'];
 
-/// What stands behind the names of secrets in a comment, or in a document of whatever language. There an expression may
-/// stand behind `=`.
-fn notes(text: &str, is_comment: bool, is_secret: impl Fn(&str) -> bool) -> Vec<Range<usize>> {
+/// Finds the values after secret names in a comment or in a document of any language. In a
+/// document, an unquoted value after `=` may be an expression, and is kept.
+fn secret_ranges(
+    text: &str,
+    is_comment: bool,
+    is_secret: impl Fn(&str) -> bool,
+) -> Vec<Range<usize>> {
     let (mut found, mut at) = (Vec::new(), 0);
     while let Some(sign) = text[at..].find(['=', ':']).map(|sign| at + sign) {
         at = sign + 1;
@@ -215,7 +266,7 @@ fn notes(text: &str, is_comment: bool, is_secret: impl Fn(&str) -> bool) -> Vec<
     found
 }
 
-/// How long a text is that ends with such a quote.
+/// Returns the length of a quoted string up to its closing quote.
 fn quoted(text: &str, quote: &str) -> usize {
     let ends = text.match_indices(quote).map(|(end, _)| end);
     let is_escaped = |end: &usize| {
@@ -227,23 +278,24 @@ fn quoted(text: &str, quote: &str) -> usize {
     ends.next().unwrap_or(text.len())
 }
 
-/// The name with which a text ends, in quotes or not.
+/// Returns the name at the end of `text`, with or without quotes.
 fn last_name(text: &str) -> &str {
     let text = text.trim_end_matches([' ', '\t', '"', '\'', '\\']);
     let is_part = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);
     &text[text.trim_end_matches(is_part).len()..]
 }
 
-/// The same for a value in the form of Alloy's web API, and whatever is in it.
+/// Hides credentials, recursively, in a value in the format of Alloy's web API.
 pub fn json(value: &mut Json) {
     match value {
         Json::String(found) => {
-            // A sentence may speak of a token, a document has one. Some are shown in quotes.
+            // Only documents are searched, because a message can mention a token without containing
+            // one. Some documents are shown quoted.
             let is_document = found.contains('\n')
                 || found.contains("\\n")
                 || found.trim_start_matches([' ', '"']).starts_with('{');
             if is_document {
-                for note in notes(found, false, authenticates).into_iter().rev() {
+                for note in secret_ranges(found, false, authenticates).into_iter().rev() {
                     found.replace_range(note, HIDDEN);
                 }
             }
@@ -267,15 +319,45 @@ pub fn json(value: &mut Json) {
         Json::Object(fields) => {
             let name = fields.get("name").or_else(|| fields.get("key"));
             let is_secret = name.and_then(Json::as_str).is_some_and(authenticates);
+            let has_headers = name.and_then(Json::as_str).is_some_and(holds_headers);
             let value = fields.get_mut("value").filter(|_| is_secret);
             value.into_iter().for_each(hide);
+            if has_headers {
+                hide_headers(fields);
+            }
             fields.values_mut().for_each(json);
         }
         _ => {}
     }
 }
 
-/// Hides the texts of a value, and of the list that it may be.
+/// Hides the header values in an attribute that is a map of headers, or in a block with a `key` and a `value`.
+fn hide_headers(fields: &mut Map<String, Json>) {
+    let is_harmless = |name: &Json| name.as_str().is_some_and(is_harmless_header);
+    let map = fields
+        .get_mut("value")
+        .filter(|map| map["type"] == "object");
+    if let Some(Json::Array(entries)) = map.and_then(|map| map.get_mut("value")) {
+        let entries = entries
+            .iter_mut()
+            .filter(|entry| !is_harmless(&entry["key"]));
+        entries
+            .filter_map(|entry| entry.get_mut("value"))
+            .for_each(hide);
+    }
+    let has_harmless_key =
+        |item: &Json| item["name"] == "key" && is_harmless(&item["value"]["value"]);
+    if let Some(Json::Array(body)) = fields.get_mut("body")
+        && !body.iter().any(has_harmless_key)
+    {
+        let values = body.iter_mut().filter(|item| item["name"] == "value");
+        values
+            .filter_map(|item| item.get_mut("value"))
+            .for_each(hide);
+    }
+}
+
+/// Hides a string value, or all strings in a list.
 fn hide(value: &mut Json) {
     match value.get_mut("value") {
         Some(Json::String(text)) if !text.is_empty() => HIDDEN.clone_into(text),
@@ -284,7 +366,8 @@ fn hide(value: &mut Json) {
     }
 }
 
-/// Diagnostics with their excerpts, in which there are no secrets. `secrets` names those of a file.
+/// Renders diagnostics with secrets hidden in their source excerpts. `secrets` returns the secret
+/// argument names for a file.
 pub fn diagnostics(all: &Diagnostics, secrets: impl Fn(&str) -> Vec<&'static str>) -> String {
     let mut files: HashMap<&str, String> = HashMap::new();
     let mut shown = Vec::new();
@@ -302,7 +385,7 @@ pub fn diagnostics(all: &Diagnostics, secrets: impl Fn(&str) -> Vec<&'static str
     shown.join("\n")
 }
 
-/// Whether what has this name authenticates.
+/// Whether a name indicates a credential.
 pub fn authenticates(name: &str) -> bool {
     let name: String = name.to_lowercase().replace(['-', '_'], "");
     !name.ends_with("file") && SECRETS.iter().any(|secret| name.contains(secret))
@@ -315,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_in_addresses_are_not_shown() {
+    fn url_passwords_are_hidden() {
         for (found, expected) in [
             (
                 "http://me:pa:ss@host:1/x?y",
@@ -338,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_in_a_configuration_are_not_shown() {
+    fn secrets_in_source_are_hidden() {
         for (found, expected) in [
             ("a = \"b\"\nkey=\"k\"", "a = \"b\"\nkey=\"(secret)\""),
             ("password = \"x\\\"y\"", "password = \"(secret)\""),
@@ -347,8 +430,8 @@ mod tests {
                 "// token = `(secret)`, old\na = 1 /* the password: (secret) */",
             ),
             (
-                "headers = { \"X-Api-Key\" = \"k\", é = \"v\" }",
-                "headers = { \"X-Api-Key\" = \"(secret)\", é = \"v\" }",
+                "headers = { \"X-Api-Key\" = \"k\", Accept = \"v\" }",
+                "headers = { \"X-Api-Key\" = \"(secret)\", Accept = \"v\" }",
             ),
             (
                 "url = \"http://me:pw@host\" == 1",
@@ -383,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_in_documents_are_not_shown_and_sentences_stay() {
+    fn secrets_are_hidden_in_documents_but_not_in_messages() {
         for (found, expected) in [
             (
                 "a:\n  password: x\n  b: c",
@@ -403,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_parameters_that_authenticate_are_not_shown() {
+    fn credential_lists_are_hidden() {
         let list =
             |text: &str| json!({ "type": "array", "value": [{ "type": "string", "value": text }] });
         let mut value = json!({ "key": "api_key", "value": list("x") });
@@ -412,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn the_value_of_a_header_that_is_a_block_is_not_shown() {
+    fn header_block_values_are_hidden() {
         for (key, shown) in [("Authorization", HIDDEN), ("Accept", "x")] {
             let block = |value: &str| {
                 format!("header {{\nvalue = {value:?}\nkey = {key:?}\n}}\nb {{ value = \"y\" }}")
@@ -426,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn excerpts_have_no_secrets_and_keep_their_place() {
+    fn excerpts_hide_secrets_and_keep_positions() {
         let file = SourceFile::new("f", "a {\n\tdsn = \"x\",\n\tb = c\n}\n");
         let found = [(14, "comma"), (21, "unknown")];
         let found =
@@ -438,15 +521,42 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_authenticate_are_not_shown() {
+    fn header_values_are_hidden_unless_harmless() {
         let field = |key: &str, text: &str| json!({ "key": key, "value": { "type": "string", "value": text } });
         let mut value = json!([{ "name": "headers", "type": "attr", "value": {
             "type": "object",
-            "value": [field("X-Api-Key", "x"), field("Accept", "a"), field("password_file", "/p")],
+            "value": [field("X-Api-Key", "x"), field("Accept", "a"), field("uptrace-dsn", "x")],
         } }]);
         json(&mut value);
         let fields = &value[0]["value"]["value"];
         let texts = [0, 1, 2].map(|number| fields[number]["value"]["value"].as_str().unwrap());
-        assert_eq!(texts, [HIDDEN, "a", "/p"]);
+        assert_eq!(texts, [HIDDEN, "a", HIDDEN]);
+    }
+
+    #[test]
+    fn unknown_headers_are_hidden_in_source() {
+        for source_with in [
+            "headers = { \"vendor-id\" = \"@\", \"X-Scope-OrgID\" = \"a\" }\nb = { c = \"d\" }",
+            "proxy_connect_header = { é = [\"@\"] }",
+            "headers = encoding.from_json(\"@\")\nallowed_headers = [\"a\"]\nheader = \"b\"",
+            "header {\nkey = \"vendor-id\"\nvalue = \"@\"\n}\naction {\nkey = \"a\"\nvalue = \"b\"\n}",
+        ] {
+            assert_eq!(source(source_with, &[]), source_with.replace('@', HIDDEN));
+        }
+    }
+
+    #[test]
+    fn unknown_headers_are_hidden_in_blocks() {
+        let attribute = |name: &str, text: &str| json!({ "name": name, "value": { "type": "string", "value": text } });
+        for (block, key, shown) in [
+            ("header", "vendor-id", HIDDEN),
+            ("header", "X-Scope-OrgID", "x"),
+            ("action", "vendor-id", "x"),
+        ] {
+            let body = [attribute("key", key), attribute("value", "x")];
+            let mut block = json!({ "name": block, "type": "block", "body": body });
+            json(&mut block);
+            assert_eq!(block["body"][1], attribute("value", shown), "{key}");
+        }
     }
 }

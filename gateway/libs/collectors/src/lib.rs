@@ -1,6 +1,6 @@
-//! What other systems tell of themselves, as Prometheus's metrics: the part of `prometheus.exporter.*` that
-//! knows nothing of components. Names, labels and units are those of the exporters that people know, so that
-//! their dashboards and alerts go on.
+//! Collects Prometheus metrics from other systems. This is the engine-independent part of the
+//! `prometheus.exporter.*` components. Names, labels and units match the well-known exporters, so
+//! existing dashboards and alerts keep working.
 
 pub mod apache;
 pub mod blackbox;
@@ -12,7 +12,9 @@ pub mod dnsmasq;
 pub mod elasticsearch;
 mod files;
 pub mod github;
+mod glob;
 pub mod kafka;
+mod log_once;
 pub mod memcached;
 pub mod mongodb;
 mod mounts;
@@ -29,14 +31,14 @@ pub mod postgres;
 pub mod processes;
 pub mod redis;
 mod rpc;
-mod said;
 pub mod snmp;
 #[cfg_attr(
     not(all(feature = "mysql", feature = "postgres")),
-    allow(dead_code, reason = "each database uses another part of it")
+    allow(dead_code, reason = "each database uses a different subset")
 )]
 mod sql;
 pub mod squid;
 pub mod statsd;
 pub mod unix;
 pub mod web;
+mod x509;

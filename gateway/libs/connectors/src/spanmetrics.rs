@@ -1,4 +1,4 @@
-//! How many spans of which kind there are, how many of them failed, and how long they took.
+//! Derives request, error and duration (RED) metrics from spans.
 
 mod resource;
 mod sampled;
@@ -18,22 +18,22 @@ use protos::{
 use crate::{
     Aggregate,
     labels::Labels,
-    series::{Interval, Room, SERIES_MAX},
+    series::{Interval, SERIES_MAX, SeriesBudget},
 };
-use resource::{Counted, Resource};
+use resource::{Resource, SpanObservation};
 use settings::SERVICE_NAME;
 pub use settings::{DEFAULT_DIMENSIONS, Settings, Unit};
 
-/// The resource of all that there is no room for. No attributes have this key.
+/// The key of the overflow resource. No attribute set encodes to it.
 const OTHERS: &[u8] = &[0];
 
-/// Counts spans.
+/// Aggregates spans into metrics.
 #[derive(Debug)]
 pub struct SpanMetrics {
     settings: Arc<Settings>,
     resources: HashMap<Vec<u8>, Resource>,
-    room: Room,
-    /// When metrics were last asked for.
+    room: SeriesBudget,
+    /// Time of the last flush.
     flushed: u64,
 }
 
@@ -41,7 +41,7 @@ impl Aggregate for SpanMetrics {
     type Settings = Settings;
 
     fn new(settings: Arc<Settings>, now: u64) -> Self {
-        let room = Room {
+        let room = SeriesBudget {
             table: settings.series_max,
             left: SERIES_MAX,
         };
@@ -75,7 +75,7 @@ impl Aggregate for SpanMetrics {
                 for span in scope.entries().map(Span::new) {
                     let head = span.head();
                     let labels = settings.labels(&service.value, &of_scope, head);
-                    let counted = Counted {
+                    let counted = SpanObservation {
                         settings: &settings,
                         resource: &attributes,
                         span,
@@ -100,7 +100,7 @@ impl Aggregate for SpanMetrics {
         };
         match is_delta {
             true => self.resources.clear(),
-            false => self.forget(now),
+            false => self.evict(now),
         }
         let series: usize = self.resources.values().map(Resource::len).sum();
         self.room.left = SERIES_MAX.saturating_sub(series);
@@ -109,7 +109,7 @@ impl Aggregate for SpanMetrics {
 }
 
 impl SpanMetrics {
-    /// Writes what tells a resource from others, or that it is one of those that there is no room for.
+    /// Writes the key of a resource, or the overflow key if the series limit is reached.
     fn write_key(&self, attributes: &[Attribute<'_>], key: &mut Vec<u8>) {
         let keys = &self.settings.resource_keys;
         let counts = |it: &&Attribute<'_>| keys.is_empty() || keys.iter().any(|key| key == it.key);
@@ -121,8 +121,9 @@ impl SpanMetrics {
         }
     }
 
-    /// Forgets what has expired, and of too many resources those that were quiet the longest.
-    fn forget(&mut self, now: u64) {
+    /// Removes expired series and resources, then evicts the least recently seen resources over the
+    /// limit.
+    fn evict(&mut self, now: u64) {
         let expiration = self.settings.series_expiration.as_nanos() as u64;
         if let Some(since) = now.checked_sub(expiration).filter(|_| expiration > 0) {
             self.resources.retain(|_, resource| {

@@ -4,6 +4,7 @@
 //! Vector events have fields and Loki entries have labels. Each field that is used downstream
 //! becomes a label named after its path, and each sink keeps only the labels that it configures.
 
+mod condition;
 mod remap;
 mod sinks;
 mod sources;
@@ -15,10 +16,11 @@ use std::collections::BTreeSet;
 use crate::{
     Exists,
     body::{Block, Body, label},
-    pipes::{Form, Pipes, Taker},
+    events,
     report::Level,
     scalar::Variables,
-    table::{Converter, Field, elsewhere, ignored, refused},
+    table::{Converter, Field, elsewhere, ignored, unsupported},
+    wiring::{Consumer, DataModel, Wiring},
     yaml::{Entry, Node},
 };
 
@@ -28,26 +30,26 @@ const FILE: &[Field] = &[
     elsewhere("sinks"),
     ignored("data_dir", "use the `--storage.path` flag"),
     ignored("api", "see `--server.http.listen-addr`"),
-    ignored("acknowledgements", ON_DISK),
+    ignored("acknowledgements", QUEUED_IN_WAL),
     ignored(
         "healthchecks",
         "an unreachable backend does not prevent startup",
     ),
-    ignored("log_schema", "log lines have no named fields"),
+    unsupported("log_schema", "use the default field names"),
     ignored("schema", "log lines have no named fields"),
     ignored("timezone", "set `location` in a `stage.timestamp`"),
     ignored("expire_metrics", "internal metrics do not expire"),
     ignored("expire_metrics_secs", "internal metrics do not expire"),
-    refused(
+    unsupported(
         "enrichment_tables",
         "use `loki.enrich` or `prometheus.enrich`",
     ),
-    refused("secret", "read secrets with `remote.vault` or `local.file`"),
-    refused("tests", "rewrite them for `corten test`"),
-    refused("include", "convert those files separately"),
+    unsupported("secret", "read secrets with `remote.vault` or `local.file`"),
+    unsupported("tests", "rewrite them for `corten test`"),
+    unsupported("include", "convert those files separately"),
 ];
 
-const ON_DISK: &str = "accepted data is queued in the WAL until it is delivered";
+const QUEUED_IN_WAL: &str = "accepted data is queued in the WAL until it is delivered";
 
 /// One output of a source or transform.
 #[derive(Clone, Copy)]
@@ -62,7 +64,7 @@ struct Vector<'a> {
     sinks: &'a [Entry],
     /// The paths of the fields that are used anywhere.
     read: BTreeSet<String>,
-    pipes: Pipes,
+    wiring: Wiring,
 }
 
 /// Converts a configuration.
@@ -75,10 +77,11 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
         transforms: part("transforms"),
         sinks: part("sinks"),
         read: BTreeSet::new(),
-        pipes: Pipes::default(),
+        wiring: Wiring::default(),
     };
     vector.check(&mut converter);
-    vector.look();
+    vector.collect_used_fields();
+    vector.check_fields(&mut converter);
     for source in vector.sources {
         sources::convert(&mut vector, &mut converter, source);
     }
@@ -89,7 +92,7 @@ pub(crate) fn convert(root: &Node, exists: Exists) -> (Converter, Body) {
         sinks::convert(&mut vector, &mut converter, sink);
     }
     let mut body = Body::default();
-    vector.pipes.append_to(&mut body);
+    vector.wiring.append_to(&mut converter, &mut body);
     (converter, body)
 }
 
@@ -105,7 +108,13 @@ fn template(text: &str) -> Vec<(bool, String)> {
         if !before.is_empty() {
             parts.push((false, before.to_owned()));
         }
-        let path = field.trim().trim_start_matches('.').replace('"', "");
+        let pieces = field.trim().trim_start_matches('.').split('"').enumerate();
+        let path = pieces
+            .map(|(at, piece)| match at % 2 {
+                0 => piece.to_owned(),
+                _ => events::segment(piece),
+            })
+            .collect();
         parts.push((true, path));
         rest = after;
     }
@@ -142,16 +151,10 @@ impl<'a> Vector<'a> {
     }
 
     /// Collects the fields that are used.
-    fn look(&mut self) {
+    fn collect_used_fields(&mut self) {
         let mut read = BTreeSet::new();
         for sink in self.sinks {
-            for key in ["labels", "structured_metadata"] {
-                let templates = sink.value.get(key).map(Node::entries).unwrap_or_default();
-                for entry in templates {
-                    read.extend(fields(entry.value.text().unwrap_or_default()));
-                }
-            }
-            read.extend(fields(sink.value.text_of("tenant_id")));
+            read.extend(sinks::templates(&sink.value).flat_map(fields));
         }
         for transform in self.transforms {
             transforms::reads(&transform.value, &mut |path| {
@@ -162,6 +165,37 @@ impl<'a> Vector<'a> {
         read.remove("message");
         read.remove("");
         self.read = read;
+    }
+
+    /// Reports the used fields that Vector provides and the result does not.
+    fn check_fields(&self, converter: &mut Converter) {
+        for part in self.transforms.iter().chain(self.sinks) {
+            // A template that is only `source_type` becomes a constant.
+            let is_constant = |text: &&str| template(text) == [(true, "source_type".to_owned())];
+            let templates = sinks::templates(&part.value).filter(|text| !is_constant(text));
+            let mut paths: Vec<String> = templates.flat_map(fields).collect();
+            let parses_time = part.value.text_of("source").contains("parse_timestamp");
+            transforms::reads(&part.value, &mut |path| {
+                if path != "message" && !(path == "timestamp" && parses_time) {
+                    paths.push(path.to_owned());
+                }
+            });
+            let kinds = self.source_kinds(part);
+            for path in paths {
+                let is_ambiguous =
+                    |other: &String| *other != path && events::name(other) == events::name(&path);
+                let problem = if kinds.iter().any(|kind| sources::lacks(kind, &path)) {
+                    "which is not available in the result; set it with a relabel rule or stage"
+                } else if self.read.iter().any(is_ambiguous) {
+                    "which maps to the same label as another field; rename one of them"
+                } else {
+                    continue;
+                };
+                let (key, path) = (&part.key, events::display(&path));
+                let message = format!("`{key}` uses the field `{path}`, {problem}");
+                converter.report.error(part.line, message);
+            }
+        }
     }
 
     /// Resolves an input, which is a name, a name with an output, or a wildcard.
@@ -189,7 +223,7 @@ impl<'a> Vector<'a> {
 
     /// Returns the data model that a transform receives, by following its first input back to a
     /// source.
-    fn input_form(&self, mut entry: &'a Entry) -> Form {
+    fn input_form(&self, mut entry: &'a Entry) -> DataModel {
         // The loop is bounded because the file may contain cycles.
         for _ in 0..=self.transforms.len() {
             let inputs = entry.value.get("inputs").map(Node::elements);
@@ -202,17 +236,23 @@ impl<'a> Vector<'a> {
                 sources::form(origin.entry.value.text_of("type")),
                 origin.output,
             ) {
-                (Some(Form::Signal(_)), "metrics") => return Form::Signal("metrics"),
-                (Some(Form::Signal(_)), "traces") => return Form::Signal("traces"),
+                (Some(DataModel::Signal(_)), "metrics") => return DataModel::Signal("metrics"),
+                (Some(DataModel::Signal(_)), "traces") => return DataModel::Signal("traces"),
                 (Some(form), _) => return form,
                 (None, _) => entry = origin.entry,
             }
         }
-        Form::Lines
+        DataModel::Lines
     }
 
     /// Returns the type of a component's upstream sources, if they all have the same one.
     fn kind_of_sources(&self, part: &'a Entry) -> Option<&'a str> {
+        let mut kinds = self.source_kinds(part);
+        kinds.pop_first().filter(|_| kinds.is_empty())
+    }
+
+    /// Returns the types of a component's upstream sources.
+    fn source_kinds(&self, part: &'a Entry) -> BTreeSet<&'a str> {
         let (mut parts, mut kinds) = (vec![part], BTreeSet::new());
         let mut next = 0;
         while let Some(part) = parts.get(next).copied() {
@@ -228,7 +268,7 @@ impl<'a> Vector<'a> {
                 }
             }
         }
-        kinds.pop_first().filter(|_| kinds.is_empty())
+        kinds
     }
 
     /// Returns the prefixes with which sinks map all pod labels.
@@ -245,7 +285,7 @@ impl<'a> Vector<'a> {
     }
 
     /// Whether a sink receives only Vector's internal metrics.
-    fn shows_itself(&self, sink: &'a Entry) -> bool {
+    fn exposes_own_metrics(&self, sink: &'a Entry) -> bool {
         let inputs = sink.value.get("inputs").map(Node::elements);
         let inputs = inputs.unwrap_or_default().iter().filter_map(Node::text);
         let mut origins = inputs.flat_map(|input| self.origins(input));
@@ -253,7 +293,7 @@ impl<'a> Vector<'a> {
     }
 
     /// Returns the consumers of an output. Unconverted transforms are skipped.
-    fn takers(&self, name: &str, output: &str, form: Form) -> Vec<Taker> {
+    fn consumers(&self, name: &str, output: &str, form: DataModel) -> Vec<Consumer> {
         let mut found = Vec::new();
         let mut passed = vec![(name, output)];
         let mut next = 0;
@@ -261,14 +301,14 @@ impl<'a> Vector<'a> {
             next += 1;
             let takes = |&entry: &&'a Entry| self.takes(entry, name, output);
             for transform in self.transforms.iter().filter(takes) {
-                match transforms::takers(transform, form) {
-                    Some(takers) => found.extend(takers),
+                match transforms::consumers(transform, form) {
+                    Some(consumers) => found.extend(consumers),
                     None if passed.iter().any(|(name, _)| *name == transform.key) => {}
                     None => passed.push((&transform.key, "")),
                 }
             }
             let sinks = self.sinks.iter().filter(takes);
-            found.extend(sinks.filter_map(|sink| sinks::taker(sink, form)));
+            found.extend(sinks.filter_map(|sink| sinks::consumer(sink, form)));
         }
         found
     }
@@ -286,9 +326,9 @@ impl<'a> Vector<'a> {
     }
 
     /// Returns the receiver expressions for an output.
-    fn receivers(&mut self, name: &str, output: &str, form: Form) -> Vec<String> {
-        let takers = self.takers(name, output, form);
-        self.pipes.reach(form, &takers)
+    fn receivers(&mut self, name: &str, output: &str, form: DataModel) -> Vec<String> {
+        let consumers = self.consumers(name, output, form);
+        self.wiring.reach(form, &consumers)
     }
 }
 

@@ -1,16 +1,16 @@
-//! Follows files to which text is appended, whatever is done to them.
+//! Tails log files across rotation, truncation, compression and rewrites.
 //!
-//! ```text
-//! look: one question to the disk for a quiet log
-//!   -> read: its next lines, each with the place behind it
-//!        at the end of a file that is not the log's any more -> the next older one, and at last the new one
-//! ```
+//! A poll of an idle log costs one `stat`. A read returns the next lines, each with the position
+//! after it. At the end of a rotated file, reading continues with the next rotated file and finally
+//! with the current one.
 //!
-//! A file is known by its first bytes, by those before the place up to which it was read, and by its device
-//! and inode, none of which is enough alone: files begin with equal headers, inodes are used again, and
-//! disks get other numbers. So a log is read on after it was renamed, packed, copied and cut off, or written
-//! anew as a whole, and another text is never taken for it. Nothing here waits, and all that is asked of a disk
-//! goes through [`Disk`], so that `tests/simulation` can do to a file what happens to it in years.
+//! A file is identified by its first bytes, the bytes before the position, and its device and
+//! inode. None of these is enough alone: files start with identical headers, inodes are reused, and
+//! device numbers change. Together they let a log resume after it was renamed, compressed, copied
+//! and truncated, or rewritten, without mistaking another file for it.
+//!
+//! Nothing here sleeps, and all filesystem access goes through [`Disk`], so that `tests/simulation`
+//! can replay years of rotations.
 
 mod archive;
 mod disk;
@@ -18,8 +18,8 @@ mod find;
 mod known;
 mod lines;
 mod log;
+mod log_file;
 mod names;
-mod part;
 mod place;
 
 pub use archive::Format;

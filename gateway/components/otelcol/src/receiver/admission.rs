@@ -1,44 +1,44 @@
-//! From the bytes of a request to an accepted batch: memory, decompression, the check, the pipeline.
+//! Turns a request body into an accepted batch: decompression, translation, validation and the
+//! pipeline, all within the memory budget.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{
     batch::{
-        Batch, Codec, CodecError, Context, Frame, MemoryBudget, Otlp, Payload, Refusal, Tenant,
+        Batch, Codec, CodecError, Consumer, Context, Frame, MemoryBudget, Otlp, Payload, Refusal,
+        Tenant,
     },
     delivery::{Accepted, Intake, in_own_buffer},
     graph::ComponentContext,
     net::share::Share,
 };
-use protos::{Budget, FormatError, Invalid, Signal, json};
+use protos::{Budget, FormatError, Signal, Translated, json};
 
 use super::identity::Sender;
 use crate::{Output, output::Outputs, sharing::Sharing};
 
-/// How much longer OTLP's protobuf can be than the form that it came from: `0,` in JSON becomes eight bytes.
-const GROWTH: u64 = 4;
+/// The ledger reason for items that no backend would accept.
+pub(super) const INVALID: &str = "invalid";
 
-/// Why items are refused that no backend takes.
-const INVALID: &str = "invalid";
+/// The number of invalid items in a partially accepted request, and the first reason.
+type Rejected = Option<(u64, String)>;
 
-/// Items that are refused of a request of which others are taken, and why the first of them is.
-type Rejected = Option<(u64, Invalid)>;
-
-/// What both servers do with a body.
+/// The request processing that all OTLP-producing receivers share.
 #[derive(Debug)]
 pub(super) struct Admission {
     pub(super) intake: Intake,
-    /// Whether data goes to other nodes of a cluster.
+    /// Routes data to other cluster nodes, if clustering is enabled.
     pub(super) sharing: Option<Sharing>,
     pub(super) outputs: Outputs,
     pub(super) memory: MemoryBudget,
 }
 
-/// Makes a request of OTLP of a body in another format.
-pub(super) type Translate = Arc<dyn Fn(&[u8]) -> Result<Vec<u8>, FormatError> + Send + Sync>;
+/// Translates a body in another format to OTLP, within a budget. See [`Share::translate`].
+pub(super) type Translate =
+    Arc<dyn Fn(&[u8], &Budget) -> Result<Translated, FormatError> + Send + Sync>;
 
-/// How a request is written.
+/// The format of a request body.
 #[derive(Clone)]
 pub(super) enum Form {
     /// OTLP in protobuf.
@@ -49,6 +49,26 @@ pub(super) enum Form {
     Other(Translate),
 }
 
+impl Form {
+    /// A format whose translator converts either the whole request or none of it.
+    pub(super) fn all_or_nothing(
+        translate: impl Fn(&[u8], &Budget) -> Result<Vec<u8>, FormatError> + Send + Sync + 'static,
+    ) -> Self {
+        Self::Other(Arc::new(move |body, budget| {
+            translate(body, budget).map(complete)
+        }))
+    }
+}
+
+/// A translation that dropped nothing.
+pub(super) fn complete(body: Vec<u8>) -> Translated {
+    Translated {
+        body,
+        dropped: 0,
+        reason: None,
+    }
+}
+
 /// A request whose body was read.
 pub(super) struct Arrival {
     pub(super) signal: Signal,
@@ -56,14 +76,14 @@ pub(super) struct Arrival {
     pub(super) codec: Codec,
     pub(super) body: Bytes,
     pub(super) form: Form,
-    /// Largest size after decompression, in bytes.
+    /// Maximum size after decompression, in bytes.
     pub(super) plain_max: u64,
-    /// The memory that reading it took.
+    /// The memory reserved for the body.
     pub(super) share: Share,
 }
 
 impl Admission {
-    /// The entrance of the component that stands here, whose data stays on this node.
+    /// Creates the admission for a component whose data stays on this node.
     pub(super) fn new(ctx: &ComponentContext, output: &Output) -> Self {
         Self {
             intake: Intake::new(ctx),
@@ -73,46 +93,58 @@ impl Admission {
         }
     }
 
-    /// A share of the memory budget for a new request.
-    pub(super) fn share(&self) -> Share {
-        Share::new(self.memory.clone())
+    /// Returns an empty memory reservation for a new request.
+    pub(super) fn share(&self, tenant: &Tenant) -> Share {
+        Share::for_tenant(self.memory.clone(), tenant)
     }
 
-    /// Refuses a request of a signal that nothing consumes, and says why: what is acknowledged
-    /// would vanish. In the Collector such a signal has no service, so clients hear the same here.
+    /// Returns an error message if the signal has no consumer, because acknowledged data would be
+    /// lost. The Collector does not serve such a signal either.
     pub(super) fn refuse_unrouted(&self, signal: Signal) -> Option<String> {
         self.outputs.of(signal).is_empty().then(|| {
             let nobody = Tenant::default();
             self.intake.refused(signal, &nobody, "no_consumer", 1);
-            format!(
-                "{signal} are not taken here: the receiver's output has no consumer of {signal}"
-            )
+            format!("{signal} are not accepted: the receiver's output has no consumer of {signal}")
         })
     }
 
-    /// Takes a request through the pipeline, and returns when it is durable.
-    pub(super) async fn admit(&self, arrival: Arrival) -> Result<Accepted, Refusal> {
+    /// Passes a request through the pipeline, and returns when it is durable.
+    pub(super) fn admit(
+        &self,
+        arrival: Arrival,
+    ) -> impl Future<Output = Result<Accepted, Refusal>> {
+        self.admit_to(self.outputs.of(arrival.signal), arrival)
+    }
+
+    /// Like [`Admission::admit`], but data that stays on this node goes to `consumer` instead of the outputs.
+    pub(super) async fn admit_to(
+        &self,
+        consumer: &dyn Consumer,
+        arrival: Arrival,
+    ) -> Result<Accepted, Refusal> {
         let (signal, tenant) = (arrival.signal, arrival.sender.tenant.clone());
         let (batch, rejected) = arrival
             .into_batch()
             .map_err(|refusal| self.refuse(signal, &tenant, refusal))?;
         let mut accepted = match (batch, &self.sharing) {
-            // Its future is several times as large as the other, and every request would move it.
+            // Boxed, because this future is several times larger than the other and would be moved
+            // for every request.
             (Some(batch), Some(sharing)) => Box::pin(sharing.submit(batch)).await?,
-            (Some(batch), None) => self.intake.submit(self.outputs.of(signal), batch).await?,
+            (Some(batch), None) => self.intake.submit(consumer, batch).await?,
             (None, _) => Accepted::default(),
         };
-        // Counted when the others are taken: what comes again is refused again.
+        // Counted only after the rest is accepted, because a retried request would count them
+        // again.
         if let Some((items, reason)) = rejected {
             self.intake.refused(signal, &tenant, INVALID, items);
             accepted.rejected += items;
-            accepted.message.get_or_insert_with(|| reason.to_string());
+            accepted.message.get_or_insert(reason);
         }
         Ok(accepted)
     }
 
-    /// Counts a request that was refused before there was a batch. How many items are in it is not
-    /// known, as it was not decoded, so it counts as one: at least one item was lost or delayed.
+    /// Counts a request that was refused before it was decoded. Its number of items is unknown, so
+    /// it counts as one.
     pub(super) fn refuse(&self, signal: Signal, tenant: &Tenant, refusal: Refusal) -> Refusal {
         self.intake.refused(signal, tenant, refusal.reason, 1);
         refusal
@@ -120,7 +152,7 @@ impl Admission {
 }
 
 impl Arrival {
-    /// Makes a checked batch, or none of a request without items.
+    /// Builds a validated batch, or `None` if the request has no valid items.
     fn into_batch(self) -> Result<(Option<Batch>, Rejected), Refusal> {
         let Self {
             signal,
@@ -136,35 +168,36 @@ impl Arrival {
             .inflate(&body, plain_max, &mut |bytes| share.take(bytes))
             .map_err(|error| share.undo(&error))?;
         let mut plain = inflated.bytes;
-        let translate: Option<Translate> = match form {
+        let translated = match form {
             Form::Protobuf => None,
-            Form::Json => Some(Arc::new(move |body| {
-                let budget = Budget::for_bodies(body.len() as u64);
-                Ok(json::to_protobuf(signal, body, &budget)?)
-            })),
-            Form::Other(translate) => Some(translate),
+            Form::Json => Some(share.translate(plain.len(), |budget| {
+                Ok(complete(json::to_protobuf(signal, &plain, budget)?))
+            })?),
+            Form::Other(translate) => {
+                Some(share.translate(plain.len(), |budget| translate(&plain, budget))?)
+            }
         };
-        let is_translated = translate.is_some();
-        if let Some(translate) = translate {
-            share
-                .take(plain.len() as u64 * GROWTH)
-                .map_err(|exhausted| share.no_memory(exhausted))?;
-            plain = translate(&plain)
-                .map_err(|error| Refusal::invalid("malformed", error.to_string()))?
-                .into();
+        let (is_translated, mut rejected) = (translated.is_some(), None);
+        if let Some(translated) = translated {
+            let reason = translated.reason.filter(|_| translated.dropped > 0);
+            rejected = reason.map(|reason| (translated.dropped, reason.to_string()));
+            plain = translated.body.into();
             if plain.len() as u64 > plain_max {
                 return Err(share.undo(&CodecError::TooLarge { limit: plain_max }));
             }
         }
-        // What was translated can be far larger than it came, and is no worse for it.
+        // The limits follow the translated size, which can be much larger than the original.
         let budget = Budget::for_bodies(plain.len() as u64);
         let accepted = protos::accept(signal, &plain, &budget)
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
-        let rejected = accepted.reason.map(|reason| (accepted.rejected, reason));
+        if let Some(reason) = accepted.reason {
+            let (items, _) = rejected.get_or_insert_with(|| (0, reason.to_string()));
+            *items += accepted.rejected;
+        }
         let items = accepted.counts.items;
         if items == 0 {
-            // Also of these the sender hears by `partial_success`: who keeps an error's request would send
-            // it again and again.
+            // This is reported as a partial success too, because some clients retry errors
+            // indefinitely.
             return Ok((None, rejected));
         }
         let is_changed = is_translated || accepted.body.is_some();
@@ -172,7 +205,7 @@ impl Arrival {
             plain = body.into();
         }
         let plain_length = plain.len() as u64;
-        // Only the body as it came is stored, unless a reader could take a part for the whole.
+        // The compressed body is stored unchanged, unless some receivers could not read all of it.
         let as_it_came = codec != Codec::Identity && !is_changed && inflated.is_usual;
         let otlp = if as_it_came {
             let frame = Frame {
@@ -182,7 +215,7 @@ impl Arrival {
             };
             Otlp::new(signal, items, frame, Some(plain))
         } else {
-            // Without compression the two are one buffer.
+            // Without compression, `body` and `plain` share one buffer.
             drop(body);
             Otlp::plain(signal, items, in_own_buffer(plain))
         };

@@ -1,4 +1,4 @@
-//! Probes of gRPC servers by the service that says how they are (`grpc.health.v1`).
+//! The gRPC prober, which calls the health service (`grpc.health.v1`).
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use tonic::{
 use super::{
     address,
     report::{Gauge, Report, Step},
-    settings::{Check, Protocol, filled},
+    settings::{Check, Protocol, null_as_default},
     tcp::{connect, split},
     tls::{Handshake, TlsSettings, encrypt},
 };
@@ -23,35 +23,35 @@ use crate::rpc;
 
 const DURATION: Gauge = Gauge::new(
     "probe_grpc_duration_seconds",
-    "Duration of gRPC request by phase",
+    "Time spent in each phase of the gRPC probe, in seconds.",
 );
-const SSL: Gauge = Gauge::new(
-    "probe_grpc_ssl",
-    "Indicates if SSL was used for the connection",
+const SSL: Gauge = Gauge::new("probe_grpc_ssl", "Whether the connection used TLS.");
+const STATUS: Gauge = Gauge::new(
+    "probe_grpc_status_code",
+    "gRPC status code of the health check.",
 );
-const STATUS: Gauge = Gauge::new("probe_grpc_status_code", "Response gRPC status code");
 const HEALTH: Gauge = Gauge::new(
     "probe_grpc_healthcheck_response",
-    "Response HealthCheck response",
+    "Serving status that the health check returned.",
 );
 
-/// How a server can be, by number.
+/// Serving statuses, by number.
 const HEALTHS: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 const SERVING: i32 = 1;
 
 const METHOD: &str = "/grpc.health.v1.Health/Check";
 
-/// How a gRPC server is probed.
+/// The `grpc` section of a module.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct GrpcSettings {
     service: String,
     tls: bool,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     tls_config: TlsSettings,
     ip_protocol_fallback: bool,
     preferred_ip_protocol: String,
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     metadata: BTreeMap<String, Vec<String>>,
 }
 
@@ -68,15 +68,15 @@ impl Default for GrpcSettings {
     }
 }
 
-/// Which of a server's services is asked about.
+/// The health check request.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Question {
+struct HealthRequest {
     #[prost(string, tag = "1")]
     service: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Answer {
+struct HealthResponse {
     #[prost(int32, tag = "1")]
     status: i32,
 }
@@ -106,19 +106,19 @@ impl GrpcSettings {
         for health in HEALTHS {
             report.set_with(&HEALTH, &[("serving_status", health)], 0.0);
         }
-        // What it is as long as nobody has answered.
+        // This value remains if the probe times out.
         report.set(&STATUS, f64::from(Code::DeadlineExceeded as i32));
         let begun = Instant::now();
         let asked = async {
             let stream = connect(address, "").await.map_err(Status::unavailable)?;
             report.begin(Step::Answer);
             if !self.tls {
-                return self.ask(stream, target).await;
+                return self.check_health(stream, target).await;
             }
             let encrypted = encrypt(stream, &self.tls_config, host, &["h2"], report).await;
             let (stream, handshake) = encrypted.map_err(Status::unavailable)?;
             self.report_tls(&handshake, report);
-            self.ask(stream, target).await
+            self.check_health(stream, target).await
         };
         let answer = asked.await;
         report.add(&DURATION, "check", begun.elapsed().as_secs_f64());
@@ -126,7 +126,7 @@ impl GrpcSettings {
         report.set(&STATUS, f64::from(code as i32));
         let health = answer.map_err(|status| {
             let name = format!("{code:?}");
-            format!("the server answers {name}: {}", status.message())
+            format!("health check failed with {name}: {}", status.message())
         })?;
         let name = usize::try_from(health).ok();
         let name = name.and_then(|health| HEALTHS.get(health)).copied();
@@ -134,7 +134,7 @@ impl GrpcSettings {
         report.set_with(&HEALTH, &[("serving_status", name)], 1.0);
         match health {
             SERVING => Ok(()),
-            _ => Err(format!("the server says that it is {name}")),
+            _ => Err(format!("serving status is {name}")),
         }
     }
 
@@ -143,26 +143,26 @@ impl GrpcSettings {
         handshake.report(report);
     }
 
-    /// How the service is.
-    async fn ask(
+    /// Calls the health check and returns the serving status.
+    async fn check_health(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         authority: &str,
     ) -> Result<i32, Status> {
         let scheme = if self.tls { "https" } else { "http" };
         let origin = format!("{scheme}://{authority}");
-        let mut request = Request::new(Question {
+        let mut request = Request::new(HealthRequest {
             service: self.service.clone(),
         });
         for (name, values) in &self.metadata {
-            let wrong = || Status::invalid_argument(format!("metadata {name:?} cannot be sent"));
+            let wrong = || Status::invalid_argument(format!("invalid gRPC metadata {name:?}"));
             let key: AsciiMetadataKey = name.to_lowercase().parse().map_err(|_| wrong())?;
             for value in values {
                 let value: AsciiMetadataValue = value.parse().map_err(|_| wrong())?;
                 request.metadata_mut().append(key.clone(), value);
             }
         }
-        let answer: Answer = rpc::ask(stream, &origin, METHOD, request).await?;
+        let answer: HealthResponse = rpc::call_unary(stream, &origin, METHOD, request).await?;
         Ok(answer.status)
     }
 }

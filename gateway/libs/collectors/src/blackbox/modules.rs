@@ -1,6 +1,6 @@
-//! The file of modules, in the form that the original reads.
+//! Parses the `blackbox_exporter` configuration format.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use serde::Deserialize;
 use serde_saphyr::options;
@@ -10,24 +10,24 @@ use super::{
     grpc::GrpcSettings,
     http::HttpSettings,
     icmp::IcmpSettings,
-    settings::{checked, duration, filled},
+    settings::{checked, duration, null_as_default},
     tcp::{TcpSettings, UnixSettings},
 };
 
-/// Ways to probe, by name.
+/// Modules by name.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Modules {
-    #[serde(deserialize_with = "filled")]
+    #[serde(deserialize_with = "null_as_default")]
     modules: BTreeMap<String, Module>,
 }
 
-/// A way to probe.
+/// A prober and its settings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Module {
     pub(super) prober: String,
-    /// How long a probe may take; the scraper's patience counts where it is zero.
+    /// Probe timeout. If zero, the scrape timeout applies.
     #[serde(deserialize_with = "duration")]
     pub(super) timeout: Duration,
     #[serde(deserialize_with = "checked")]
@@ -45,11 +45,11 @@ pub(super) struct Module {
 }
 
 impl Modules {
-    /// Reads a file of modules.
+    /// Parses a configuration.
     ///
     /// # Errors
-    /// What is wrong with it, and in which line.
-    pub fn read(text: &str) -> Result<Self, Wrong> {
+    /// Fails on invalid YAML or invalid settings.
+    pub fn read(text: &str) -> Result<Self, ConfigError> {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
@@ -57,7 +57,7 @@ impl Modules {
         serde_saphyr::from_str_with_options(text, options).map_err(|error| explain(&error))
     }
 
-    /// The modules' names.
+    /// The names of all modules.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.modules.keys().map(|name| &**name)
     }
@@ -67,25 +67,18 @@ impl Modules {
     }
 }
 
-/// Why a text is no file of modules.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wrong {
-    /// Where, as far as that is known.
+/// An error in a `blackbox_exporter` configuration.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub struct ConfigError {
+    /// The line number, if known.
     pub line: Option<u64>,
-    /// What is wrong, and where. It may show what stands there.
+    /// The error message. It can quote the configuration, which may be secret.
     pub why: String,
 }
 
-impl fmt::Display for Wrong {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.why)
-    }
-}
-
-impl std::error::Error for Wrong {}
-
-fn explain(error: &serde_saphyr::Error) -> Wrong {
-    Wrong {
+fn explain(error: &serde_saphyr::Error) -> ConfigError {
+    ConfigError {
         line: error.location().map(|location| location.line()),
         why: error.without_snippet().to_string(),
     }

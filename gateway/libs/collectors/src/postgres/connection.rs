@@ -1,23 +1,25 @@
-//! One connection to a server, and queries that end in time.
+//! A PostgreSQL connection with query deadlines.
 
 use std::time::Duration;
 
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_postgres::{CancelToken, Client, Error, SimpleQueryMessage, types::Type};
+use tokio_postgres::{
+    CancelToken, Client, Error, SimpleQueryMessage, config::SslMode, error::SqlState, types::Type,
+};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{source::Source, tls};
-use crate::sql::{self, Fault, Query, Rows, Version};
+use crate::sql::{self, Query, QueryError, Rows, Version};
 
-/// How long a server may take to end a query that takes too long.
+/// Timeout for a cancel request.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection. What runs on it when it is dropped is ended in the server as well.
+/// A connection. Dropping a query in progress cancels it on the server.
 pub(crate) struct Connection {
     client: Client,
     tls: MakeRustlsConnect,
-    /// What the server says that it is.
+    /// The result of `SELECT version()`.
     pub banner: String,
     pub version: Version,
 }
@@ -27,21 +29,21 @@ impl sql::Connection for Connection {
 
     async fn open(source: &Source, deadline: Instant) -> Result<Self, String> {
         let opened = timeout_at(deadline, Self::log_in(source)).await;
-        opened.unwrap_or_else(|_| Err("it did not let us in within a few seconds".to_owned()))
+        opened.unwrap_or_else(|_| Err("timed out while connecting".to_owned()))
     }
 
-    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, Fault> {
+    async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
         if !query.is_foreign {
             return self.ending(deadline, self.rows(&query.sql)).await;
         }
-        // The types come only with a prepared statement. Where there is none, as behind some poolers, the texts
-        // stay as they are.
+        // Column types need a prepared statement. If that fails, as behind some poolers, values are
+        // left unconverted.
         let kinds: Vec<Type> = match self.ending(deadline, self.client.prepare(&query.sql)).await {
             Ok(statement) => {
                 let columns = statement.columns().iter();
                 columns.map(|column| column.type_().clone()).collect()
             }
-            Err(Fault::Refused(_)) => Vec::new(),
+            Err(QueryError::Rejected(_)) => Vec::new(),
             Err(fault) => return Err(fault),
         };
         let mut rows = self.ending(deadline, self.rows(&query.sql)).await?;
@@ -59,13 +61,24 @@ impl sql::Connection for Connection {
 impl Connection {
     async fn log_in(source: &Source) -> Result<Self, String> {
         let source = source.completed();
-        let config = source.config(&|path| std::fs::read_to_string(path).ok())?;
+        let mut config = source.config(&|path| std::fs::read_to_string(path).ok())?;
         let tls = tls::connector(&source.tls())?;
-        let (client, connection) = config
-            .connect(tls.clone())
-            .await
-            .map_err(|error| said(&error))?;
-        // It ends when the client is dropped; errors are seen by the queries.
+        let (client, connection) = match config.connect(tls.clone()).await {
+            Err(first)
+                if config.get_ssl_mode() == SslMode::Prefer && may_be_tls_failure(&first) =>
+            {
+                let plain = config.ssl_mode(SslMode::Disable).connect(tls.clone()).await;
+                plain.map_err(|second| {
+                    format!(
+                        "{}; without TLS: {}",
+                        describe_error(&first),
+                        describe_error(&second)
+                    )
+                })?
+            }
+            result => result.map_err(|error| describe_error(&error))?,
+        };
+        // The task ends when the client is dropped. Its errors surface in queries.
         tokio::spawn(connection);
         let mut new = Self {
             client,
@@ -76,7 +89,7 @@ impl Connection {
         let rows = new
             .rows("SELECT version()")
             .await
-            .map_err(|error| said(&error))?;
+            .map_err(|error| describe_error(&error))?;
         new.banner = rows
             .rows
             .into_iter()
@@ -112,22 +125,22 @@ impl Connection {
         &self,
         deadline: Instant,
         work: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, QueryError> {
         let mut running = Running {
             cancel: Some((self.client.cancel_token(), self.tls.clone())),
         };
         let Ok(result) = timeout_at(deadline, work).await else {
-            return Err(Fault::Slow);
+            return Err(QueryError::Timeout);
         };
         running.cancel = None;
         result.map_err(|error| match error.as_db_error() {
-            Some(_) if !self.client.is_closed() => Fault::Refused(said(&error)),
-            _ => Fault::Broken(said(&error)),
+            Some(_) if !self.client.is_closed() => QueryError::Rejected(describe_error(&error)),
+            _ => QueryError::Connection(describe_error(&error)),
         })
     }
 }
 
-/// A query in the server. Without a word it would go on there though nobody waits for it.
+/// Cancels a query when dropped, which would otherwise keep running on the server.
 struct Running {
     cancel: Option<(CancelToken, MakeRustlsConnect)>,
 }
@@ -145,8 +158,15 @@ impl Drop for Running {
     }
 }
 
-/// An error with its cause, which the driver keeps to itself.
-fn said(error: &Error) -> String {
+/// Whether the TLS handshake failed or `pg_hba.conf` rejected the connection. In both cases libpq retries without TLS if `sslmode` allows it.
+fn may_be_tls_failure(error: &Error) -> bool {
+    // The driver exposes the kind of an error only in its message.
+    error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
+        || error.to_string().contains("TLS handshake")
+}
+
+/// Formats an error with its causes, which the driver's message omits.
+fn describe_error(error: &Error) -> String {
     if let Some(error) = error.as_db_error() {
         return error.message().to_owned();
     }
@@ -162,7 +182,7 @@ fn said(error: &Error) -> String {
     text
 }
 
-/// The numbers in a text such as `PostgreSQL 15.4 on x86_64-pc-linux-gnu`.
+/// Parses a version such as `PostgreSQL 15.4 on x86_64-pc-linux-gnu`.
 fn version(banner: &str) -> Version {
     let number = banner.split(' ').nth(1).unwrap_or_default();
     let mut parts = number.split('.').map(|part| {
@@ -173,7 +193,7 @@ fn version(banner: &str) -> Version {
     std::array::from_fn(|_| parts.next().and_then(|part| part.parse().ok()).unwrap_or(0))
 }
 
-/// What Go's driver makes of a value: `true` of `t`, and seconds of a time.
+/// Converts a value as the Go driver does: `t` becomes `true`, and timestamps become Unix times.
 fn plain(text: String, kind: &Type) -> String {
     let seconds =
         |time: Result<Timestamp, jiff::Error>| time.ok().map(|time| time.as_second().to_string());
@@ -194,10 +214,87 @@ fn plain(text: String, kind: &Type) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use rustls::{
+        ServerConfig, SupportedProtocolVersion,
+        crypto::aws_lc_rs::default_provider,
+        version::{TLS12, TLS13},
+    };
+    use tokio::{
+        io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+        net::TcpListener,
+    };
+    use tokio_rustls::TlsAcceptor;
+
     use super::*;
+    use crate::x509;
+
+    /// Reads the rest of a startup message and responds with a fatal error.
+    async fn reject(mut stream: impl AsyncRead + AsyncWrite + Unpin, length: u32, error: &str) {
+        stream
+            .read_exact(&mut vec![0; length as usize - 4])
+            .await
+            .unwrap();
+        let fields = format!("SFATAL\0C28000\0M{error}\0\0");
+        let length = u32::try_from(fields.len() + 4).unwrap().to_be_bytes();
+        stream
+            .write_all(&[&b"E"[..], &length, fields.as_bytes()].concat())
+            .await
+            .unwrap();
+        stream.flush().await.unwrap();
+    }
+
+    /// Logs in to a server with a version 1 certificate that rejects every client, and returns the error.
+    async fn login_error(mode: &str, version: &'static SupportedProtocolVersion) -> String {
+        let (_, certificate, key) = x509::testing::version_1();
+        let identity = x509::client_identity(vec![certificate], key, &default_provider()).unwrap();
+        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_protocol_versions(&[version])
+            .unwrap()
+            .with_no_client_auth()
+            .with_cert_resolver(identity);
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let length = stream.read_u32().await.unwrap();
+                // Only the request for TLS is this short.
+                if length > 8 {
+                    reject(stream, length, "plain").await;
+                    continue;
+                }
+                stream.read_u32().await.unwrap();
+                stream.write_all(b"S").await.unwrap();
+                let mut stream = acceptor.accept(stream).await.unwrap();
+                let length = stream.read_u32().await.unwrap();
+                reject(stream, length, "encrypted").await;
+            }
+        });
+        let source = Source::parse(&format!("postgres://u:p@{address}/db?sslmode={mode}")).unwrap();
+        Connection::log_in(&source).await.err().unwrap()
+    }
+
+    #[tokio::test]
+    async fn require_accepts_version_1_certificate_and_never_falls_back() {
+        for version in [&TLS12, &TLS13] {
+            assert_eq!(login_error("require", version).await, "encrypted");
+        }
+    }
+
+    #[tokio::test]
+    async fn prefer_and_allow_fall_back_to_plain_text() {
+        for mode in ["prefer", "allow"] {
+            assert_eq!(
+                login_error(mode, &TLS13).await,
+                "encrypted; without TLS: plain"
+            );
+        }
+    }
 
     #[test]
-    fn a_server_says_its_version() {
+    fn parses_server_version() {
         for (banner, expected) in [
             (
                 "PostgreSQL 15.18 (Debian 15.18-0+deb12u1) on x86_64",
@@ -213,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_those_of_go_s_driver() {
+    fn converts_values_like_go_driver() {
         for (text, kind, expected) in [
             ("t", Type::BOOL, "true"),
             ("t", Type::TEXT, "t"),

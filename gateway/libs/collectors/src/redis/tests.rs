@@ -1,4 +1,4 @@
-//! Looks at servers that answer from a script, with what Redis 7.0 says.
+//! Tests against a scripted server that replies like Redis 7.0.
 
 use std::sync::{
     Arc, Mutex,
@@ -8,7 +8,7 @@ use std::sync::{
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 
 use super::*;
-use crate::dial::{Dialling, LIMIT, Stream};
+use crate::dial::{DialFuture, LIMIT, Stream};
 
 const INFO: &str = "\
 # Server
@@ -44,7 +44,7 @@ cluster_enabled:0
 db0:keys=5,expires=1,avg_ttl=2000,subexpiry=3
 ";
 
-/// The answers of a server, and what it was asked.
+/// A mock server's replies and the commands it received.
 struct Script {
     answer: fn(&str) -> String,
     asked: Mutex<Vec<String>>,
@@ -123,7 +123,7 @@ impl Script {
 
     fn dialer(self: &Arc<Self>) -> Dialer {
         let script = self.clone();
-        Dialer::new(move |_| -> Dialling {
+        Dialer::new(move |_| -> DialFuture {
             let (server, client) = duplex(1 << 16);
             script.connections.fetch_add(1, Ordering::Relaxed);
             tokio::spawn(script.clone().serve(server));
@@ -173,7 +173,7 @@ impl Script {
     }
 }
 
-/// The next command, its words separated by spaces; none if there is none.
+/// Reads the next command as space-separated words, or `None` at the end of the stream.
 async fn read(stream: &mut BufReader<DuplexStream>) -> Option<String> {
     let mut line = String::new();
     stream.read_line(&mut line).await.ok()?;
@@ -188,13 +188,13 @@ async fn read(stream: &mut BufReader<DuplexStream>) -> Option<String> {
     Some(words.join(" "))
 }
 
-async fn shown(redis: &Redis) -> String {
+async fn scrape(redis: &Redis) -> String {
     let mut page = Exposition::new();
     redis.collect(&mut page).await;
     page.finish()
 }
 
-fn assert_shows(text: &str, lines: &[&str]) {
+fn assert_has_lines(text: &str, lines: &[&str]) {
     for line in lines {
         assert!(
             text.contains(&format!("{line}\n")),
@@ -204,7 +204,7 @@ fn assert_shows(text: &str, lines: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_server_is_shown_as_redis_exporter_shows_it() {
+async fn metrics_match_redis_exporter() {
     let script = Script::new(master);
     let redis = Redis::new(Options {
         check_keys: Key::parse("key*").unwrap(),
@@ -213,8 +213,8 @@ async fn a_server_is_shown_as_redis_exporter_shows_it() {
         scripts: vec![("jobs.lua".to_owned(), "return 1".to_owned())],
         ..script.options()
     });
-    let text = shown(&redis).await;
-    assert_shows(
+    let text = scrape(&redis).await;
+    assert_has_lines(
         &text,
         &[
             "redis_up 1",
@@ -250,8 +250,8 @@ async fn a_server_is_shown_as_redis_exporter_shows_it() {
     let twice = text.matches("\nredis_memory_used_bytes ");
     assert_eq!(twice.count(), 1);
 
-    // The connection is kept, with the name and the rights that it has.
-    assert_shows(&shown(&redis).await, &["redis_exporter_scrapes_total 2"]);
+    // The authenticated, named connection is reused.
+    assert_has_lines(&scrape(&redis).await, &["redis_exporter_scrapes_total 2"]);
     assert_eq!(script.connections.load(Ordering::Relaxed), 1);
     let asked = script.asked.lock().unwrap();
     let greeted = asked.iter().filter(|command| command.starts_with("AUTH"));
@@ -259,40 +259,40 @@ async fn a_server_is_shown_as_redis_exporter_shows_it() {
 }
 
 #[tokio::test]
-async fn what_a_server_refuses_is_missing_by_itself() {
+async fn denied_command_omits_only_its_metrics() {
     let script = Script::new(|command| match command {
         "INFO" => text("# Server\nuptime_in_seconds:1\n"),
         "AUTH me secret" => "+OK\r\n".to_owned(),
         _ => "-NOPERM no permissions\r\n".to_owned(),
     });
-    let text = shown(&Redis::new(script.options())).await;
-    assert_shows(&text, &["redis_up 1", "redis_uptime_in_seconds 1"]);
+    let text = scrape(&Redis::new(script.options())).await;
+    assert_has_lines(&text, &["redis_up 1", "redis_uptime_in_seconds 1"]);
 }
 
 #[tokio::test]
-async fn a_wrong_password_and_a_lost_connection_are_told_apart() {
+async fn distinguishes_wrong_password_from_lost_connection() {
     let refuses = Script::new(|_| "-WRONGPASS invalid username-password pair\r\n".to_owned());
-    let text = shown(&Redis::new(refuses.options())).await;
+    let text = scrape(&Redis::new(refuses.options())).await;
     let error = "err=\"WRONGPASS invalid username-password pair\"} 1";
-    assert_shows(&text, &["redis_up 0"]);
+    assert_has_lines(&text, &["redis_up 0"]);
     assert!(text.contains(error) && !text.contains("secret"), "{text}");
 
-    // Closed after each look, as a server with a timeout does: the next look is not disturbed.
+    // The server closes the connection during each scrape. The next scrape must still work.
     let closes = Script::new(|command| match command {
         "SLOWLOG LEN" => String::new(),
         command => master(command),
     });
     let redis = Redis::new(closes.options());
     for _ in 0..2 {
-        let text = shown(&redis).await;
-        assert_shows(&text, &["redis_up 1", "redis_memory_used_bytes 1024"]);
+        let text = scrape(&redis).await;
+        assert_has_lines(&text, &["redis_up 1", "redis_memory_used_bytes 1024"]);
         assert!(text.contains("err=\"the server closed the connection\"} 1"));
     }
     assert_eq!(closes.connections.load(Ordering::Relaxed), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_hangs_is_down_before_the_scrape_is_over() {
+async fn hung_server_is_reported_down_within_scrape_timeout() {
     let redis = Redis::new(Options {
         dialer: Dialer::new(|_| {
             Box::pin(async {
@@ -307,13 +307,13 @@ async fn a_server_that_hangs_is_down_before_the_scrape_is_over() {
         ..Script::new(master).options()
     });
     let begun = Instant::now();
-    assert_shows(&shown(&redis).await, &["redis_up 0"]);
+    assert_has_lines(&scrape(&redis).await, &["redis_up 0"]);
     assert!(begun.elapsed() < Duration::from_secs(9));
 }
 
 #[tokio::test]
-async fn keys_of_a_cluster_are_asked_for_where_they_are() {
-    // Each member knows its own key, and sends others on.
+async fn cluster_keys_are_read_from_their_node() {
+    // Each node serves its own key and redirects the others.
     let script = Script::new(|command| match command {
         "CLUSTER SLOTS" => {
             let range = |first, port| {
@@ -327,7 +327,7 @@ async fn keys_of_a_cluster_are_asked_for_where_they_are() {
     });
     let mut options = script.options();
     let (member, first) = (Script::new(master), options.dialer.clone());
-    options.dialer = Dialer::new(move |place| -> Dialling {
+    options.dialer = Dialer::new(move |place| -> DialFuture {
         let (member, first, place) = (member.dialer(), first.clone(), place.to_owned());
         Box::pin(async move {
             let dialer = if place.ends_with("7002") {
@@ -344,11 +344,28 @@ async fn keys_of_a_cluster_are_asked_for_where_they_are() {
         count_keys: Key::parse("key*").unwrap(),
         ..options
     });
-    assert_shows(
-        &shown(&redis).await,
+    assert_has_lines(
+        &scrape(&redis).await,
         &[
             "redis_key_value{db=\"db0\",key=\"key1\"} 12.5",
             "redis_keys_count{db=\"db0\",key=\"key*\"} 8",
         ],
     );
+}
+
+#[test]
+fn cluster_fields_repeated_in_info_are_exposed_once() {
+    let info = info::Info::new("# Cluster Info\r\ncluster_state:ok\r\n".to_owned());
+    let cluster = info::Info::new("cluster_state:ok\r\ncluster_known_nodes:3\r\n".to_owned());
+    let mut exposition = Exposition::new();
+    let mut metrics = Metrics::new(&mut exposition, "redis");
+    info.write(0, false, &mut metrics);
+    cluster.write_plain(&info, &mut metrics);
+    let text = exposition.finish();
+    for line in [
+        "\nredis_cluster_state 1\n",
+        "\nredis_cluster_known_nodes 3\n",
+    ] {
+        assert_eq!(text.matches(line).count(), 1, "{text}");
+    }
 }

@@ -1,12 +1,12 @@
-//! Memory: how much there is, for what it is used, and who waits for it.
+//! Collects memory usage and pressure metrics.
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, folders, number},
+    files::{Directory, number, subdirectories},
     page::Page,
 };
 
-pub(super) fn meminfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn meminfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("meminfo")?.lines() {
         if let Some((name, value)) = field(line) {
             let name = format!("node_memory_{name}");
@@ -16,7 +16,7 @@ pub(super) fn meminfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The name and the value of a line such as `Active(anon):  20 kB`.
+/// Parses a line such as `Active(anon):  20 kB` into a name and a value.
 fn field(line: &str) -> Option<(String, f64)> {
     let (name, value) = line.split_once(':')?;
     let mut name = name.trim().replace('(', "_").replace(')', "");
@@ -29,10 +29,10 @@ fn field(line: &str) -> Option<(String, f64)> {
     Some((name, amount))
 }
 
-pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for node in unix.options.paths.sys("devices/system/node")? {
         let Some(number_of) = node
-            .behind("node")
+            .strip_name_prefix("node")
             .filter(|rest| rest.parse::<u32>().is_ok())
         else {
             continue;
@@ -42,9 +42,9 @@ pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             // "Node 0 MemTotal:  100 kB"
             let line = line.splitn(3, ' ').nth(2).unwrap_or_default();
             if let Some((name, value)) = field(line) {
-                // Without the unit, as it was when there was this collector alone.
+                // `node_exporter` omits the unit suffix for these metrics.
                 let name = format!("node_memory_numa_{}", name.trim_end_matches("_bytes"));
-                page.gauge(&name, "A field of a node's meminfo.", &labels, value);
+                page.gauge(&name, "A field of the NUMA node's meminfo.", &labels, value);
             }
         }
         for line in node.text("numastat").unwrap_or_default().lines() {
@@ -52,17 +52,22 @@ pub(super) fn numa(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
                 && let Some(value) = number(value)
             {
                 let name = format!("node_memory_numa_{name}_total");
-                page.counter(&name, "A field of a node's numastat.", &labels, value);
+                page.counter(
+                    &name,
+                    "A field of the NUMA node's numastat.",
+                    &labels,
+                    value,
+                );
             }
         }
     }
     Ok(())
 }
 
-pub(super) fn vmstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn vmstat(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("vmstat")?.lines() {
         if let Some((name, value)) = line.split_once(' ')
-            && unix.options.vmstat_fields.takes(name)
+            && unix.options.vmstat_fields.matches(name)
             && let Some(value) = number(value)
         {
             let name = format!("node_vmstat_{name}");
@@ -72,50 +77,50 @@ pub(super) fn vmstat(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Files under `/proc/pressure`, their lines, and what these are called.
+/// The file under `/proc/pressure`, the line, the metric name and the help text.
 const PRESSURES: [(&str, &str, &str, &str); 6] = [
     (
         "cpu",
         "some",
         "node_pressure_cpu_waiting_seconds_total",
-        "Seconds in which processes waited for a processor.",
+        "Time during which some tasks waited for a CPU, in seconds.",
     ),
     (
         "io",
         "some",
         "node_pressure_io_waiting_seconds_total",
-        "Seconds in which processes waited for disks.",
+        "Time during which some tasks waited for I/O, in seconds.",
     ),
     (
         "io",
         "full",
         "node_pressure_io_stalled_seconds_total",
-        "Seconds in which all processes waited for disks.",
+        "Time during which all non-idle tasks waited for I/O, in seconds.",
     ),
     (
         "memory",
         "some",
         "node_pressure_memory_waiting_seconds_total",
-        "Seconds in which processes waited for memory.",
+        "Time during which some tasks waited for memory, in seconds.",
     ),
     (
         "memory",
         "full",
         "node_pressure_memory_stalled_seconds_total",
-        "Seconds in which all processes waited for memory.",
+        "Time during which all non-idle tasks waited for memory, in seconds.",
     ),
     (
         "irq",
         "full",
         "node_pressure_irq_stalled_seconds_total",
-        "Seconds in which interrupts held up all processes.",
+        "Time during which interrupts stalled all non-idle tasks, in seconds.",
     ),
 ];
 
-pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let mut found = false;
     for (file, kind, name, help) in PRESSURES {
-        // Unreadable where the kernel was started without it.
+        // Unreadable if the kernel was booted without PSI.
         let Ok(text) = unix.options.paths.proc(&format!("pressure/{file}")) else {
             continue;
         };
@@ -128,10 +133,14 @@ pub(super) fn pressure(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
             found = true;
         }
     }
-    if found { Ok(()) } else { Err(Fault::Absent) }
+    if found {
+        Ok(())
+    } else {
+        Err(CollectError::NoData)
+    }
 }
 
-pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("buddyinfo")?.lines() {
         // "Node 0, zone   Normal   4381 1093 185"
         let Some((node, rest)) = line
@@ -145,7 +154,7 @@ pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
         for (size, blocks) in fields.enumerate() {
             let size = size.to_string();
             let labels = [("node", node), ("zone", zone), ("size", &*size)];
-            let help = "Free blocks of each size, as a power of two pages.";
+            let help = "Number of free blocks of 2^size pages.";
             page.gauge(
                 "node_buddyinfo_blocks",
                 help,
@@ -157,7 +166,7 @@ pub(super) fn buddyinfo(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Files of the kernel's samepage merging, and what they are called.
+/// The files of kernel samepage merging, their metrics, and whether they are counters.
 const KSM: [(&str, &str, bool); 10] = [
     ("full_scans", "node_ksmd_full_scans_total", true),
     ("general_profit", "node_ksmd_general_profit_bytes", false),
@@ -171,10 +180,10 @@ const KSM: [(&str, &str, bool); 10] = [
     ("sleep_millisecs", "node_ksmd_sleep_seconds", false),
 ];
 
-pub(super) fn ksmd(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn ksmd(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let path = unix.options.paths.sys.join("kernel/mm/ksm");
-    folders(&path)?;
-    let ksm = Folder::new(path);
+    subdirectories(&path)?;
+    let ksm = Directory::new(path);
     for (file, name, is_counter) in KSM {
         let Some(value) = ksm.number(file) else {
             continue;

@@ -1,10 +1,10 @@
-//! Devices on the PCI buses: what they are, their links and their power.
+//! Collects the identity, link state and power state of PCI devices.
 
 use std::fs;
 
-use super::{Fault, Unix};
+use super::{CollectError, Unix};
 use crate::{
-    files::{Folder, number},
+    files::{Directory, number},
     page::Page,
 };
 
@@ -16,7 +16,7 @@ const PARENT: [&str; 4] = [
     "parent_function",
 ];
 
-/// Files that say what a device is, and their labels.
+/// The files that identify a device, and their labels.
 const IDS: [(&str, &str); 6] = [
     ("class", "class_id"),
     ("vendor", "vendor_id"),
@@ -26,7 +26,7 @@ const IDS: [(&str, &str); 6] = [
     ("revision", "revision"),
 ];
 
-/// Files that begin with a number, their metrics, the factors to these, and what is shown without a number.
+/// Numeric files: the file, the metric name, the scale factor, and the value if unknown.
 const NUMBERS: [(&str, &str, f64, f64); 9] = [
     ("max_link_speed", "max_link_transfers_per_second", 1e9, -1.0),
     ("max_link_width", "max_link_width", 1.0, -1.0),
@@ -51,24 +51,24 @@ const NUMBERS: [(&str, &str, f64, f64); 9] = [
 
 const POWER_STATES: [&str; 7] = ["D0", "D1", "D2", "D3hot", "D3cold", "unknown", "error"];
 
-pub(super) fn pcidevice(unix: &Unix, page: &mut Page) -> Result<(), Fault> {
+pub(super) fn pcidevice(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
     let devices = unix.options.paths.sys("bus/pci/devices");
-    for device in devices.map_err(|error| Fault::at("bus/pci/devices", &error))? {
+    for device in devices.map_err(|error| CollectError::at("bus/pci/devices", &error))? {
         if let Some(address) = address(&device.name) {
             let labels: Vec<_> = ADDRESS.into_iter().zip(address).collect();
-            show_info(page, &device, &labels);
-            show_values(page, &device, &labels);
+            write_info(page, &device, &labels);
+            write_values(page, &device, &labels);
         }
     }
     Ok(())
 }
 
-/// The parts of `0000:00:1f.3`. A root, `pci0000:00`, has none.
+/// Splits an address such as `0000:00:1f.3`. Returns `None` for a root such as `pci0000:00`.
 fn address(name: &str) -> Option<[&str; 4]> {
     name.split([':', '.']).collect::<Vec<_>>().try_into().ok()
 }
 
-fn show_info(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
+fn write_info(page: &mut Page, device: &Directory, labels: &[(&str, &str)]) {
     let target = fs::read_link(&device.path).unwrap_or_default();
     let parent = target
         .parent()
@@ -77,17 +77,21 @@ fn show_info(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
     let mut info = labels.to_vec();
     info.extend(PARENT.into_iter().zip(parent.unwrap_or(["*"; 4])));
     info.extend(ids.iter().map(|(label, id)| (*label, &**id)));
-    page.info("node_pcidevice_info", "What a PCI device is.", &info);
+    page.info(
+        "node_pcidevice_info",
+        "IDs and parent bridge of the PCI device.",
+        &info,
+    );
 }
 
-fn show_values(page: &mut Page, device: &Folder, labels: &[(&str, &str)]) {
+fn write_values(page: &mut Page, device: &Directory, labels: &[(&str, &str)]) {
     for (file, part, factor, unknown) in NUMBERS {
         let text = device.text(file).unwrap_or_default();
         let value = text.split(' ').next().and_then(number);
         let value = value.map_or(unknown, |value| value * factor);
         page.gauge(
             &format!("node_pcidevice_{part}"),
-            "A property of a PCI device.",
+            "A PCI device attribute from sysfs.",
             labels,
             value,
         );
@@ -117,10 +121,10 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::unix::testing::{assert_lines, collected, rooted, tree};
+    use crate::unix::testing::{assert_lines, collect_with, rooted, tree};
 
     #[test]
-    fn a_device_knows_its_bridge_and_its_link() {
+    fn exposes_parent_bridge_and_link() {
         let root = tree(&[
             (
                 "sys/devices/pci0000:00/0000:00:02.1/max_link_speed",
@@ -149,7 +153,7 @@ mod tests {
         let bridge = "../../../devices/pci0000:00/0000:00:02.1";
         symlink(bridge, links.join("0000:00:02.1")).unwrap();
         symlink(format!("{bridge}/0000:3b:00.0"), links.join("0000:3b:00.0")).unwrap();
-        let text = collected(pcidevice, rooted(root.path()));
+        let text = collect_with(pcidevice, rooted(root.path()));
         assert_lines(
             &text,
             &[

@@ -11,34 +11,33 @@ use protos::{
     },
 };
 
-use super::{Settings, sampled::stands_for};
+use super::{Settings, sampled::adjusted_count};
 use crate::{
     histogram::{self, Histogram},
     labels::{Labels, attribute},
-    series::{Interval, Room, Table},
+    series::{Interval, SeriesBudget, Table},
 };
 
-/// The scope under which the Collector sends these metrics, and dashboards look for them.
+/// The instrumentation scope that the Collector uses and dashboards query.
 const SCOPE: &str = "spanmetricsconnector";
 
-/// The field of an event that holds its attributes.
+/// Field number of a span event's attributes.
 const EVENT_ATTRIBUTES: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Resource {
     attributes: Vec<KeyValue>,
-    /// When its last span came.
+    /// When the last span was received.
     pub(super) seen: u64,
     calls: Table<u64>,
     durations: Table<Histogram>,
     events: Table<u64>,
 }
 
-/// A span that is being counted.
+/// A span to record, with its context.
 #[derive(Clone, Copy)]
-pub(super) struct Counted<'a> {
+pub(super) struct SpanObservation<'a> {
     pub(super) settings: &'a Settings,
-    /// The attributes of its resource.
     pub(super) resource: &'a [Attribute<'a>],
     pub(super) span: Span<'a>,
     pub(super) head: SpanHead<'a>,
@@ -57,15 +56,15 @@ impl Resource {
         }
     }
 
-    /// Counts a span with these labels and those that dimensions give it. `memory` is to write in.
+    /// Records a span under `labels` and the configured dimensions. `memory` is a scratch buffer.
     pub(super) fn count<'a>(
         &mut self,
-        counted: Counted<'a>,
+        counted: SpanObservation<'a>,
         mut labels: Labels<'a>,
-        room: &mut Room,
+        room: &mut SeriesBudget,
         memory: &mut Vec<u8>,
     ) {
-        let Counted {
+        let SpanObservation {
             settings,
             resource,
             span,
@@ -74,7 +73,7 @@ impl Resource {
         } = counted;
         let attributes: Vec<_> = span.attributes().collect();
         let (sources, exemplars_max) = ([&attributes[..], resource], settings.exemplars_max);
-        let times = stands_for(head);
+        let times = adjusted_count(head);
         let (start, end) = (head.start_time_unix_nano, head.end_time_unix_nano);
         let duration = Duration::from_nanos(end.saturating_sub(start));
         let duration = settings.unit.of(duration);
@@ -86,7 +85,7 @@ impl Resource {
         let mut key = labels.key(memory);
         let calls = self.calls.series(&labels, key, room, now, || 0);
         calls.value += times;
-        calls.exemplify(span, duration, exemplars_max);
+        calls.add_exemplar(span, duration, exemplars_max);
 
         if let Some(buckets) = &settings.buckets {
             let of_calls = labels.len();
@@ -98,7 +97,7 @@ impl Resource {
             let new = || Histogram::new(buckets);
             let durations = self.durations.series(&labels, key, room, now, new);
             durations.value.observe(buckets, duration, times);
-            durations.exemplify(span, duration, exemplars_max);
+            durations.add_exemplar(span, duration, exemplars_max);
         }
 
         let Some(dimensions) = &settings.events_dimensions else {
@@ -115,11 +114,10 @@ impl Resource {
             let key = labels.key(memory);
             let events = self.events.series(&labels, key, room, now, || 0);
             events.value += times;
-            events.exemplify(span, duration, exemplars_max);
+            events.add_exemplar(span, duration, exemplars_max);
         }
     }
 
-    /// The metrics of the resource.
     pub(super) fn metrics(&mut self, settings: &Settings, interval: Interval) -> ResourceMetrics {
         let temporality = settings.temporality;
         let metric = |name, unit: &str, data: Data| Metric {
@@ -155,12 +153,12 @@ impl Resource {
         }
     }
 
-    /// How many series it has.
+    /// Number of series.
     pub(super) fn len(&self) -> usize {
         self.calls.len() + self.durations.len() + self.events.len()
     }
 
-    /// Forgets series of which nothing came since.
+    /// Removes series that were not updated after `since`.
     pub(super) fn expire(&mut self, since: u64) {
         self.calls.expire(since);
         self.durations.expire(since);

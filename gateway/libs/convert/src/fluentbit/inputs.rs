@@ -1,14 +1,13 @@
 //! Converts Fluent Bit inputs, each followed by the stages of its filters.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use super::{Part, Pipeline, filters, is_on, known};
+use super::{Pipeline, Plugin, convert_settings, filters, is_on};
 use crate::{
     body::{Block, Body, list, quote},
     events::{self, name},
-    pipes::{self, Form},
-    report::Level,
-    table::{Converter, Field, elsewhere, ignored, refused, sorted_object, text},
+    table::{Converter, Field, elsewhere, ignored, moved, sorted_object, text, unsupported},
+    wiring::{self, DataModel},
     yaml::Node,
 };
 
@@ -21,8 +20,8 @@ type Input = (
 const INPUTS: &[Input] = &[
     ("fluentbit_metrics", own),
     ("forward", forward),
-    ("kubernetes_events", events_of_cluster),
-    ("node_exporter_metrics", machine),
+    ("kubernetes_events", kubernetes_events),
+    ("node_exporter_metrics", node_exporter),
     ("opentelemetry", otlp),
     ("prometheus_scrape", scrape),
     ("syslog", syslog),
@@ -31,7 +30,7 @@ const INPUTS: &[Input] = &[
 ];
 
 /// Alternatives for common inputs that have no equivalent.
-const INSTEAD: &[(&str, &str)] = &[
+const ALTERNATIVES: &[(&str, &str)] = &[
     ("cpu", "add a `prometheus.exporter.unix` and scrape it"),
     ("disk", "add a `prometheus.exporter.unix` and scrape it"),
     (
@@ -44,6 +43,7 @@ const INSTEAD: &[(&str, &str)] = &[
         "http",
         "have clients send OTLP, or push to a `loki.source.api`",
     ),
+    ("kafka", "add a `loki.source.kafka`"),
     ("mem", "add a `prometheus.exporter.unix` and scrape it"),
     ("netif", "add a `prometheus.exporter.unix` and scrape it"),
     ("statsd", "add a `prometheus.exporter.statsd` and scrape it"),
@@ -64,12 +64,12 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
         match INPUTS.iter().find(|(other, _)| *other == plugin) {
             Some((_, convert)) => convert(pipeline, converter, source),
             None => {
-                let instead = INSTEAD.iter().find(|(other, _)| *other == plugin);
-                let instead = instead.map_or(
+                let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == plugin);
+                let alternative = alternative.map_or(
                     "keep it in Fluent Bit and forward its records as OTLP",
-                    |(_, instead)| instead,
+                    |(_, alternative)| alternative,
                 );
-                let message = format!("the `{plugin}` input is not converted: {instead}");
+                let message = format!("the `{plugin}` input is not converted: {alternative}");
                 converter.report.error(source.settings.line, message);
             }
         }
@@ -79,7 +79,7 @@ pub(super) fn convert(pipeline: &mut Pipeline<'_>, converter: &mut Converter) {
 // === impl Source ===
 
 impl<'a> Source<'a> {
-    fn new(part: &Part<'a>) -> Self {
+    fn new(part: &Plugin<'a>) -> Self {
         let tag = part.tag();
         let (settings, key) = (part.settings, part.key.clone());
         Self { settings, key, tag }
@@ -95,10 +95,16 @@ fn lines(
     mut body: Body,
     mut stages: Body,
 ) {
-    filters::stages(pipeline, converter, &source.tag, &mut stages);
+    filters::stages(
+        pipeline,
+        converter,
+        source.settings,
+        &source.tag,
+        &mut stages,
+    );
     let line = source.settings.line;
     let mut last = Body::default();
-    pipeline.forward(converter, line, &source.tag, Form::Lines, &mut last);
+    pipeline.forward(converter, line, &source.tag, DataModel::Lines, &mut last);
     if stages.is_empty() {
         body.append(last);
     } else {
@@ -106,10 +112,10 @@ fn lines(
         let receiver = format!("loki.process.{}.receiver", source.key);
         body.set("forward_to", list(&[receiver]));
         let process = Block::new("loki.process", &source.key, stages);
-        pipeline.pipes.transforms.push(process);
+        pipeline.wiring.transforms.push(process);
     }
     pipeline
-        .pipes
+        .wiring
         .sources
         .push(Block::new(component, &source.key, body));
 }
@@ -123,7 +129,7 @@ fn relabel(pipeline: &mut Pipeline<'_>, source: &Source<'_>, rules: Vec<Body>, b
             .into_iter()
             .for_each(|rule| relabel.block("rule", rule));
         let relabel = Block::new("loki.relabel", &source.key, relabel);
-        pipeline.pipes.sources.push(relabel);
+        pipeline.wiring.sources.push(relabel);
         body.set(
             "relabel_rules",
             format!("loki.relabel.{}.rules", source.key),
@@ -145,16 +151,16 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
         elsewhere("docker_mode"),
         elsewhere("ignore_older"),
         elsewhere("generic.encoding"),
-        refused(
+        unsupported(
             "tag_regex",
             "derive labels from `filename` with a relabel rule",
         ),
-        refused("exit_on_eof", "files are tailed continuously"),
+        unsupported("exit_on_eof", "files are tailed continuously"),
         ignored(
             "docker_mode_flush",
             "partial lines are held until they are complete",
         ),
-        ignored(
+        unsupported(
             "docker_mode_parser",
             "add a `stage.multiline` to the result",
         ),
@@ -162,27 +168,28 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
             "multiline_flush",
             "set `max_wait_time` of `stage.multiline`",
         ),
-        ignored("key", "log lines have no named fields"),
+        elsewhere("key"),
         ignored("offset_key", "log lines have no named fields"),
         ignored("refresh_interval", "set `sync_period` in `file_match`"),
         ignored("watcher_interval", TEXT),
         ignored("inotify_watcher", TEXT),
         ignored("rotate_wait", TEXT),
-        ignored("skip_long_lines", "lines longer than 2 MiB are split"),
-        ignored("skip_empty_lines", "drop empty lines with a `stage.drop`"),
+        moved("skip_long_lines", "lines longer than 2 MiB are split"),
+        unsupported("skip_empty_lines", "drop empty lines with a `stage.drop`"),
         ignored("truncate_long_lines", "lines longer than 2 MiB are split"),
         ignored("static_batch_size", TEXT),
         ignored("event_batch_size", TEXT),
         ignored("file_cache_advise", TEXT),
         ignored("unicode.encoding", "UTF-16 is detected automatically"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
+    converter.require(source.settings, "key", "log", "use the default key");
     let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
     let mut body = Body::default();
     if in_cluster {
         pods(pipeline, converter, source, &mut body);
     } else {
-        body.set("targets", targets(pipeline, converter, source));
+        body.set("targets", targets(converter, source));
     }
     if !is_on(source.settings, "read_from_head") && !in_cluster {
         body.set("tail_from_end", "true");
@@ -213,7 +220,17 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
     parsers(pipeline, converter, source, &mut stages);
     // Container logs are always in the runtime's format.
     if in_cluster && stages.is_empty() {
+        let message = "this input has no parser, but the result decodes the CRI format; set `multiline.parser` to `cri` or `docker`";
+        converter.report.error(source.settings.line, message);
         stages.block("stage.cri", Body::default());
+    }
+    let path_key = super::path(source.settings.text_of("path_key"));
+    if pipeline.read.contains(&path_key) {
+        let mut stage = Body::default();
+        stage.set("source", quote(&name(&path_key)));
+        stage.set("template", quote("{{ .filename }}"));
+        stages.block("stage.template", stage);
+        events::labels(&[name(&path_key)], &mut stages);
     }
     lines(
         pipeline,
@@ -225,7 +242,7 @@ fn tail(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<
     );
 }
 
-fn targets(pipeline: &Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) -> String {
+fn targets(converter: &mut Converter, source: &Source<'_>) -> String {
     let exclude = source.settings.text_of("exclude_path").split(',');
     let whole = |path: &str| match path.trim() {
         "" => None,
@@ -246,13 +263,33 @@ fn targets(pipeline: &Pipeline<'_>, converter: &mut Converter, source: &Source<'
             let exclude = converter.variables.expression(&exclude);
             target.push(("__path_exclude__".to_owned(), exclude));
         }
-        if pipeline.read.contains("hostname") {
-            target.push(("hostname".to_owned(), "constants.hostname".to_owned()));
-        }
+
         targets.push(sorted_object(target));
     }
     list(&targets)
 }
+
+/// The pod metadata fields and the discovery labels that they come from.
+pub(super) const POD_FIELDS: &[(&str, &str)] = &[
+    (
+        "kubernetes.annotations.",
+        "__meta_kubernetes_pod_annotation_",
+    ),
+    (
+        "kubernetes.container_image",
+        "__meta_kubernetes_pod_container_image",
+    ),
+    (
+        "kubernetes.container_name",
+        "__meta_kubernetes_pod_container_name",
+    ),
+    ("kubernetes.host", "__meta_kubernetes_pod_node_name"),
+    ("kubernetes.labels.", "__meta_kubernetes_pod_label_"),
+    ("kubernetes.namespace_name", "__meta_kubernetes_namespace"),
+    ("kubernetes.pod_id", "__meta_kubernetes_pod_uid"),
+    ("kubernetes.pod_ip", "__meta_kubernetes_pod_ip"),
+    ("kubernetes.pod_name", "__meta_kubernetes_pod_name"),
+];
 
 /// With the `kubernetes` filter, discovers the log files and metadata through the Kubernetes API.
 fn pods(
@@ -261,28 +298,8 @@ fn pods(
     source: &Source<'_>,
     body: &mut Body,
 ) {
-    const META: &[(&str, &str)] = &[
-        (
-            "kubernetes.annotations.",
-            "__meta_kubernetes_pod_annotation_",
-        ),
-        (
-            "kubernetes.container_image",
-            "__meta_kubernetes_pod_container_image",
-        ),
-        (
-            "kubernetes.container_name",
-            "__meta_kubernetes_pod_container_name",
-        ),
-        ("kubernetes.host", "__meta_kubernetes_pod_node_name"),
-        ("kubernetes.labels.", "__meta_kubernetes_pod_label_"),
-        ("kubernetes.namespace_name", "__meta_kubernetes_namespace"),
-        ("kubernetes.pod_id", "__meta_kubernetes_pod_uid"),
-        ("kubernetes.pod_ip", "__meta_kubernetes_pod_ip"),
-        ("kubernetes.pod_name", "__meta_kubernetes_pod_name"),
-    ];
     let one = |path: &&String| *path != super::outputs::ALL_LABELS;
-    let mut rules = events::rules(pipeline.read.iter().filter(one), META);
+    let mut rules = events::rules(pipeline.read.iter().filter(one), POD_FIELDS);
     if pipeline.read.contains(super::outputs::ALL_LABELS) {
         let mut rule = Body::default();
         rule.set("action", quote("labelmap"));
@@ -292,9 +309,15 @@ fn pods(
     let message = "the result reads all pods on this node; set the `NODE_NAME` environment variable to \
          the node's name";
     converter.report.warn(source.settings.line, message);
+    if source.settings.text_of("path") != "/var/log/containers/*.log"
+        || source.settings.get("exclude_path").is_some()
+    {
+        let message = "`path` and `exclude_path` are not converted with the `kubernetes` filter: select the pods with rules in `discovery.relabel`";
+        converter.report.error(source.settings.line, message);
+    }
     let node = "sys.env(\"NODE_NAME\")";
     let targets = events::pods(
-        &mut pipeline.pipes,
+        &mut pipeline.wiring,
         &source.key,
         node,
         Body::default(),
@@ -349,11 +372,8 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
     const FIELDS: &[Field] = &[
         text("path"),
         elsewhere("systemd_filter"),
-        ignored(
-            "systemd_filter_type",
-            "fields that differ must all fit, and of one field any value",
-        ),
-        ignored(
+        elsewhere("systemd_filter_type"),
+        moved(
             "read_from_tail",
             "the last 7 hours of the journal are read; see `max_age`",
         ),
@@ -365,13 +385,29 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
             "only the fields that are used become labels",
         ),
     ];
-    let mut body = known(converter, FIELDS, source.settings);
+    let mut body = convert_settings(converter, FIELDS, source.settings);
     let filters = source.settings.get("systemd_filter").map(Node::elements);
     let filters: Vec<_> = filters
         .unwrap_or_default()
         .iter()
         .filter_map(Node::text)
         .collect();
+    let field_of = |filter: &str| filter.split('=').next().map(ToOwned::to_owned);
+    let fields: BTreeSet<_> = filters.iter().copied().map(field_of).collect();
+    let is_and = source
+        .settings
+        .text_of("systemd_filter_type")
+        .eq_ignore_ascii_case("and");
+    if fields.len()
+        != if is_and {
+            filters.len()
+        } else {
+            filters.len().min(1)
+        }
+    {
+        let message = "`systemd_filter` is not converted: the result combines values of one field with OR, and different fields with AND";
+        converter.report.error(source.settings.line, message);
+    }
     if !filters.is_empty() {
         body.set(
             "matches",
@@ -384,7 +420,7 @@ fn journal(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
         let is_field = path.starts_with('_')
             || path
                 .chars()
-                .all(|letter| letter.is_ascii_uppercase() || letter == '_')
+                .all(|character| character.is_ascii_uppercase() || character == '_')
             || is_on(source.settings, "lowercase");
         // The journal's trusted fields start with an underscore.
         let own = [
@@ -424,13 +460,13 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         elsewhere("mode"),
         ignored("parser", "the syslog format is detected automatically"),
         ignored("format", "the syslog format is detected automatically"),
-        refused("path", "Unix sockets are not supported"),
+        unsupported("path", "Unix sockets are not supported"),
         ignored(
             "receive_buffer_size",
             "the largest buffer that the system allows is used",
         ),
         ignored("raw_message_key", "log lines have no named fields"),
-        ignored(
+        unsupported(
             "source_address_key",
             "copy `__syslog_connection_ip_address` to a label with a relabel rule",
         ),
@@ -443,9 +479,10 @@ fn syslog(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         ("pid", "__syslog_message_proc_id"),
         ("pri", "__syslog_message_severity"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     let mut listener = Body::default();
     listener.set("address", address(converter, source.settings, "5140"));
+    listener.set("use_incoming_timestamp", "true");
     match source.settings.text_of("mode").to_lowercase().as_str() {
         "udp" => listener.set("protocol", quote("udp")),
         "tcp" => {}
@@ -478,7 +515,7 @@ fn address(converter: &Converter, settings: &Node, port: &str) -> String {
     converter.variables.expression(&address)
 }
 
-fn events_of_cluster(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn kubernetes_events(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
     const ACCOUNT: &str = "the pod's service account is used; see the `client` block";
     const FIELDS: &[Field] = &[
         elsewhere("kube_namespace"),
@@ -502,7 +539,7 @@ fn events_of_cluster(pipeline: &mut Pipeline<'_>, converter: &mut Converter, sou
         ignored("interval_sec", "events are watched rather than polled"),
         ignored("interval_nsec", "events are watched rather than polled"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     let mut body = Body::default();
     if let Some(namespace) = source.settings.get("kube_namespace") {
         body.set("namespaces", list(&[converter.text(namespace)]));
@@ -531,13 +568,19 @@ fn telemetry(
     for &signal in signals {
         let mut stages = Body::default();
         if signal == "logs" {
-            filters::stages(pipeline, converter, &source.tag, &mut stages);
+            filters::stages(
+                pipeline,
+                converter,
+                source.settings,
+                &source.tag,
+                &mut stages,
+            );
         }
         let line = source.settings.line;
         let form = if stages.is_empty() {
-            Form::Signal(signal)
+            DataModel::Signal(signal)
         } else {
-            Form::Lines
+            DataModel::Lines
         };
         let receivers = pipeline.receivers(converter, line, &source.tag, form);
         if stages.is_empty() {
@@ -548,14 +591,16 @@ fn telemetry(
         }
         stages.set("forward_to", list(&receivers));
         let process = Block::new("loki.process", &source.key, stages);
-        pipeline.pipes.transforms.push(process);
-        let taker = pipes::Taker::new(Form::Lines, "loki.process", &source.key);
-        let receivers = pipeline.pipes.reach(Form::Signal(signal), &[taker]);
+        pipeline.wiring.transforms.push(process);
+        let consumer = wiring::Consumer::new(DataModel::Lines, "loki.process", &source.key);
+        let receivers = pipeline
+            .wiring
+            .reach(DataModel::Signal(signal), &[consumer]);
         output.set(signal, list(&receivers));
     }
     body.block("output", output);
     pipeline
-        .pipes
+        .wiring
         .sources
         .push(Block::new(component, &source.key, body));
 }
@@ -564,10 +609,10 @@ const SERVER: &[Field] = &[
     elsewhere("listen"),
     elsewhere("port"),
     elsewhere("host"),
-    refused("tls", "set the server's `tls` block in the result"),
+    unsupported("tls", "set the server's `tls` block in the result"),
     ignored("tag_from_uri", "Corten does not route by tag"),
     ignored("tag_key", "Corten does not route by tag"),
-    ignored("tag_prefix", "Corten does not route by tag"),
+    elsewhere("tag_prefix"),
     ignored("raw_traces", "traces are forwarded unchanged"),
     ignored(
         "profiles_support",
@@ -578,14 +623,14 @@ const SERVER: &[Field] = &[
         "responses follow the OTLP specification",
     ),
     ignored("http2", "HTTP/2 is always supported"),
-    refused("shared_key", "authenticate clients in a proxy"),
-    refused("security.users", "authenticate clients in a proxy"),
-    refused("self_hostname", "authenticate clients in a proxy"),
-    refused("unix_path", "Unix sockets are not supported"),
+    unsupported("shared_key", "authenticate clients in a proxy"),
+    unsupported("security.users", "authenticate clients in a proxy"),
+    unsupported("self_hostname", "authenticate clients in a proxy"),
+    unsupported("unix_path", "Unix sockets are not supported"),
 ];
 
 fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
-    known(converter, SERVER, source.settings);
+    convert_settings(converter, SERVER, source.settings);
     let mut http = Body::default();
     http.set("endpoint", address(converter, source.settings, "4318"));
     let mut body = Body::default();
@@ -611,7 +656,7 @@ fn forward(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sour
         converter.report.error(source.settings.line, message);
         return;
     }
-    known(converter, SERVER, source.settings);
+    convert_settings(converter, SERVER, source.settings);
     let mut body = Body::default();
     body.set("endpoint", address(converter, source.settings, "24224"));
     telemetry(pipeline, converter, source, COMPONENT, &["logs"], body);
@@ -626,19 +671,25 @@ fn series(
 ) {
     let mut body = Body::default();
     body.set("targets", targets);
-    let interval = source.settings.text_of("scrape_interval");
+    let plugin = source.settings.text_of("name").to_lowercase();
+    let interval = match (source.settings.text_of("scrape_interval"), plugin.as_str()) {
+        ("", "node_exporter_metrics") => "5",
+        ("", "fluentbit_metrics") => "2",
+        ("", _) => "10",
+        (interval, _) => interval,
+    };
     let interval = match interval.parse::<u64>() {
         Ok(seconds) => Some(Duration::from_secs(seconds)),
         Err(_) => crate::scalar::duration(interval)
             .and_then(|interval| syntax::parse_duration(&interval).ok()),
     };
     if let Some(interval) = interval.filter(|interval| !interval.is_zero()) {
-        pipes::interval(interval, None, &mut body);
+        wiring::interval(interval, None, &mut body);
     }
     let line = source.settings.line;
-    pipeline.forward(converter, line, &source.tag, Form::Series, &mut body);
+    pipeline.forward(converter, line, &source.tag, DataModel::Series, &mut body);
     let scrape = Block::new("prometheus.scrape", &source.key, body);
-    pipeline.pipes.sources.push(scrape);
+    pipeline.wiring.sources.push(scrape);
 }
 
 fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
@@ -647,11 +698,11 @@ fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         elsewhere("port"),
         elsewhere("metrics_path"),
         elsewhere("scrape_interval"),
-        refused("http_user", "set `basic_auth` in the result"),
-        refused("http_passwd", "set `basic_auth` in the result"),
-        refused("bearer_token", "set `authorization` in the result"),
+        unsupported("http_user", "set `basic_auth` in the result"),
+        unsupported("http_passwd", "set `basic_auth` in the result"),
+        unsupported("bearer_token", "set `authorization` in the result"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     let settings = source.settings;
     let host = format!("{}:{}", settings.text_of("host"), settings.text_of("port"));
     let url = format!(
@@ -659,19 +710,21 @@ fn scrape(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Sourc
         host.trim_end_matches(':'),
         settings.text_of("metrics_path")
     );
-    if let Some(target) = pipes::target(converter, settings.line, &url) {
+    let message = "the result adds `job` and `instance` labels, and the `up` and `scrape_*` series";
+    converter.report.warn(settings.line, message);
+    if let Some(target) = wiring::target(converter, settings.line, &url) {
         series(pipeline, converter, source, list(&[target]));
     }
 }
 
-fn machine(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
+fn node_exporter(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
     exporter(pipeline, converter, source, "prometheus.exporter.unix");
 }
 
 fn own(pipeline: &mut Pipeline<'_>, converter: &mut Converter, source: &Source<'_>) {
     let message = "the metrics have different names in Corten; update the dashboards and alerts that use \
          them";
-    converter.report.warn(source.settings.line, message);
+    converter.report.error(source.settings.line, message);
     exporter(pipeline, converter, source, "prometheus.exporter.self");
 }
 
@@ -686,8 +739,11 @@ fn exporter(
         elsewhere("path.procfs"),
         elsewhere("path.sysfs"),
         elsewhere("path.rootfs"),
-        elsewhere("path.textfile"),
-        ignored(
+        unsupported(
+            "path.textfile",
+            "set `directory` in the `textfile` block of the result",
+        ),
+        unsupported(
             "metrics",
             "select collectors with `set_collectors` in the result",
         ),
@@ -698,18 +754,12 @@ fn exporter(
         text("path.sysfs").named("sysfs_path"),
         text("path.rootfs").named("rootfs_path"),
     ];
-    known(converter, FIELDS, source.settings);
+    convert_settings(converter, FIELDS, source.settings);
     let body = converter.part(PATHS, source.settings);
     pipeline
-        .pipes
+        .wiring
         .sources
         .push(Block::new(component, &source.key, body));
-    let message = "it is scraped once a minute unless `scrape_interval` says otherwise";
-    if source.settings.get("scrape_interval").is_none() {
-        converter
-            .report
-            .add(Level::Info, source.settings.line, message);
-    }
     let targets = format!("{component}.{}.targets", source.key);
     series(pipeline, converter, source, targets);
 }

@@ -9,7 +9,7 @@ use crate::{
     body::{Body, quote},
     table::{
         Converter, Field, also, any, block, blocks, boolean, custom, duration, mebibytes, number,
-        refused, same, text, texts,
+        ottl, same, text, texts, unsupported,
     },
     yaml::{Content, Node},
 };
@@ -138,7 +138,7 @@ const CUMULATIVETODELTA: &[Field] = &[
     text("initial_value").default("auto"),
     block("include", METRICS),
     block("exclude", METRICS),
-    refused("metrics", "list them in `include` with a `match_type`"),
+    unsupported("metrics", "list them in `include` with a `match_type`"),
 ];
 
 const METRICS: &[Field] = &[
@@ -178,7 +178,7 @@ const REDACTION: &[Field] = &[
         "db_sanitizer",
         &[
             boolean("sanitize_span_name").default("true"),
-            refused(
+            unsupported(
                 "allow_fallback_without_system",
                 "set `db.system.name` on the spans that lack it with `transform` statements",
             ),
@@ -278,7 +278,7 @@ fn severity(converter: &mut Converter, properties: &Node, body: &mut Body) {
     };
     const LEVELS: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
     let number = converter
-        .decided(severity, "min")
+        .constant(severity, "min")
         .parse::<usize>()
         .ok()
         .filter(|number| (1..=24).contains(number));
@@ -320,7 +320,7 @@ const SPAN: &[Field] = &[
     block("status", &[text("code"), text("description")]),
 ];
 
-const CONDITIONS: &[Field] = &[text("context"), texts("conditions")];
+const CONDITIONS: &[Field] = &[text("context"), ottl("conditions")];
 
 const OLD_FILTER: &str = "rewrite it as OTTL conditions, such as `metric: ['name == \"up\"']`";
 
@@ -332,19 +332,19 @@ const FILTER: &[Field] = &[
         &[
             texts("metric"),
             texts("datapoint"),
-            refused("include", OLD_FILTER),
-            refused("exclude", OLD_FILTER),
+            unsupported("include", OLD_FILTER),
+            unsupported("exclude", OLD_FILTER),
         ],
     ),
     block(
         "logs",
         &[
             texts("log_record"),
-            refused("include", OLD_FILTER),
-            refused("exclude", OLD_FILTER),
+            unsupported("include", OLD_FILTER),
+            unsupported("exclude", OLD_FILTER),
         ],
     ),
-    refused("spans", OLD_FILTER),
+    unsupported("spans", OLD_FILTER),
     blocks("trace_conditions", CONDITIONS),
     blocks("metric_conditions", CONDITIONS),
     blocks("log_conditions", CONDITIONS),
@@ -367,8 +367,8 @@ const TRANSFORM: &[Field] = &[
 fn statements(converter: &mut Converter, processor: &Node, key: &str, body: &mut Body) {
     const GROUP: &[Field] = &[
         text("context"),
-        texts("statements"),
-        texts("conditions"),
+        ottl("statements"),
+        ottl("conditions"),
         text("error_mode"),
     ];
     let groups = processor.get(key).map(Node::elements).unwrap_or_default();
@@ -380,9 +380,8 @@ fn statements(converter: &mut Converter, processor: &Node, key: &str, body: &mut
         body.block(key, group);
     }
     if !alone.is_empty() {
-        let statements: Vec<_> = alone.into_iter().map(|text| converter.text(text)).collect();
         let mut group = Body::default();
-        group.set("statements", crate::body::list(&statements));
+        group.set("statements", converter.ottl(alone));
         body.block(key, group);
     }
 }

@@ -1,4 +1,4 @@
-//! Being a member of a group: joining it, sharing partitions out if it is our turn, and leaving.
+//! Consumer group membership: joining, assigning partitions as the leader, and leaving.
 
 use std::{
     collections::BTreeSet,
@@ -22,31 +22,31 @@ use tokio::time::sleep;
 use super::{Layout, Options};
 use crate::{
     Cluster, Error,
-    balance::{self, Strategy, read_had, write_had},
+    balance::{self, Strategy, decode_sticky_data, encode_sticky_data},
     cluster::{Partition, Topics, by_topic, lock, topic_name},
-    wire::{Line, versioned},
+    wire::{BrokerClient, versioned},
 };
 
-/// The version in which members tell what they want, and are told what they get: all clients know it.
+/// The version used to encode subscriptions and assignments, which all clients understand.
 const VERSION: i16 = 1;
 
-/// The latest version of these that is read.
+/// The latest version that can be decoded.
 const LATEST: i16 = 3;
 
-/// How long to wait when the group is busy.
-const PAUSE: Duration = Duration::from_millis(250);
+/// The backoff after a retriable group error.
+const BACKOFF: Duration = Duration::from_millis(250);
 
-/// A member.
+/// A member of a consumer group.
 pub(super) struct Member<'m> {
     pub(super) cluster: &'m Cluster,
     pub(super) options: &'m Options,
     pub(super) group: GroupId,
-    /// What the group calls us; empty before it does.
+    /// The member ID, empty until the coordinator assigns one.
     pub(super) id: StrBytes,
     pub(super) generation: i32,
-    /// What we read last.
+    /// The previous assignment.
     had: Vec<Partition>,
-    coordinator: Mutex<Option<Arc<Line>>>,
+    coordinator: Mutex<Option<Arc<BrokerClient>>>,
 }
 
 impl<'m> Member<'m> {
@@ -67,55 +67,55 @@ impl<'m> Member<'m> {
         instance.map(StrBytes::from_string)
     }
 
-    /// The group does not know us any more.
+    /// Resets the member ID and generation after the group has evicted this member.
     pub(super) fn forget(&mut self) {
         self.id = StrBytes::default();
         self.generation = -1;
     }
 
-    /// Asks the broker that keeps the group, which is looked for anew when it is gone.
-    pub(super) async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
-        self.ask_within(request, None).await
+    /// Sends a request to the coordinator, discovering it first if necessary.
+    pub(super) async fn send<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
+        self.send_with_timeout(request, None).await
     }
 
-    async fn ask_within<R: Request>(
+    async fn send_with_timeout<R: Request>(
         &self,
         request: &R,
         limit: Option<Duration>,
     ) -> Result<R::Response, Error> {
         let known = lock(&self.coordinator).clone();
-        let line = match known {
-            Some(line) => line,
+        let client = match known {
+            Some(client) => client,
             None => {
-                let line = Arc::new(self.cluster.coordinator(&self.group).await?);
-                *lock(&self.coordinator) = Some(line.clone());
-                line
+                let client = Arc::new(self.cluster.coordinator(&self.group).await?);
+                *lock(&self.coordinator) = Some(client.clone());
+                client
             }
         };
         let answer = match limit {
-            Some(limit) => line.ask_within(request, limit).await,
-            None => line.ask(request).await,
+            Some(limit) => client.send_with_timeout(request, limit).await,
+            None => client.send(request).await,
         };
         if answer.is_err() {
-            self.look_again();
+            self.reset_coordinator();
         }
         answer
     }
 
-    /// Another broker keeps the group.
-    pub(super) fn look_again(&self) {
+    /// Discards the cached coordinator.
+    pub(super) fn reset_coordinator(&self) {
         *lock(&self.coordinator) = None;
     }
 
-    /// Joins the group, and hears what it wants us to read.
+    /// Joins the group and returns the assigned partitions.
     pub(super) async fn join(&mut self, layout: &Layout) -> Result<Vec<Partition>, Error> {
         loop {
             let answer = self
-                .ask_within(&self.wish(layout), Some(self.patience()))
+                .send_with_timeout(&self.join_request(layout), Some(self.join_timeout()))
                 .await?;
             match Error::check(answer.error_code) {
                 Ok(()) => {}
-                // The first answer only gives a name.
+                // The first response only assigns a member ID.
                 Err(Error::Answer(ResponseError::MemberIdRequired)) => {
                     self.id = answer.member_id;
                     continue;
@@ -125,14 +125,14 @@ impl<'m> Member<'m> {
                     continue;
                 }
                 Err(error) => {
-                    self.bear(error).await?;
+                    self.back_off(error).await?;
                     continue;
                 }
             }
             self.id = answer.member_id.clone();
             self.generation = answer.generation_id;
-            let shares = match answer.leader == answer.member_id {
-                true => self.share_out(&answer).await?,
+            let assignments = match answer.leader == answer.member_id {
+                true => self.assign_partitions(&answer).await?,
                 false => Vec::new(),
             };
             let request = SyncGroupRequest::default()
@@ -142,8 +142,10 @@ impl<'m> Member<'m> {
                 .with_group_instance_id(self.instance())
                 .with_protocol_type(answer.protocol_type.clone())
                 .with_protocol_name(answer.protocol_name.clone())
-                .with_assignments(shares);
-            let synced = self.ask_within(&request, Some(self.patience())).await?;
+                .with_assignments(assignments);
+            let synced = self
+                .send_with_timeout(&request, Some(self.join_timeout()))
+                .await?;
             match Error::check(synced.error_code) {
                 Ok(()) => {}
                 Err(Error::Answer(ResponseError::UnknownMemberId)) => {
@@ -151,7 +153,7 @@ impl<'m> Member<'m> {
                     continue;
                 }
                 Err(error) => {
-                    self.bear(error).await?;
+                    self.back_off(error).await?;
                     continue;
                 }
             }
@@ -160,15 +162,16 @@ impl<'m> Member<'m> {
         }
     }
 
-    /// Waits a little over what passes by itself.
-    async fn bear(&self, error: Error) -> Result<(), Error> {
+    /// Backs off after a retriable error, and returns any other.
+    async fn back_off(&self, error: Error) -> Result<(), Error> {
         match error {
             Error::Answer(
                 ResponseError::RebalanceInProgress | ResponseError::IllegalGeneration,
             ) => {}
             Error::Answer(ResponseError::InconsistentGroupProtocol) => {
                 let why = format!(
-                    "the other members of the group {:?} share partitions out in another way than {}",
+                    "the other members of group {:?} support none of the assignment strategies \
+                     {}",
                     self.options.group,
                     self.options
                         .strategies
@@ -179,26 +182,26 @@ impl<'m> Member<'m> {
                 );
                 return Err(Error::Unreadable(why));
             }
-            Error::Answer(answer) if answer.is_retriable() => self.look_again(),
+            Error::Answer(answer) if answer.is_retriable() => self.reset_coordinator(),
             error => return Err(error),
         }
-        sleep(PAUSE).await;
+        sleep(BACKOFF).await;
         Ok(())
     }
 
-    /// How long the group may take to answer: it waits for all members.
-    fn patience(&self) -> Duration {
+    /// The timeout for joining, during which the coordinator waits for all members.
+    fn join_timeout(&self) -> Duration {
         self.options.rebalance_timeout + self.options.session_timeout
     }
 
-    fn wish(&self, layout: &Layout) -> JoinGroupRequest {
+    fn join_request(&self, layout: &Layout) -> JoinGroupRequest {
         let topics = layout.keys();
         let topics = topics.map(|topic| StrBytes::from_string(topic.to_string()));
         let mut subscription =
             ConsumerProtocolSubscription::default().with_topics(topics.collect());
         let strategies = self.options.strategies.iter().map(|strategy| {
             subscription.user_data = match strategy {
-                Strategy::Sticky => Some(write_had(&self.had, self.generation)),
+                Strategy::Sticky => Some(encode_sticky_data(&self.had, self.generation)),
                 _ => None,
             };
             JoinGroupRequestProtocol::default()
@@ -216,14 +219,16 @@ impl<'m> Member<'m> {
             .with_protocols(strategies)
     }
 
-    /// Shares partitions out among all members.
-    async fn share_out(
+    /// Computes the assignment for all members.
+    async fn assign_partitions(
         &self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, Error> {
         let name = joined.protocol_name.as_deref().unwrap_or_default();
         let strategy = Strategy::named(name).ok_or_else(|| {
-            Error::Broken(format!("the group wants {name:?}, which we do not know"))
+            Error::Broken(format!(
+                "the group selected the unsupported assignment strategy {name:?}"
+            ))
         })?;
         let members = joined.members.iter().map(|member| {
             let read = versioned(member.metadata.clone(), LATEST);
@@ -239,7 +244,7 @@ impl<'m> Member<'m> {
             });
             let owned: Vec<Partition> = owned.collect();
             let (had, generation) = match strategy {
-                Strategy::Sticky => read_had(said).unwrap_or_default(),
+                Strategy::Sticky => decode_sticky_data(said).unwrap_or_default(),
                 _ => (owned.clone(), subscription.generation_id),
             };
             let topics = subscription.topics.iter();
@@ -260,8 +265,8 @@ impl<'m> Member<'m> {
             let numbers = partitions.iter().map(|partition| partition.number);
             (name, numbers.collect())
         });
-        let shares = strategy.share(&members, &topics.collect());
-        let shares = shares.into_iter().map(|(id, share)| {
+        let assignments = strategy.share(&members, &topics.collect());
+        let assignments = assignments.into_iter().map(|(id, share)| {
             let assigned = by_topic(&share).into_iter().map(|(topic, numbers)| {
                 TopicPartition::default()
                     .with_topic(topic_name(&topic))
@@ -273,10 +278,10 @@ impl<'m> Member<'m> {
                 .with_member_id(StrBytes::from_string(id))
                 .with_assignment(written(&assignment))
         });
-        Ok(shares.collect())
+        Ok(assignments.collect())
     }
 
-    /// Leaves, unless we are one that comes back under the same name.
+    /// Leaves the group, unless this is a static member.
     pub(super) async fn leave(&self) {
         if self.id.is_empty() || self.options.instance.is_some() {
             return;
@@ -284,22 +289,22 @@ impl<'m> Member<'m> {
         let request = LeaveGroupRequest::default()
             .with_group_id(self.group.clone())
             .with_member_id(self.id.clone());
-        // It notices by itself, only later.
+        // On failure, the session timeout removes the member later.
         let limit = Some(Duration::from_secs(2));
-        if let Err(error) = self.ask_within(&request, limit).await {
-            tracing::debug!("the group did not hear that we leave: {error}");
+        if let Err(error) = self.send_with_timeout(&request, limit).await {
+            tracing::debug!("failed to leave the group: {error}");
         }
     }
 }
 
-/// What a member is told to read.
+/// Decodes a member's assignment.
 pub(crate) fn assignment(told: Bytes) -> Result<Vec<Partition>, Error> {
     if told.is_empty() {
         return Ok(Vec::new());
     }
     let assignment = versioned::<ConsumerProtocolAssignment>(told, LATEST);
     let assignment = assignment.map_err(|why| {
-        Error::Broken(format!("what the group wants us to read is unclear: {why}"))
+        Error::Broken(format!("failed to decode the partition assignment: {why}"))
     })?;
     let partitions = assignment.assigned_partitions.iter().flat_map(|assigned| {
         let topic: Arc<str> = Arc::from(&**assigned.topic);
@@ -312,13 +317,13 @@ pub(crate) fn assignment(told: Bytes) -> Result<Vec<Partition>, Error> {
     Ok(partitions.collect())
 }
 
-/// A message of members, behind its version.
+/// Encodes a consumer protocol message with its version prefix.
 fn written(message: &impl Encodable) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(VERSION);
-    // Only what is longer than four gigabytes cannot be written.
+    // Encoding fails only above four gigabytes.
     if let Err(error) = message.encode(&mut bytes, VERSION) {
-        tracing::error!("a message for the group cannot be written: {error}");
+        tracing::error!("failed to encode a consumer protocol message: {error}");
     }
     bytes.freeze()
 }

@@ -1,19 +1,17 @@
-//! The bodies of OTLP requests with log records, as Loki's own OTLP endpoint makes streams of them.
+//! Converts OTLP logs to streams, as Loki's own OTLP endpoint does.
 //!
-//! Some attributes of a resource are labels; all else that is known of a record is its structured metadata,
-//! and the line is its body.
+//! Certain resource attributes become labels, the body becomes the line, and everything else
+//! becomes structured metadata.
 
 use engine::batch::{Entry, Labels, SERVICE_NAME, Stream};
 use protos::{
-    Accepted, AttributeValue, Budget, LogRecord, Resource, Scope, Signal, json, resources,
+    Accepted, Attribute, AttributeValue, Budget, FormatError, LogRecord, Resource, Scope, Signal,
+    json, resources,
 };
 
 use super::push::{ENTRY_BYTES, PAIR_BYTES, Push};
 
-/// How much longer protobuf can be than the JSON that it came from.
-const JSON_GROWTH: u64 = 4;
-
-/// Attributes of a resource that are labels where Loki is not told otherwise.
+/// The resource attributes that Loki indexes as labels by default.
 const INDEXED: [&str; 18] = [
     "service.name",
     "service.namespace",
@@ -37,42 +35,36 @@ const INDEXED: [&str; 18] = [
 
 type Pairs = Vec<(String, String)>;
 
-/// Memory that a request in JSON takes as protobuf, at most.
-pub(super) fn weigh_json(body: &[u8]) -> u64 {
-    body.len() as u64 * JSON_GROWTH
-}
-
-/// A request in JSON as protobuf.
+/// Translates an OTLP/JSON request to protobuf.
 ///
 /// # Errors
-/// If it is none.
-pub(super) fn read_json(body: &[u8]) -> Result<Vec<u8>, String> {
-    let budget = Budget::for_bodies(body.len() as u64);
-    json::to_protobuf(Signal::Logs, body, &budget).map_err(|error| error.to_string())
+/// If the request is invalid or exceeds `budget`.
+pub(super) fn read_json(body: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
+    Ok(json::to_protobuf(Signal::Logs, body, budget)?)
 }
 
-/// A request as Loki takes it.
+/// Validates a request, and removes invalid records.
 ///
 /// # Errors
-/// If it is no request with log records.
+/// If it is not an OTLP logs request.
 pub(super) fn accept(body: &[u8]) -> Result<Accepted, String> {
     let budget = Budget::for_bodies(body.len() as u64);
     let accepted = protos::accept(Signal::Logs, body, &budget);
     accepted.map_err(|error| error.to_string())
 }
 
-/// Memory that the lines of an accepted request will take, in bytes. What is known of a resource is repeated
-/// in each, so that a small request can become a very large one.
+/// Returns the memory, in bytes, that the entries of a validated request need. Resource and scope
+/// attributes are copied into every entry, so a small request can expand greatly.
 pub(super) fn weigh(body: &[u8]) -> u64 {
     let mut weight = body.len() as u64;
     for resource in resources(body) {
-        let of_resource =
-            resource.identity().len() as u64 + resource.attributes().count() as u64 * PAIR_BYTES;
+        let of_resource = resource.identity().len() as u64 + weigh_pairs(0, resource.attributes());
+        weight = weight.saturating_add(of_resource);
         for scope in resource.scopes() {
-            let of_scope =
-                scope.identity().len() as u64 + scope.attributes().count() as u64 * PAIR_BYTES;
+            let of_scope = scope.identity().len() as u64 + weigh_pairs(0, scope.attributes());
+            weight = weight.saturating_add(of_scope);
             for record in scope.entries() {
-                let own = LogRecord::new(record).attributes().count() as u64 * PAIR_BYTES;
+                let own = weigh_pairs(0, LogRecord::new(record).attributes());
                 weight = weight.saturating_add(ENTRY_BYTES + of_resource + of_scope + own);
             }
         }
@@ -80,7 +72,19 @@ pub(super) fn weigh(body: &[u8]) -> u64 {
     weight
 }
 
-/// The streams of a request that was weighed.
+/// Returns the memory that flattened attributes need beyond their encoded size. Every member of a
+/// map repeats the name of the map, which has `prefix_bytes`.
+fn weigh_pairs<'a>(prefix_bytes: u64, attributes: impl Iterator<Item = Attribute<'a>>) -> u64 {
+    let weights = attributes.map(|attribute| match attribute.value {
+        AttributeValue::Map(members) => {
+            weigh_pairs(prefix_bytes + attribute.key.len() as u64 + 1, members)
+        }
+        _ => PAIR_BYTES + prefix_bytes,
+    });
+    weights.sum()
+}
+
+/// Converts a validated request to streams.
 pub(super) fn read(body: &[u8], now: i64) -> Push {
     let streams = resources(body).map(|resource| {
         let (labels, of_resource) = labels(resource);
@@ -112,7 +116,7 @@ pub(super) fn read(body: &[u8], now: i64) -> Push {
     }
 }
 
-/// The labels of a resource, and what else is known of it.
+/// Splits the attributes of a resource into labels and structured metadata.
 fn labels(resource: Resource<'_>) -> (Labels, Pairs) {
     let (mut indexed, mut metadata) = (Vec::new(), Vec::new());
     for attribute in resource.attributes() {
@@ -150,7 +154,7 @@ fn about_record(record: LogRecord<'_>) -> Pairs {
     let mut pairs = Vec::new();
     let event = record.event_name();
     for attribute in record.attributes() {
-        // The field counts where an attribute has its name.
+        // The `event_name` field takes precedence over an attribute of that name.
         if event.is_empty() || attribute.key != "event_name" {
             add(&mut pairs, "", attribute.key, &attribute.value);
         }
@@ -175,7 +179,7 @@ fn about_record(record: LogRecord<'_>) -> Pairs {
     pairs
 }
 
-/// A number; nothing if it is zero.
+/// Formats a number, or returns an empty string for zero.
 fn number(number: u64) -> String {
     match number {
         0 => String::new(),
@@ -183,7 +187,7 @@ fn number(number: u64) -> String {
     }
 }
 
-/// An id; nothing if it is none.
+/// Formats an ID, or returns an empty string if it is all zeros.
 fn hex(id: &[u8]) -> String {
     match id.iter().all(|byte| *byte == 0) {
         true => String::new(),
@@ -197,8 +201,8 @@ fn put(pairs: &mut Pairs, name: &str, value: &str) {
     }
 }
 
-/// Adds an attribute; of one that is a map, its members under its name and theirs. One whose name has no
-/// letter or digit is left out.
+/// Adds an attribute. A map is flattened, with its name as the prefix of its members. Names without
+/// a letter or digit are skipped.
 fn add(pairs: &mut Pairs, prefix: &str, key: &str, value: &AttributeValue<'_>) {
     let name = match prefix {
         "" => label_name(key),
@@ -217,7 +221,8 @@ fn add(pairs: &mut Pairs, prefix: &str, key: &str, value: &AttributeValue<'_>) {
     }
 }
 
-/// The name that an attribute has in Loki: an underscore for whatever stands between letters and digits.
+/// Normalizes an attribute name as Loki does: each run of other characters than letters and digits
+/// becomes one underscore.
 fn label_name(key: &str) -> Option<String> {
     let inner = key
         .strip_prefix("__")
@@ -269,8 +274,8 @@ mod tests {
         {"scopeLogs": [{"logRecords": []}]}]}"#;
 
     #[test]
-    fn records_become_lines_as_loki_makes_them() {
-        let body = read_json(REQUEST.as_bytes()).unwrap();
+    fn records_are_converted_as_in_loki() {
+        let body = read_json(REQUEST.as_bytes(), &Budget::default()).unwrap();
         let push = read(&body, 99);
         let labels: Vec<String> = push.streams.iter().map(|s| s.labels.to_string()).collect();
         assert_eq!(
@@ -307,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_repeated_in_each_line_is_weighed_for_each() {
+    fn weight_includes_every_copy_of_an_attribute() {
         let request = |records: usize| {
             let value = "x".repeat(10_000);
             let records = vec!["{}"; records].join(",");
@@ -315,15 +320,27 @@ mod tests {
                 r#"{{"resourceLogs": [{{"resource": {{"attributes": [{{"key": "a", "value":
                     {{"stringValue": "{value}"}}}}]}}, "scopeLogs": [{{"logRecords": [{records}]}}]}}]}}"#
             );
-            read_json(json.as_bytes()).unwrap()
+            read_json(json.as_bytes(), &Budget::default()).unwrap()
         };
         assert!(weigh(&request(1000)) > 1000 * 10_000);
         assert!(accept(b"nonsense").is_err());
-        assert!(read_json(b"[]").is_err());
+        assert!(read_json(b"[]", &Budget::default()).is_err());
     }
 
     #[test]
-    fn names_are_those_that_loki_gives() {
+    fn weight_includes_the_name_of_a_map_for_every_member() {
+        let name = "x".repeat(10_000);
+        let members = vec![r#"{"key": "a", "value": {"intValue": 1}}"#; 1000].join(",");
+        let json = format!(
+            r#"{{"resourceLogs": [{{"scopeLogs": [{{"logRecords": [{{"attributes": [{{"key": "{name}",
+                "value": {{"kvlistValue": {{"values": [{members}]}}}}}}]}}]}}]}}]}}"#
+        );
+        let request = read_json(json.as_bytes(), &Budget::default()).unwrap();
+        assert!(weigh(&request) > 1000 * 10_000);
+    }
+
+    #[test]
+    fn names_are_normalized_as_in_loki() {
         for (key, expected) in [
             ("http.method", Some("http_method")),
             ("a..b__c", Some("a_b_c")),

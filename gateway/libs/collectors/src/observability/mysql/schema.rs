@@ -1,4 +1,5 @@
-//! The tables of all schemas: that they are there at each look, and what they look like once in half an hour.
+//! Collects table schemas. Every run lists the tables, and each definition is sent once per half
+//! hour.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,10 +21,10 @@ use crate::{
     sql::{Lease, Rows},
 };
 
-/// Tables whose columns are asked for at once.
+/// Number of tables to describe per query.
 const TABLES: usize = 200;
 
-/// Looks at catalogues.
+/// The `schema_details` collector.
 pub(super) struct Schema<'o> {
     interval: Duration,
     server: &'o Server,
@@ -49,14 +50,14 @@ impl Collector for Schema<'_> {
         self.interval
     }
 
-    async fn look(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
         let mut lease = self.server.lease().await?;
         let query = format!(
             "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema NOT IN {} ORDER BY 1, 2",
             self.excluded
         );
         let mut schemas: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for row in &ask(&mut lease, &query).await?.rows {
+        for row in &run_query(&mut lease, &query).await?.rows {
             let mut fields = Fields::of(row);
             schemas
                 .entry(fields.text())
@@ -74,7 +75,7 @@ impl Collector for Schema<'_> {
                 });
             }
         }
-        teller.tell(lines).await;
+        teller.send_lines(lines).await;
         self.told.keep(|key| keys.contains(key));
 
         let mut failed = Vec::new();
@@ -84,15 +85,15 @@ impl Collector for Schema<'_> {
                 let mut lines = Vec::new();
                 for (table, described) in describe(&mut lease, &schema, some).await? {
                     let place = full(&schema, &table);
-                    // One may be gone by now, or not be for us.
-                    let created = match ask(&mut lease, &format!("SHOW CREATE TABLE {place}")).await
-                    {
-                        Ok(rows) => rows.rows.first().and_then(|row| row.get(1)?.clone()),
-                        Err(why) => {
-                            failed.push(format!("{place}: {why}"));
-                            continue;
-                        }
-                    };
+                    // The table may have been dropped, or access may be denied.
+                    let created =
+                        match run_query(&mut lease, &format!("SHOW CREATE TABLE {place}")).await {
+                            Ok(rows) => rows.rows.first().and_then(|row| row.get(1)?.clone()),
+                            Err(why) => {
+                                failed.push(format!("{place}: {why}"));
+                                continue;
+                            }
+                        };
                     let created = BASE64_STANDARD.encode(created.unwrap_or_default());
                     lines.push(Line {
                         op: "create_statement",
@@ -104,13 +105,13 @@ impl Collector for Schema<'_> {
                     });
                     self.told.told(place);
                 }
-                teller.tell(lines).await;
+                teller.send_lines(lines).await;
             }
         }
         match failed.first() {
             None => Ok(()),
             Some(first) => Err(format!(
-                "{} tables are not told, of which the first is {first}",
+                "failed to describe {} tables; the first error is {first}",
                 failed.len()
             )),
         }
@@ -125,11 +126,14 @@ fn about(schema: &str, table: &str) -> Text {
     Text::new().pair("schema", schema).pair("table", table)
 }
 
-async fn ask(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
-    lease.ask(sql).await.map_err(|fault| fault.to_string())
+async fn run_query(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
+    lease
+        .run_query(sql)
+        .await
+        .map_err(|fault| fault.to_string())
 }
 
-/// What tables of a schema look like.
+/// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
     lease: &mut Lease<'_, Connection>,
     schema: &str,
@@ -162,7 +166,7 @@ async fn describe(
          ORDER BY table_name, constraint_name, ordinal_position"
     );
     let mut found: BTreeMap<String, Table> = BTreeMap::new();
-    for row in &ask(lease, &columns).await?.rows {
+    for row in &run_query(lease, &columns).await?.rows {
         let mut fields = Fields::of(row);
         found
             .entry(fields.text())
@@ -170,11 +174,11 @@ async fn describe(
             .columns
             .push(column(fields));
     }
-    for row in &ask(lease, &indexes).await?.rows {
+    for row in &run_query(lease, &indexes).await?.rows {
         let mut fields = Fields::of(row);
         index(&mut found.entry(fields.text()).or_default().indexes, fields);
     }
-    for row in &ask(lease, &keys).await?.rows {
+    for row in &run_query(lease, &keys).await?.rows {
         let mut fields = Fields::of(row);
         let [
             table,
@@ -215,7 +219,7 @@ fn column(mut fields: Fields<'_>) -> Column {
     }
 }
 
-/// Takes one more column of an index: of the last one, or of a new one.
+/// Adds a column to the last index, or starts a new index.
 fn index(indexes: &mut Vec<Index>, mut fields: Fields<'_>) {
     let (name, kind, is_repeatable) = (fields.text(), fields.text(), fields.flag());
     let nullable = fields.flag();
@@ -246,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_and_indexes_are_read() {
+    fn parses_columns_and_indexes() {
         let rows = Rows::of(
             &[],
             &[&[

@@ -1,17 +1,17 @@
-//! What the server measures. It is changed only for those who have said so.
+//! Checks the `performance_schema` setup tables, and changes them only if configured to.
 
 use std::time::Duration;
 
 use super::{
     super::{Collector, Fields, Teller},
-    Seen, Server, lock, text,
+    MetricState, Server, lock, text,
 };
 
-/// Looks at what the server can measure, and whether it does.
+/// Reports which `setup_consumers` are enabled.
 pub(super) struct Consumers<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
-    pub(super) seen: &'o Seen,
+    pub(super) seen: &'o MetricState,
 }
 
 impl Collector for Consumers<'_> {
@@ -21,9 +21,9 @@ impl Collector for Consumers<'_> {
         self.interval
     }
 
-    async fn look(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
         let query = "SELECT name, enabled FROM performance_schema.setup_consumers";
-        let rows = self.server.ask(|_| query.to_owned()).await?;
+        let rows = self.server.run_query(|_| query.to_owned()).await?;
         let consumers = rows.rows.iter().map(|row| {
             let mut fields = Fields::of(row);
             (fields.text(), fields.flag())
@@ -33,32 +33,33 @@ impl Collector for Consumers<'_> {
     }
 }
 
-/// Lets the server measure what samples of statements need.
-pub(super) struct Enabling<'o> {
+/// Enables the consumers that query samples need.
+pub(super) struct ConsumerEnabler<'o> {
     pub(super) interval: Duration,
     pub(super) server: &'o Server,
 }
 
-impl Collector for Enabling<'_> {
+impl Collector for ConsumerEnabler<'_> {
     const NAME: &'static str = "query_samples.auto_enable_setup_consumers";
 
     fn interval(&self) -> Duration {
         self.interval
     }
 
-    async fn look(&mut self, _: &Teller) -> Result<(), String> {
-        // MySQL has those of statements on by itself, and MariaDB has not.
+    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
+        // The statement consumers are enabled by default in MySQL, but not in MariaDB.
         let query = "UPDATE performance_schema.setup_consumers SET enabled = 'YES' \
                      WHERE name IN ('events_statements_cpu', 'events_statements_current', \
                         'events_statements_history', 'events_waits_current', 'events_waits_history')";
-        self.server.ask(|_| query.to_owned()).await.map(drop)
+        self.server.run_query(|_| query.to_owned()).await.map(drop)
     }
 }
 
-/// Looks whether the server measures our own statements, which pushes those of others out of its history.
+/// Checks whether the monitoring user is instrumented, which pushes other statements out of the
+/// history.
 pub(super) struct Actors<'o> {
     pub(super) interval: Duration,
-    /// Whether it is told to leave that.
+    /// Whether to disable that instrumentation.
     pub(super) updates: bool,
     pub(super) server: &'o Server,
 }
@@ -70,9 +71,9 @@ impl Collector for Actors<'_> {
         self.interval
     }
 
-    async fn look(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
         let query = "SELECT substring_index(current_user(), '@', 1)";
-        let rows = self.server.ask(|_| query.to_owned()).await?;
+        let rows = self.server.run_query(|_| query.to_owned()).await?;
         let user = text(
             rows.rows
                 .first()
@@ -80,7 +81,7 @@ impl Collector for Actors<'_> {
         );
         let table = "performance_schema.setup_actors";
         let query = format!("SELECT enabled, history FROM {table} WHERE user = {user}");
-        let rows = self.server.ask(|_| query).await?;
+        let rows = self.server.run_query(|_| query).await?;
         let off = Some("NO");
         let change = match &rows.rows[..] {
             [] => format!(
@@ -90,9 +91,11 @@ impl Collector for Actors<'_> {
             _ => format!("UPDATE {table} SET enabled = 'NO', history = 'NO' WHERE user = {user}"),
         };
         if !self.updates {
-            tracing::debug!("the server measures our own statements, too: {change} ends that");
+            tracing::debug!(
+                "the monitoring user's statements are instrumented; disable that with: {change}"
+            );
             return Ok(());
         }
-        self.server.ask(|_| change).await.map(drop)
+        self.server.run_query(|_| change).await.map(drop)
     }
 }

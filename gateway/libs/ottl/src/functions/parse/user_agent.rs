@@ -1,7 +1,7 @@
-//! `UserAgent`: which program asked, and on which system.
+//! The `UserAgent` converter, which identifies the client and its operating system.
 //!
-//! Both are called as the Collector calls them, which goes by the lists of ua-parser. Here is what most requests come
-//! from: browsers, crawlers, apps and libraries. Who is unknown is `Other`.
+//! Names match those of ua-parser, which the Collector uses. Only common browsers, crawlers, apps
+//! and libraries are recognized; any other client is `Other`.
 
 use crate::functions::Inputs;
 use crate::value::Map;
@@ -9,46 +9,67 @@ use crate::{Failure, Value};
 
 const UNKNOWN: &str = "Other";
 
-/// A program, and what stands before its version. Further names are for agents that have a word, too.
-struct Program {
+/// A client and the marker that precedes its version. `others` gives alternative names that apply
+/// if the user agent also contains a keyword.
+struct Client {
     mark: &'static str,
     name: &'static str,
     others: &'static [(&'static str, &'static str)],
 }
 
-const fn program(mark: &'static str, name: &'static str) -> Program {
+const fn client(mark: &'static str, name: &'static str) -> Client {
     let others = &[];
-    Program { mark, name, others }
+    Client { mark, name, others }
 }
 
 const fn mobile(
     mark: &'static str,
     name: &'static str,
     others: &'static [(&'static str, &'static str)],
-) -> Program {
-    Program { mark, name, others }
+) -> Client {
+    Client { mark, name, others }
 }
 
-/// The first that is there counts: browsers also name those that they want to be taken for.
-const PROGRAMS: &[Program] = &[
-    program("facebookexternalhit/", "FacebookBot"),
-    program("Slackbot-LinkExpanding ", "Slackbot-LinkExpanding"),
-    program("Pingdom.com_bot_version_", "PingdomBot"),
-    program("UptimeRobot/", "UptimeRobot"),
-    program("FBAV/", "Facebook"),
-    program("Instagram ", "Instagram"),
-    program("Electron/", "Electron"),
-    program("HeadlessChrome/", "HeadlessChrome"),
-    program("EdgA/", "Edge Mobile"),
-    program("EdgiOS/", "Edge Mobile"),
-    program("Edg/", "Edge"),
-    program("Edge/", "Edge"),
+/// The first match wins, because browsers also list the browsers that they are compatible with.
+const CLIENTS: &[Client] = &[
+    client("facebookexternalhit/", "FacebookBot"),
+    client("Slackbot-LinkExpanding ", "Slackbot-LinkExpanding"),
+    client("Pingdom.com_bot_version_", "PingdomBot"),
+    client("UptimeRobot/", "UptimeRobot"),
+    client("FBAV/", "Facebook"),
+    client("Instagram ", "Instagram"),
+    client("MicroMessenger/", "WeChat Browser"),
+    client("Snapchat/", "Snapchat"),
+    client(" Line/", "LINE"),
+    client("GSA/", "Google"),
+    client("PhantomJS/", "PhantomJS"),
+    client("Electron/", "Electron"),
+    client("HeadlessChrome/", "HeadlessChrome"),
+    client("UCBrowser/", "UC Browser"),
+    client("Opera Mini/", "Opera Mini"),
+    client("Brave/", "Brave"),
+    client("MiuiBrowser/", "MiuiBrowser"),
+    client("HuaweiBrowser/", "Huawei Browser"),
+    client("MQQBrowser/", "QQ Browser Mobile"),
+    client("QQBrowser/", "QQ Browser"),
+    client("Silk/", "Amazon Silk"),
+    client("Whale/", "Whale"),
+    client("coc_coc_browser/", "Coc Coc"),
+    client("PaleMoon/", "Pale Moon"),
+    client("Waterfox/", "Waterfox"),
+    client("Thunderbird/", "Thunderbird"),
+    client("IEMobile/", "IE Mobile"),
+    client("EdgA/", "Edge Mobile"),
+    client("EdgiOS/", "Edge Mobile"),
+    client("Edg/", "Edge"),
+    client("Edge/", "Edge"),
     mobile("OPR/", "Opera", &[("Mobile", "Opera Mobile")]),
-    program("YaBrowser/", "Yandex Browser"),
-    program("Vivaldi/", "Vivaldi"),
-    program("SamsungBrowser/", "Samsung Internet"),
-    program("CriOS/", "Chrome Mobile iOS"),
-    program("FxiOS/", "Firefox iOS"),
+    client("YaBrowser/", "Yandex Browser"),
+    client("Vivaldi/", "Vivaldi"),
+    client("SamsungBrowser/", "Samsung Internet"),
+    client("Chromium/", "Chromium"),
+    client("CriOS/", "Chrome Mobile iOS"),
+    client("FxiOS/", "Firefox iOS"),
     mobile(
         "Firefox/",
         "Firefox",
@@ -62,32 +83,32 @@ const PROGRAMS: &[Program] = &[
             ("Mobile", "Chrome Mobile"),
         ],
     ),
-    program("MSIE ", "IE"),
-    program("Trident/7.0; rv:", "IE"),
+    client("MSIE ", "IE"),
+    client("Trident/7.0; rv:", "IE"),
     mobile("Version/", "Safari", &[("Mobile/", "Mobile Safari")]),
-    program("aiohttp/", "Python aiohttp"),
-    program("python-requests/", "Python Requests"),
-    program("curl/", "curl"),
-    program("Wget/", "Wget"),
-    program("Python-urllib/", "Python-urllib"),
-    program("Go-http-client/", "Go-http-client"),
-    program("okhttp/", "okhttp"),
-    program("Apache-HttpClient/", "Apache-HttpClient"),
-    program("PostmanRuntime/", "PostmanRuntime"),
-    program("ReactorNetty/", "ReactorNetty"),
-    program("aws-sdk-go/", "aws-sdk-go"),
-    program("aws-cli/", "aws-cli"),
-    program("Boto3/", "Boto3"),
-    program("libwww-perl/", "libwww-perl"),
-    program("Jersey/", "Jersey"),
-    program("axios/", "axios"),
-    program("Java/", "Java"),
+    client("aiohttp/", "Python aiohttp"),
+    client("python-requests/", "Python Requests"),
+    client("curl/", "curl"),
+    client("Wget/", "Wget"),
+    client("Python-urllib/", "Python-urllib"),
+    client("Go-http-client/", "Go-http-client"),
+    client("okhttp/", "okhttp"),
+    client("Apache-HttpClient/", "Apache-HttpClient"),
+    client("PostmanRuntime/", "PostmanRuntime"),
+    client("ReactorNetty/", "ReactorNetty"),
+    client("aws-sdk-go/", "aws-sdk-go"),
+    client("aws-cli/", "aws-cli"),
+    client("Boto3/", "Boto3"),
+    client("libwww-perl/", "libwww-perl"),
+    client("Jersey/", "Jersey"),
+    client("axios/", "axios"),
+    client("Java/", "Java"),
 ];
 
-/// How the names of crawlers end.
+/// Suffixes of crawler names.
 const CRAWLERS: [&str; 3] = ["bot", "crawler", "spider"];
 
-/// A system, and what stands before its version.
+/// The marker that precedes an operating system's version, and its name.
 const SYSTEMS: &[(&str, &str)] = &[
     ("Windows NT ", "Windows"),
     ("Windows", "Windows"),
@@ -105,7 +126,7 @@ const SYSTEMS: &[(&str, &str)] = &[
     ("linux", "Linux"),
 ];
 
-/// Windows has one number for programs and one for people.
+/// Maps Windows NT versions to product names.
 const WINDOWS: &[(&str, &str)] = &[
     ("10.0", "10"),
     ("6.3", "8.1"),
@@ -118,7 +139,7 @@ const WINDOWS: &[(&str, &str)] = &[
 
 pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     let agent = inputs.text(0)?;
-    let (name, version) = program_of(&agent);
+    let (name, version) = client_of(&agent);
     let (system, system_version) = system_of(&agent);
     let mut parts = Map::default();
     parts.set("user_agent.name", name.to_owned().into());
@@ -131,7 +152,7 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(parts.into())
 }
 
-/// The numbers at the beginning of a text, at most so many, with points between.
+/// Parses up to `most` leading version components and joins them with dots.
 fn version(text: &str, most: usize) -> String {
     let numbers = text.split(['.', '_']).take(most);
     let mut version = String::new();
@@ -151,8 +172,8 @@ fn version(text: &str, most: usize) -> String {
     version
 }
 
-fn program_of(agent: &str) -> (&str, String) {
-    // Apps on Apple's systems name themselves before the library that they ask with.
+fn client_of(agent: &str) -> (&str, String) {
+    // Apps on Apple platforms put their name before that of the HTTP library.
     if agent.contains(" CFNetwork/")
         && let Some((name, rest)) = agent.split_once('/')
     {
@@ -161,16 +182,16 @@ fn program_of(agent: &str) -> (&str, String) {
     if let Some(found) = crawler(agent) {
         return found;
     }
-    for program in PROGRAMS {
-        let Some((before, rest)) = agent.split_once(program.mark) else {
+    for client in CLIENTS {
+        let Some((before, rest)) = agent.split_once(client.mark) else {
             continue;
         };
-        // What a program runs on stands in brackets.
+        // A name in parentheses is the platform, not the client.
         if before.ends_with('(') {
             continue;
         }
-        let other = program.others.iter().find(|(word, _)| agent.contains(word));
-        let name = other.map_or(program.name, |(_, name)| name);
+        let other = client.others.iter().find(|(word, _)| agent.contains(word));
+        let name = other.map_or(client.name, |(_, name)| name);
         let most = if name == "Python Requests" { 2 } else { 3 };
         return (name, version(rest, most));
     }
@@ -180,7 +201,7 @@ fn program_of(agent: &str) -> (&str, String) {
     }
 }
 
-/// The first word that ends as a crawler's name, with a version behind it or a semicolon.
+/// Finds the first word that has a crawler suffix and is followed by a version or a semicolon.
 fn crawler(agent: &str) -> Option<(&str, String)> {
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
     for word in agent.split([' ', '(', ')', ',', '+']) {
@@ -214,7 +235,8 @@ fn system_of(agent: &str) -> (&'static str, String) {
     }
 }
 
-/// The version of iOS that has this kernel; until iOS 17 only its first number is sure.
+/// Maps a Darwin kernel version to an iOS version. Before iOS 17, only the major version is
+/// certain.
 fn of_kernel(kernel: &str) -> String {
     let kernel = version(kernel, 2);
     let (major, minor) = kernel.split_once('.').unwrap_or((&kernel, "0"));
@@ -229,15 +251,15 @@ fn of_kernel(kernel: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Agents, and what ua-parser says of them.
+    /// User agent strings and ua-parser's results for them.
     const KNOWN: &str = include_str!("user_agents.txt");
 
     #[test]
-    fn programs_and_systems_are_called_as_ua_parser_does() {
+    fn names_match_ua_parser() {
         let mut wrong = Vec::new();
         for line in KNOWN.lines() {
             let (expected, agent) = line.split_once(" # ").unwrap();
-            let (name, version) = program_of(agent);
+            let (name, version) = client_of(agent);
             let (system, system_version) = system_of(agent);
             let found = format!("{name} | {version} | {system} | {system_version}");
             if found.trim_end() != expected.trim_end() {

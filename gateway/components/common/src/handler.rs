@@ -1,0 +1,205 @@
+//! `otelcol.Handler`, the value that `otelcol.auth` and `otelcol.storage` components export for use
+//! as an argument.
+
+use std::{
+    any::Any,
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use engine::batch::{Metadata, Refusal, Tenant};
+use futures::future::BoxFuture;
+use http::{HeaderMap, Uri};
+use syntax::{Capsule, CapsuleValue, FromValue, ToValue, Value, ValueError};
+
+/// Authenticates an exporter to its backend.
+pub trait ClientAuth: Send + Sync + 'static {
+    /// Adds credentials to the headers of a request for a batch with this metadata.
+    ///
+    /// # Errors
+    /// If no credentials are available yet. A retry may succeed.
+    fn apply(&self, metadata: &Metadata, headers: &mut HeaderMap) -> Result<(), String>;
+
+    /// The metadata keys that `apply` reads. They are stored in the WAL with the batch.
+    fn context_keys(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Whether the credentials must only be sent over TLS.
+    fn is_secret(&self) -> bool;
+
+    /// The request signer, if this method uses signatures. Only HTTP exporters support that.
+    fn signer(&self) -> Option<&dyn RequestSigner> {
+        None
+    }
+}
+
+/// Signs requests.
+pub trait RequestSigner: Send + Sync {
+    /// Returns the signature headers for a `POST` of `body` to `url`, or why they are not available
+    /// yet.
+    fn sign<'a>(&'a self, url: &'a Uri, body: &'a [u8])
+    -> BoxFuture<'a, Result<HeaderMap, String>>;
+}
+
+/// Authenticates the clients of a receiver.
+pub trait ServerAuth: Send + Sync + 'static {
+    /// Checks the credentials in the headers of a request.
+    ///
+    /// # Errors
+    /// `Unauthenticated` if they are missing or invalid.
+    fn authenticate<'a>(
+        &'a self,
+        headers: &'a HeaderMap,
+    ) -> BoxFuture<'a, Result<Identity, Refusal>>;
+
+    /// The `WWW-Authenticate` value for refused clients.
+    fn challenge(&self) -> &str;
+
+    /// Whether the `username` attribute of an identity determines its tenant.
+    fn users_are_tenants(&self) -> bool {
+        false
+    }
+
+    /// Whether `user` may write as `tenant`, which is not its own.
+    fn may_delegate(&self, _user: &str, _tenant: &Tenant) -> bool {
+        false
+    }
+}
+
+/// The attributes of an authenticated client, as batch metadata. The names start with a colon,
+/// which is invalid in header names, so clients cannot forge them.
+pub type Identity = Vec<(String, String)>;
+
+/// Returns the metadata key for an attribute of an authenticated client.
+pub fn attribute_key(attribute: &str) -> String {
+    format!(":auth.{attribute}")
+}
+
+/// A handler, as a value in the configuration language.
+#[derive(Clone)]
+pub struct Handler(Arc<Capabilities>);
+
+struct Capabilities {
+    component: Arc<str>,
+    client: Option<Arc<dyn ClientAuth>>,
+    server: Option<Arc<dyn ServerAuth>>,
+    /// The directory of a storage handler. The inner `None` means that the configuration is only
+    /// being validated.
+    storage: Option<Option<PathBuf>>,
+}
+
+impl Handler {
+    /// Creates the handler of an authentication component, which supports exporters, receivers or
+    /// both.
+    pub fn auth(
+        component: &Arc<str>,
+        client: Option<Arc<dyn ClientAuth>>,
+        server: Option<Arc<dyn ServerAuth>>,
+    ) -> Self {
+        Self(Arc::new(Capabilities {
+            component: component.clone(),
+            client,
+            server,
+            storage: None,
+        }))
+    }
+
+    /// Creates the handler of a storage component.
+    pub fn of_storage(component: &Arc<str>, folder: Option<PathBuf>) -> Self {
+        let component = component.clone();
+        Self(Arc::new(Capabilities {
+            component,
+            client: None,
+            server: None,
+            storage: Some(folder),
+        }))
+    }
+
+    /// Returns the authenticator for exporters.
+    ///
+    /// # Errors
+    /// If the component does not support client authentication.
+    pub fn client(&self) -> Result<Arc<dyn ClientAuth>, String> {
+        self.0
+            .client
+            .clone()
+            .ok_or_else(|| self.lacks("client authentication"))
+    }
+
+    /// Returns the authenticator for receivers.
+    ///
+    /// # Errors
+    /// If the component does not support server authentication.
+    pub fn server(&self) -> Result<Arc<dyn ServerAuth>, String> {
+        self.0
+            .server
+            .clone()
+            .ok_or_else(|| self.lacks("server authentication"))
+    }
+
+    /// Returns the storage directory, if it is known.
+    ///
+    /// # Errors
+    /// If this is not a storage handler.
+    pub fn storage(&self) -> Result<Option<&Path>, String> {
+        let storage = self.0.storage.as_ref();
+        let folder = storage.ok_or_else(|| self.lacks("storage"))?;
+        Ok(folder.as_deref())
+    }
+
+    fn lacks(&self, what: &str) -> String {
+        format!("{} does not support {what}", self.0.component)
+    }
+}
+
+impl fmt::Debug for Handler {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Handler({})", self.0.component)
+    }
+}
+
+impl PartialEq for Handler {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl CapsuleValue for Handler {
+    fn type_name(&self) -> &'static str {
+        "otelcol.Handler"
+    }
+
+    fn equals(&self, other: &dyn CapsuleValue) -> bool {
+        other.as_any().downcast_ref::<Self>() == Some(self)
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        self
+    }
+}
+
+impl ToValue for Handler {
+    fn to_value(&self) -> Value {
+        Value::Capsule(Capsule::new(Arc::new(self.clone())))
+    }
+}
+
+impl FromValue for Handler {
+    fn from_value(value: &Value) -> Result<Self, ValueError> {
+        syntax::value::from_capsule::<Self>(value, "otelcol.Handler").cloned()
+    }
+
+    fn type_name() -> String {
+        "capsule(otelcol.Handler)".to_owned()
+    }
+}
+
+/// The exports of every handler component.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct HandlerExports {
+    /// The handler to pass to other components.
+    #[attr]
+    pub handler: Handler,
+}
