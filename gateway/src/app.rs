@@ -579,7 +579,7 @@ mod tests {
     async fn load_is_refused_during_shutdown() {
         let folder = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let text = "otelcol.exporter.debug \"d\" { }";
         let sources = move || Ok(vec![SourceFile::new("test.alloy", text)]);
         let app = App::new(services, Stability::Experimental, Box::new(sources));

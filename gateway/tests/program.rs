@@ -998,7 +998,7 @@ async fn demo_loses_nothing_with_kills_and_an_outage() {
 #[tokio::test]
 async fn backlog_of_removed_component_is_logged() {
     let folder = tempfile::tempdir().unwrap();
-    let log = wal::Log::open(wal::Options::new(folder.path().join("data"))).unwrap();
+    let log = wal::Wal::open(wal::Options::new(folder.path().join("data"))).unwrap();
     let gone = "otelcol.exporter.otlp.gone/logs/";
     let queue = log.queue(gone, wal::QueueLimits::default()).unwrap();
     let record = wal::Record {

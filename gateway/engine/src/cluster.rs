@@ -25,14 +25,14 @@ mod wire;
 mod workload;
 
 pub use admission::Wait;
-pub use handlers::{Open, PeerHandler, TakeFuture};
+pub use handlers::{Open, PeerFuture, PeerHandler};
 pub use keys::Keys;
 pub use node::{ClusterNode, Options};
 pub use owners::Owners;
 pub use ownership::Ownership;
 pub use ring::{Claim, Load, Ring, RingKey, State};
-pub use rpc::NotTaken;
+pub use rpc::PeerError;
 pub use seeds::Seeds;
-pub use status::{Peer, Standing};
-pub use wire::{PeerRequest, Taken};
+pub use status::{ClusterStatus, Peer};
+pub use wire::{PeerAck, PeerRequest};
 pub use workload::{LoadMeter, Workload};

@@ -86,9 +86,9 @@ pub struct Ledger {
 #[derive(Debug, Default)]
 struct Shared {
     /// A cache of the WAL's counters. Those of earlier runs are read from the WAL.
-    tallies: RwLock<HashMap<Key, wal::Tally>>,
+    tallies: RwLock<HashMap<Key, wal::PersistentCounter>>,
     tenants: RwLock<HashSet<Tenant>>,
-    log: OnceLock<wal::Log>,
+    log: OnceLock<wal::Wal>,
     /// The growth of each queue, and of the whole WAL under the key `None`.
     outlook: FillForecast<Option<QueueLabels>>,
     history: History,
@@ -144,7 +144,7 @@ impl Ledger {
     }
 
     /// Stores the counts in this WAL, and exposes those that it already has.
-    pub fn follow(&self, log: wal::Log) {
+    pub fn follow(&self, log: wal::Wal) {
         let _ = self.shared.log.set(log);
     }
 
@@ -186,7 +186,7 @@ impl Ledger {
         signal: impl Into<Signal>,
         tenant: &Tenant,
         outcome: Outcome,
-    ) -> Option<wal::Tally> {
+    ) -> Option<wal::PersistentCounter> {
         let tenant = self.named(tenant);
         let key = Key {
             component: component.clone(),
@@ -286,7 +286,7 @@ impl Shared {
     /// counters and queue counts, which are added up.
     fn rows(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> BTreeMap<Labels, u64> {
         let mut rows = BTreeMap::new();
-        for tally in self.log.get().map(wal::Log::tallies).unwrap_or_default() {
+        for tally in self.log.get().map(wal::Wal::tallies).unwrap_or_default() {
             if let Some(labels) = labels_of(tally.name()) {
                 *rows.entry(labels).or_default() += tally.get();
             }
@@ -316,7 +316,7 @@ impl Shared {
     /// up.
     fn queues(&self) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
-        for stats in self.log.get().map(wal::Log::queues).unwrap_or_default() {
+        for stats in self.log.get().map(wal::Wal::queues).unwrap_or_default() {
             let Some((component, key)) = QueueKey::parse(&stats.name) else {
                 continue;
             };
@@ -403,7 +403,7 @@ impl Shared {
     /// The seconds until each queue is full: at its own limits, or at the WAL's if the queue is
     /// growing.
     fn survival(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> Vec<f64> {
-        let Some((owed, room)) = self.log.get().map(wal::Log::room) else {
+        let Some((owed, room)) = self.log.get().map(wal::Wal::room) else {
             return Vec::new();
         };
         let owed = owed as f64;
@@ -446,7 +446,7 @@ impl Shared {
 
     /// Exposes the dead letter metrics.
     fn encode_dead_letters(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let queues = self.log.get().map(wal::Log::queues).unwrap_or_default();
+        let queues = self.log.get().map(wal::Wal::queues).unwrap_or_default();
         let letters: Vec<_> = queues
             .iter()
             .filter_map(|stats| Some((dead_letters_of(&stats.name)?, stats)))
@@ -500,7 +500,7 @@ mod tests {
 
     fn ledger(folder: &tempfile::TempDir) -> Ledger {
         let ledger = Ledger::default();
-        ledger.follow(wal::Log::open(wal::Options::new(folder.path())).unwrap());
+        ledger.follow(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         ledger
     }
 
@@ -558,7 +558,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn time_to_full_follows_the_queue_limit() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let metrics = Metrics::default();
         Ledger::new(&metrics).follow(log.clone());
         let limits = wal::QueueLimits {

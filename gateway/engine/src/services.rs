@@ -33,7 +33,7 @@ pub struct Services {
 
 #[derive(Debug)]
 struct Shared {
-    log: OnceLock<wal::Log>,
+    log: OnceLock<wal::Wal>,
     tier: OnceLock<ClusterNode>,
     storage: OnceLock<PathBuf>,
     memory: MemoryBudget,
@@ -100,7 +100,7 @@ impl Services {
     }
 
     /// Installs the WAL.
-    pub fn open(&self, log: wal::Log) {
+    pub fn open(&self, log: wal::Wal) {
         storage::show(&log, &self.metrics);
         self.shared.ledger.follow(log.clone());
         let already = self.shared.log.set(log).is_err();
@@ -111,7 +111,7 @@ impl Services {
     ///
     /// # Panics
     /// Before [`Services::open`]. Components access the WAL only when they run.
-    pub fn log(&self) -> &wal::Log {
+    pub fn log(&self) -> &wal::Wal {
         self.shared
             .log
             .get()
@@ -119,14 +119,14 @@ impl Services {
     }
 
     /// The WAL, if it has been opened.
-    pub fn opened_log(&self) -> Option<&wal::Log> {
+    pub fn opened_log(&self) -> Option<&wal::Wal> {
         self.shared.log.get()
     }
 
     /// Whether request deduplication is enabled.
     pub fn remembers_requests(&self) -> bool {
         let log = self.shared.log.get();
-        log.is_some_and(wal::Log::remembers_requests)
+        log.is_some_and(wal::Wal::remembers_requests)
     }
 
     /// Installs the cluster node, before any component runs. Without it the node runs standalone.

@@ -12,12 +12,12 @@ use prometheus_client::{
 use crate::telemetry::Metrics;
 
 /// Registers the metrics of a WAL.
-pub(crate) fn show(log: &wal::Log, metrics: &Metrics) {
+pub(crate) fn show(log: &wal::Wal, metrics: &Metrics) {
     metrics.collect(Box::new(Figures(log.clone())));
 }
 
 #[derive(Debug)]
-struct Figures(wal::Log);
+struct Figures(wal::Wal);
 
 impl Collector for Figures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
@@ -31,8 +31,8 @@ impl Collector for Figures {
 
 fn memory(
     encoder: &mut DescriptorEncoder<'_>,
-    log: &wal::Log,
-    stats: &wal::LogStats,
+    log: &wal::Wal,
+    stats: &wal::WalStats,
 ) -> fmt::Result {
     let mut family = encoder.encode_descriptor(
         "corten_wal_memory_bytes",
@@ -61,7 +61,7 @@ fn memory(
     ConstGauge::new(log.memory_bytes_max() as f64).encode(limit)
 }
 
-fn gauges(encoder: &mut DescriptorEncoder<'_>, stats: &wal::LogStats) -> fmt::Result {
+fn gauges(encoder: &mut DescriptorEncoder<'_>, stats: &wal::WalStats) -> fmt::Result {
     for (name, help, value) in [
         (
             "corten_wal_disk_bytes",
@@ -85,7 +85,7 @@ fn gauges(encoder: &mut DescriptorEncoder<'_>, stats: &wal::LogStats) -> fmt::Re
     Ok(())
 }
 
-fn counters(encoder: &mut DescriptorEncoder<'_>, stats: &wal::LogStats) -> fmt::Result {
+fn counters(encoder: &mut DescriptorEncoder<'_>, stats: &wal::WalStats) -> fmt::Result {
     for (name, help, value) in [
         (
             "corten_wal_groups",
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn exposes_all_wal_metrics() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let metrics = Metrics::default();
         show(&log, &metrics);
         let text = metrics.encode().unwrap();

@@ -75,7 +75,7 @@ pub(super) async fn list(
     };
     match letters(&app).list(&selection).await {
         Ok(kept) => {
-            let shown = |component: &str, letter: &crate::delivery::Letter| {
+            let shown = |component: &str, letter: &crate::delivery::DeadLetter| {
                 letter.to_json(component, choice.body)
             };
             let letters = kept.iter().flat_map(|kept| {

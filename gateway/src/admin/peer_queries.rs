@@ -16,7 +16,7 @@ use super::findings;
 use crate::{
     app::App,
     batch::{Metadata, Refusal, Reservation, Tenant},
-    cluster::{Open, PeerHandler, PeerRequest, TakeFuture, Taken},
+    cluster::{Open, PeerAck, PeerFuture, PeerHandler, PeerRequest},
     trail::TraceId,
 };
 
@@ -63,7 +63,7 @@ pub(super) struct PeerResponses<T> {
 /// Responds to queries from other members until the returned guard is dropped.
 pub(super) fn open(app: &Arc<App>) -> Open {
     let handler = Arc::new(Handler(Arc::downgrade(app)));
-    app.services().tier().open_door(HANDLER, handler)
+    app.services().tier().register_handler(HANDLER, handler)
 }
 
 /// Queries all members, including this one.
@@ -145,13 +145,13 @@ fn holding(app: &App, tenant: &str) -> TenantCounts {
 struct Handler(Weak<App>);
 
 impl Handler {
-    async fn read(&self, question: &Bytes) -> Result<Taken, Refusal> {
+    async fn read(&self, question: &Bytes) -> Result<PeerAck, Refusal> {
         let question = serde_json::from_slice(question)
             .map_err(|error| Refusal::invalid("question", format!("unsupported query: {error}")))?;
         let app = self.0.upgrade();
         let app =
             app.ok_or_else(|| Refusal::unavailable("stopping", "this node is shutting down"))?;
-        Ok(Taken {
+        Ok(PeerAck {
             rejected: 0,
             message: Some(answer(&app, &question).await),
         })
@@ -159,7 +159,7 @@ impl Handler {
 }
 
 impl PeerHandler for Handler {
-    fn take(&self, parcel: PeerRequest, _: Option<Arc<Reservation>>) -> TakeFuture<'_> {
+    fn take(&self, parcel: PeerRequest, _: Option<Arc<Reservation>>) -> PeerFuture<'_> {
         Box::pin(async move { self.read(&parcel.body).await })
     }
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use super::{fail, write_out};
 use crate::{
     cli::{DeadLetterFilter, DeadLettersCommand},
-    delivery::{DeadLetters, Kept, Letter, Selection},
+    delivery::{DeadLetter, DeadLetters, Kept, Selection},
 };
 
 /// Lists, exports, replays or removes dead letters.
@@ -66,13 +66,13 @@ async fn run(command: &DeadLettersCommand) -> Result<(), String> {
 }
 
 /// Opens an existing WAL.
-fn open(options: &DeadLetterFilter) -> Result<wal::Log, String> {
+fn open(options: &DeadLetterFilter) -> Result<wal::Wal, String> {
     let path = &options.storage;
     if !path.join("store").is_dir() {
         let path = path.display();
         return Err(format!("no WAL found in {path}; set --storage.path"));
     }
-    wal::Log::open(wal::Options::new(path)).map_err(|error| match error {
+    wal::Wal::open(wal::Options::new(path)).map_err(|error| match error {
         wal::OpenError::Locked { .. } => format!(
             "the WAL in {} is in use by a running gateway; use `corten dead-letters` instead",
             path.display()
@@ -81,7 +81,7 @@ fn open(options: &DeadLetterFilter) -> Result<wal::Log, String> {
     })
 }
 
-fn lines(kept: &[Kept], show: fn(&str, &Letter) -> String) -> String {
+fn lines(kept: &[Kept], show: fn(&str, &DeadLetter) -> String) -> String {
     let mut text = String::new();
     for Kept { component, letters } in kept {
         for letter in letters {
@@ -93,10 +93,10 @@ fn lines(kept: &[Kept], show: fn(&str, &Letter) -> String) -> String {
 }
 
 /// Formats a dead letter as one tab-separated line.
-fn line(component: &str, letter: &Letter) -> String {
+fn line(component: &str, letter: &DeadLetter) -> String {
     let (id, key) = (letter.id(), &letter.key);
     let refused_at = humantime::format_rfc3339_millis(letter.refused_at);
-    let Letter {
+    let DeadLetter {
         items,
         reason,
         words,
@@ -106,6 +106,6 @@ fn line(component: &str, letter: &Letter) -> String {
     format!("{id}\t{refused_at}\t{component}\t{signal}\t{tenant}\t{items} items\t{reason}\t{words}")
 }
 
-fn object(component: &str, letter: &Letter) -> String {
+fn object(component: &str, letter: &DeadLetter) -> String {
     letter.to_json(component, true).to_string()
 }

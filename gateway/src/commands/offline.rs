@@ -10,7 +10,7 @@ use std::{
 
 use serde_json::{Value, json};
 use wal::{
-    Counts, Damage,
+    Corruption, Counts,
     offline::{self, Adopted, Check, Contents, ExportedRecord, OfflineError, Repaired},
 };
 
@@ -287,7 +287,7 @@ fn adopted_text(adopted: &Adopted) -> String {
     text
 }
 
-fn damage_text(what: &str, damage: &[Damage]) -> String {
+fn damage_text(what: &str, damage: &[Corruption]) -> String {
     damage.iter().fold(String::new(), |mut text, damage| {
         let _ = writeln!(text, "{what}: {damage}");
         text
@@ -414,7 +414,7 @@ fn adopted_json(adopted: &Adopted) -> Value {
     })
 }
 
-fn damage_json(damage: &Damage) -> Value {
+fn damage_json(damage: &Corruption) -> Value {
     let sequences = damage
         .sequences
         .map(|(first, last)| json!({ "first": first, "last": last }));

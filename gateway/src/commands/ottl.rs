@@ -7,7 +7,7 @@ use std::{
     process::ExitCode,
 };
 
-use ottl::{Client, Conditions, ErrorMode, Failure, Filter, Level, Statements, Wrong};
+use ottl::{Client, Conditions, ErrorMode, EvalError, Filter, Level, StatementError, Statements};
 use protos::{Budget, Signal, json};
 use serde_json::Value;
 
@@ -40,7 +40,7 @@ fn run(options: &OttlOptions) -> Result<(String, Option<String>), String> {
     let level = options.context.as_deref().map(level).transpose()?;
     let (mut shown, mut failed, mut reason) = (String::new(), 0_u64, None);
     for (signal, body) in requests(options, level)? {
-        let mut note = |_: &str, failure: &Failure| {
+        let mut note = |_: &str, failure: &EvalError| {
             failed += 1;
             reason.get_or_insert_with(|| failure.to_string());
         };
@@ -77,8 +77,8 @@ fn apply(
     note: ottl::Report<'_>,
 ) -> Result<Option<Vec<u8>>, String> {
     let text = [&*options.statement];
-    let explain = |wrong: Vec<Wrong>| {
-        let each: Vec<String> = wrong.iter().map(Wrong::to_string).collect();
+    let explain = |wrong: Vec<StatementError>| {
+        let each: Vec<String> = wrong.iter().map(StatementError::to_string).collect();
         each.join("\n")
     };
     let (mode, client) = (ErrorMode::Ignore, Client::default());

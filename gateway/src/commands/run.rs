@@ -272,13 +272,13 @@ async fn join(options: &RunOptions, services: &Services) -> Result<(), String> {
     Ok(())
 }
 
-async fn open_wal(options: &RunOptions) -> Result<wal::Log, String> {
+async fn open_wal(options: &RunOptions) -> Result<wal::Wal, String> {
     let mut storage = wal::Options::new(&options.storage)
         .within(options.memory_budget)
         .on_its_disk();
     storage.budget_bytes = options.storage_budget;
     storage.request_age = options.repeat_window;
-    tokio::task::spawn_blocking(move || wal::Log::open(storage))
+    tokio::task::spawn_blocking(move || wal::Wal::open(storage))
         .await
         .map_err(|error| error.to_string())?
         .map_err(|error| error.to_string())

@@ -47,7 +47,7 @@ impl Gateway {
     async fn unconfigured_in(folder: tempfile::TempDir) -> Self {
         let services = Services::new(MemoryBudget::new(64 << 20), Logs::start());
         let log = wal::Options::new(folder.path().join("log"));
-        services.open(wal::Log::open(log).unwrap());
+        services.open(wal::Wal::open(log).unwrap());
         services.keep_in(folder.path().to_owned());
         let text = Arc::new(Mutex::new(String::new()));
         let sources = text.clone();

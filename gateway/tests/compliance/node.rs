@@ -29,7 +29,7 @@ impl Node {
         let folder = tempfile::tempdir_in("/run").unwrap();
         let services = Services::new(MemoryBudget::new(64 << 20), Logs::start());
         let log = wal::Options::new(folder.path().join("log"));
-        services.open(wal::Log::open(log).unwrap());
+        services.open(wal::Wal::open(log).unwrap());
         services.keep_in(folder.path().to_owned());
         Self {
             engine: Engine::new(*VOCABULARY, Stability::Experimental, services.clone()),

@@ -318,10 +318,7 @@ fn unsupported_grpc_arguments_are_rejected() {
             "sending_queue { batch { flush_timeout = \"0s\" } }",
             "must be greater than 0",
         ),
-        (
-            "sending_queue { queue_size = 0 }",
-            "must be greater than 0",
-        ),
+        ("sending_queue { queue_size = 0 }", "must be greater than 0"),
         ("sending_queue { budget_bytes = \"0\" }", "budget_bytes"),
         ("sending_queue { budget_age = \"10ms\" }", "at least \"1s\""),
         ("sending_queue { on_full = \"forget\" }", "drop_oldest"),

@@ -230,7 +230,11 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
             "events",
             "watching events",
         ),
-        ("loki.source.kubernetes.in", "logs", "tailing container logs"),
+        (
+            "loki.source.kubernetes.in",
+            "logs",
+            "tailing container logs",
+        ),
     ];
     let folder = tempfile::tempdir().unwrap();
     let (_loki, address) = Loki::start().await;

@@ -112,7 +112,7 @@ impl Gateway {
     pub(crate) fn open_log(&self) -> tempfile::TempDir {
         let folder = tempfile::tempdir().unwrap();
         self.services
-            .open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
+            .open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         folder
     }
 

@@ -51,7 +51,7 @@ impl Gateway {
     /// Like `start`, with additional receiver arguments.
     pub(crate) async fn with(folder: &Path, remote_write: &str, receiver: &str) -> Self {
         let services = Services::new(MemoryBudget::new(256 << 20), Logs::start());
-        services.open(wal::Log::open(wal::Options::new(folder)).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
         let address = ports::free(1).unwrap()[0];
         let text = format!(
             "prometheus.receive_http \"in\" {{

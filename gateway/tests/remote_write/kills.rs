@@ -163,7 +163,7 @@ async fn acknowledged_samples_survive_kills() {
     assert_eq!(arrived(&endpoint).len(), SERIES);
     process.child.start_kill().unwrap();
     process.child.wait().await.unwrap();
-    let log = wal::Log::open(wal::Options::new(folder.path().join("data"))).unwrap();
+    let log = wal::Wal::open(wal::Options::new(folder.path().join("data"))).unwrap();
     let queues = log.queues().into_iter();
     let letters = queues.filter(|queue| queue.name.starts_with("dead-letters/"));
     assert_eq!(letters.map(|queue| queue.items).sum::<u64>(), 0);

@@ -57,7 +57,8 @@ impl Row {
 /// Formats the rows as a table. The ratio is the median of the per-repetition ratios, so that a
 /// slow period affects both sides.
 pub fn markdown(rows: &[Row]) -> String {
-    let mut text = String::from("| workload | Corten | compared with | | ratio |\n|---|--:|---|--:|--:|\n");
+    let mut text =
+        String::from("| workload | Corten | compared with | | ratio |\n|---|--:|---|--:|--:|\n");
     for row in rows {
         let other = row.other.as_ref().map_or_else(
             || "| |".to_owned(),

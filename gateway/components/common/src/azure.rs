@@ -68,7 +68,7 @@ pub struct Token {
 }
 
 /// Fetches tokens for one identity.
-pub struct Bank {
+pub struct TokenSource {
     identity: Identity,
     authority: &'static str,
     scopes: Vec<String>,
@@ -87,7 +87,7 @@ struct TokenRequest {
     header: Option<(&'static str, String)>,
 }
 
-impl Bank {
+impl TokenSource {
     /// Creates a token source for `scopes`.
     ///
     /// # Errors
@@ -218,7 +218,7 @@ impl Bank {
 /// Fails if the HTTP client cannot be created.
 pub fn tokens(scopes: &[String]) -> Result<Tokens, String> {
     let tenant = String::new();
-    let bank = Bank::new(Identity::Environment { tenant }, AUTHORITY, scopes)?;
+    let bank = TokenSource::new(Identity::Environment { tenant }, AUTHORITY, scopes)?;
     let bank = Arc::new(bank);
     Ok(Tokens::new(move |_| {
         let bank = bank.clone();
@@ -313,7 +313,7 @@ mod tests {
         variables: &'static [(&str, &str)],
     ) -> Result<TokenRequest, String> {
         let scopes = ["https://hub.example/.default".to_owned()];
-        let mut bank = Bank::new(identity, AUTHORITY, &scopes)?;
+        let mut bank = TokenSource::new(identity, AUTHORITY, &scopes)?;
         bank.variable = Box::new(move |name| {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())

@@ -13,7 +13,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Tracks when each kind of error was last logged.
 #[derive(Debug, Default)]
-pub struct Failures(Mutex<HashMap<String, LastLogged>>);
+pub struct RateLimitedLog(Mutex<HashMap<String, LastLogged>>);
 
 #[derive(Debug)]
 struct LastLogged {
@@ -22,7 +22,7 @@ struct LastLogged {
     since: u64,
 }
 
-impl Failures {
+impl RateLimitedLog {
     /// Records an occurrence. If it should be logged, returns the number of occurrences since the
     /// last message.
     pub fn count(&self, what: &str, now: Instant) -> Option<u64> {
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn repeated_errors_are_logged_every_30_seconds() {
-        let (failures, now) = (Failures::default(), Instant::now());
+        let (failures, now) = (RateLimitedLog::default(), Instant::now());
         let said: Vec<_> = [0, 1, 29, 30, 31]
             .into_iter()
             .map(|seconds| failures.count("a", now + Duration::from_secs(seconds)))

@@ -41,7 +41,7 @@ const TOKENS: &str = "https://oauth2.googleapis.com/token";
 
 /// The kind of token to request.
 #[derive(Debug)]
-pub enum Wanted {
+pub enum TokenKind {
     /// An OAuth 2.0 access token with these scopes.
     Access(Vec<String>),
     /// An OpenID Connect ID token for this audience.
@@ -73,7 +73,7 @@ impl Credentials {
 }
 
 /// Finds credentials and fetches tokens.
-pub struct Bank {
+pub struct TokenSource {
     file: Option<PathBuf>,
     usual_file: Option<PathBuf>,
     metadata: String,
@@ -83,13 +83,13 @@ pub struct Bank {
     near: Client,
 }
 
-impl std::fmt::Debug for Bank {
+impl std::fmt::Debug for TokenSource {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "Bank({:?})", self.file)
     }
 }
 
-impl Bank {
+impl TokenSource {
     /// Creates a token source that reads environment variables through `variable`.
     ///
     /// # Errors
@@ -155,14 +155,18 @@ impl Bank {
     /// # Errors
     /// Fails if the credentials are invalid or the request fails.
     #[boxed]
-    pub async fn token(&self, credentials: &Credentials, wanted: &Wanted) -> Result<Token, String> {
+    pub async fn token(
+        &self,
+        credentials: &Credentials,
+        wanted: &TokenKind,
+    ) -> Result<Token, String> {
         let file = match credentials {
             Credentials::Machine => return self.of_machine(wanted).await,
             Credentials::File(file) => file,
         };
         match (text(file, "type")?, wanted) {
             ("service_account", _) => self.of_account(file, wanted).await,
-            ("authorized_user", Wanted::Access(_)) => {
+            ("authorized_user", TokenKind::Access(_)) => {
                 let form = [
                     ("grant_type", "refresh_token"),
                     ("client_id", text(file, "client_id")?),
@@ -171,18 +175,18 @@ impl Bank {
                 ];
                 Token::access(&self.exchange(file, "token_uri", &form).await?)
             }
-            ("external_account", Wanted::Access(scopes)) => self.of_others(file, scopes).await,
-            (kind, Wanted::Access(_)) => {
+            ("external_account", TokenKind::Access(scopes)) => self.of_others(file, scopes).await,
+            (kind, TokenKind::Access(_)) => {
                 Err(format!("credentials of type {kind} are not supported"))
             }
-            (kind, Wanted::Id(_)) => Err(format!(
+            (kind, TokenKind::Id(_)) => Err(format!(
                 "credentials of type {kind} do not support id_tokens"
             )),
         }
     }
 
     /// Fetches a token with a service account key.
-    async fn of_account(&self, file: &Json, wanted: &Wanted) -> Result<Token, String> {
+    async fn of_account(&self, file: &Json, wanted: &TokenKind) -> Result<Token, String> {
         let audience = text(file, "token_uri").unwrap_or(TOKENS);
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
@@ -193,8 +197,8 @@ impl Bank {
             "exp": now + LIFETIME.as_secs(),
         });
         match wanted {
-            Wanted::Access(scopes) => claims["scope"] = scopes.join(" ").into(),
-            Wanted::Id(audience) => claims["target_audience"] = audience.as_str().into(),
+            TokenKind::Access(scopes) => claims["scope"] = scopes.join(" ").into(),
+            TokenKind::Id(audience) => claims["target_audience"] = audience.as_str().into(),
         }
         let assertion = sign(file, &claims)?;
         let form = [
@@ -203,8 +207,8 @@ impl Bank {
         ];
         let response = self.exchange(file, "token_uri", &form).await?;
         match wanted {
-            Wanted::Access(_) => Token::access(&response),
-            Wanted::Id(_) => Token::of_id(text(&response, "id_token")?),
+            TokenKind::Access(_) => Token::access(&response),
+            TokenKind::Id(_) => Token::of_id(text(&response, "id_token")?),
         }
     }
 
@@ -279,16 +283,16 @@ impl Bank {
         }
     }
 
-    async fn of_machine(&self, wanted: &Wanted) -> Result<Token, String> {
+    async fn of_machine(&self, wanted: &TokenKind) -> Result<Token, String> {
         let account = "instance/service-accounts/default";
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         match wanted {
-            Wanted::Access(scopes) => {
+            TokenKind::Access(scopes) => {
                 let path = format!("{account}/token?scopes={}", encode(&scopes.join(",")));
                 let answer = self.metadata(&path).await?;
                 Token::access(&parse("the metadata server", &answer)?)
             }
-            Wanted::Id(audience) => {
+            TokenKind::Id(audience) => {
                 let path = format!(
                     "{account}/identity?audience={}&format=full",
                     encode(audience)
@@ -335,8 +339,8 @@ impl Bank {
 /// Caches an access token for one scope and renews it shortly before it expires.
 #[derive(Debug)]
 pub struct AccessTokens {
-    source: Bank,
-    wanted: Wanted,
+    source: TokenSource,
+    wanted: TokenKind,
     cached: tokio::sync::Mutex<Option<(HeaderMap, SystemTime)>>,
 }
 
@@ -347,8 +351,8 @@ impl AccessTokens {
     /// Fails if the HTTP client cannot be created.
     pub fn new(scope: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         Ok(Self {
-            source: Bank::new(variable)?,
-            wanted: Wanted::Access(vec![scope.to_owned()]),
+            source: TokenSource::new(variable)?,
+            wanted: TokenKind::Access(vec![scope.to_owned()]),
             cached: tokio::sync::Mutex::default(),
         })
     }

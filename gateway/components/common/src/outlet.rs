@@ -31,7 +31,7 @@ pub type Drops = BTreeMap<&'static str, u64>;
 #[derive(Clone, Debug, Default)]
 pub struct Attached {
     /// Changes to persistent counters, such as a read position.
-    pub notes: Vec<(wal::Tally, u64)>,
+    pub notes: Vec<(wal::PersistentCounter, u64)>,
     /// Lines that the source dropped. They are counted once the batch is durable.
     pub drops: Drops,
     /// The memory that the lines use.
@@ -46,7 +46,7 @@ pub struct Attached {
 /// acknowledgement; one that would read the same lines forever calls [`Refused::skip`].
 #[derive(Debug)]
 pub struct Refused {
-    notes: Vec<(wal::Tally, u64)>,
+    notes: Vec<(wal::PersistentCounter, u64)>,
 }
 
 impl Refused {

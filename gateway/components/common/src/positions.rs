@@ -12,7 +12,7 @@ use engine::boxed;
 
 /// A component's positions, each consisting of `N` numbers.
 pub struct Positions<const N: usize> {
-    log: wal::Log,
+    log: wal::Wal,
     /// Prefix of the counter names.
     prefix: String,
     names: [&'static str; N],
@@ -32,8 +32,8 @@ struct Slots<const N: usize> {
 #[derive(Clone, Debug)]
 struct Slot<const N: usize> {
     /// The persisted key of the owning target, or 0.
-    key: wal::Tally,
-    numbers: [wal::Tally; N],
+    key: wal::PersistentCounter,
+    numbers: [wal::PersistentCounter; N],
     /// The key that the slot was assigned to since the WAL was opened, or 0.
     given_to: u64,
 }
@@ -53,7 +53,7 @@ impl<const N: usize> Positions<N> {
     /// Fails if the WAL cannot provide the counters.
     #[boxed]
     pub async fn open(
-        log: &wal::Log,
+        log: &wal::Wal,
         component: &str,
         names: [&'static str; N],
     ) -> Result<Self, String> {
@@ -83,7 +83,8 @@ impl<const N: usize> Positions<N> {
             let name = format!("{}{number}:{what}", self.prefix);
             self.log.tally(&name).map_err(|error| error.to_string())
         };
-        let numbers: Result<Vec<wal::Tally>, String> = self.names.into_iter().map(tally).collect();
+        let numbers: Result<Vec<wal::PersistentCounter>, String> =
+            self.names.into_iter().map(tally).collect();
         Ok(Slot {
             key: tally("key")?,
             numbers: numbers?
@@ -179,7 +180,7 @@ impl<const N: usize> Slot<N> {
     }
 
     fn get(&self) -> [u64; N] {
-        self.numbers.each_ref().map(wal::Tally::get)
+        self.numbers.each_ref().map(wal::PersistentCounter::get)
     }
 }
 
@@ -190,7 +191,7 @@ impl<const N: usize> Position<N> {
     }
 
     /// Returns the counter increments that move the position to `wanted` when committed.
-    pub fn to(&self, wanted: [u64; N]) -> Vec<(wal::Tally, u64)> {
+    pub fn to(&self, wanted: [u64; N]) -> Vec<(wal::PersistentCounter, u64)> {
         let numbers = self.slot.numbers.iter().zip(wanted);
         let changes = [(&self.slot.key, self.key)].into_iter().chain(numbers);
         let changes = changes.filter_map(|(tally, wanted)| {
@@ -216,11 +217,11 @@ mod tests {
     #[tokio::test]
     async fn positions_persist_and_slots_are_reused() {
         let folder = tempfile::tempdir().unwrap();
-        let open = async |log: &wal::Log, component: &str| {
+        let open = async |log: &wal::Wal, component: &str| {
             let opened = Positions::open(log, component, ["file", "offset"]);
             opened.await.unwrap()
         };
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let positions = open(&log, "a/b.c").await;
         let (one, two) = (positions.of(7).unwrap(), positions.of(8).unwrap());
         assert_eq!((one.get(), two.get()), (None, None));
@@ -231,7 +232,7 @@ mod tests {
         }
         log.commit(Vec::new()).await.unwrap();
         log.close();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let positions = open(&log, "a/b.c").await;
         assert_eq!(positions.of(7).unwrap().get(), Some([3, 4]));
         positions.retain(|key, _| key == 7);
@@ -259,7 +260,7 @@ mod tests {
     #[tokio::test]
     async fn open_waits_for_commits_in_flight() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let queue = log.queue("lines", wal::QueueLimits::default()).unwrap();
         for offset in 1..=100 {
             let positions = Positions::open(&log, "a", ["offset"]).await.unwrap();

@@ -150,7 +150,7 @@ impl Signer {
     /// # Errors
     /// Fails if credentials cannot be obtained.
     #[boxed]
-    pub async fn sign_question(&self, url: &Uri) -> Result<HeaderMap, String> {
+    pub async fn sign_get(&self, url: &Uri) -> Result<HeaderMap, String> {
         let now = SystemTime::now();
         let keys = self.keys(now).await;
         let keys = keys.map_err(|why| format!("failed to get AWS credentials: {why}"))?;

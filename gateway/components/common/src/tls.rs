@@ -104,14 +104,17 @@ impl ServerTlsBlock {
     /// # Errors
     /// Fails with a message that names the invalid argument or file.
     pub fn server(&self, versions: Versions) -> Result<ServerTls, String> {
-        self.speaking(versions.alpn())
+        self.server_with_alpn(versions.alpn())
     }
 
     /// Like [`ServerTlsBlock::server`], with explicit ALPN protocols.
     ///
     /// # Errors
     /// See [`ServerTlsBlock::server`].
-    pub fn speaking(&self, protocols: &'static [&'static str]) -> Result<ServerTls, String> {
+    pub fn server_with_alpn(
+        &self,
+        protocols: &'static [&'static str],
+    ) -> Result<ServerTls, String> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         let settings = Settings {
             ca: pem(pair(&self.ca_file, self.ca_pem.as_deref())),

@@ -2,13 +2,13 @@
 //! or conditions.
 
 use engine::{batch::Context, relabel::search};
-use ottl::{Client, Failure, Level, Wrong};
+use ottl::{Client, EvalError, Level, StatementError};
 use protos::Signal;
 use regex::Regex;
 use syntax::decode::Invalid;
 use tokio::time::Instant;
 
-use super::{failures::Failures, handler::attribute_key};
+use super::{failures::RateLimitedLog, handler::attribute_key};
 
 /// What to do when a statement or condition fails.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +87,8 @@ pub fn pattern(source: &str) -> Result<Regex, String> {
 }
 
 /// Converts OTTL errors to diagnostics that point into the list elements they came from.
-pub(super) fn explain(wrong: &[Wrong], lists: &[(&'static str, &[String])]) -> Invalid {
-    let placed = |wrong: &Wrong| {
+pub(super) fn explain(wrong: &[StatementError], lists: &[(&'static str, &[String])]) -> Invalid {
+    let placed = |wrong: &StatementError| {
         let place = lists.iter().find_map(|(name, texts)| {
             let element = texts.iter().position(|text| *text == wrong.text)?;
             Some((*name, element))
@@ -104,8 +104,8 @@ pub(super) fn explain(wrong: &[Wrong], lists: &[(&'static str, &[String])]) -> I
 }
 
 /// Joins errors into one line.
-pub(super) fn sentence(wrong: &[Wrong]) -> String {
-    let each: Vec<String> = wrong.iter().map(Wrong::to_string).collect();
+pub(super) fn sentence(wrong: &[StatementError]) -> String {
+    let each: Vec<String> = wrong.iter().map(StatementError::to_string).collect();
     each.join("; ")
 }
 
@@ -132,7 +132,12 @@ pub(super) fn client(context: &Context) -> Client {
 }
 
 /// Counts a failed statement or condition and logs it, rate-limited.
-pub(super) fn note(failures: &Failures, component: &str, statement: &str, failure: &Failure) {
+pub(super) fn note(
+    failures: &RateLimitedLog,
+    component: &str,
+    statement: &str,
+    failure: &EvalError,
+) {
     if let Some(times) = failures.count(statement, Instant::now()) {
         tracing::warn!(
             component,

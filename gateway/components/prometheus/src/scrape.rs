@@ -373,7 +373,7 @@ impl graph::Component for Component {
             self.ctx
                 .services()
                 .tier()
-                .open_door(self.ctx.id(), letterbox)
+                .register_handler(self.ctx.id(), letterbox)
         });
         schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;
         Ok(())

@@ -8,11 +8,11 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::{PeerRequest, Taken};
+use super::{PeerAck, PeerRequest};
 use crate::batch::{Refusal, Reservation};
 
 /// The future returned by [`PeerHandler::take`].
-pub type TakeFuture<'a> = Pin<Box<dyn Future<Output = Result<Taken, Refusal>> + Send + 'a>>;
+pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<PeerAck, Refusal>> + Send + 'a>>;
 
 /// A component that accepts data from other nodes.
 pub trait PeerHandler: Send + Sync + 'static {
@@ -22,7 +22,7 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// # Errors
     ///
     /// If the request is refused, in which case none of it is stored.
-    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_>;
+    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> PeerFuture<'_>;
 }
 
 /// This node's handlers by component ID.

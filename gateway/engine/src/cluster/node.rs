@@ -19,8 +19,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Keys, NotTaken, Open, Owners, Ownership, PeerHandler, PeerRequest, Seeds, Standing, Taken,
-    Wait, Workload,
+    ClusterStatus, Keys, Open, Owners, Ownership, PeerAck, PeerError, PeerHandler, PeerRequest,
+    Seeds, Wait, Workload,
     admission::Admission,
     audit::{Audit, AuditResult},
     balance,
@@ -270,7 +270,7 @@ impl ClusterNode {
     }
 
     /// Registers a component's handler for peer requests until the returned guard is dropped.
-    pub fn open_door(&self, component: &str, handler: Arc<dyn PeerHandler>) -> Open {
+    pub fn register_handler(&self, component: &str, handler: Arc<dyn PeerHandler>) -> Open {
         self.handlers.open(component, handler)
     }
 
@@ -280,10 +280,10 @@ impl ClusterNode {
     ///
     /// If the member did not confirm it.
     #[boxed]
-    pub async fn send(&self, member: &str, request: PeerRequest) -> Result<Taken, NotTaken> {
+    pub async fn send(&self, member: &str, request: PeerRequest) -> Result<PeerAck, PeerError> {
         match &self.node {
             Some(node) => node.client.send(member, request).await,
-            None => Err(NotTaken::Unreachable(
+            None => Err(PeerError::Unreachable(
                 "clustering is not enabled".to_owned(),
             )),
         }
@@ -371,9 +371,9 @@ impl ClusterNode {
     }
 
     /// The cluster's status, or `None` without a cluster.
-    pub fn standing(&self) -> Option<Standing> {
+    pub fn standing(&self) -> Option<ClusterStatus> {
         let shared = &self.node.as_ref()?.shared;
-        Some(Standing::new(
+        Some(ClusterStatus::new(
             &shared.name,
             shared.admission(),
             &shared.view(),

@@ -20,7 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    PeerRequest, Taken,
+    PeerAck, PeerRequest,
     batcher::{Batchable, RequestBatcher},
     handlers::PeerHandlers,
     wire::{self, METHOD},
@@ -63,7 +63,7 @@ const SEND_BUFFER_BYTES: usize = 1 << 20;
 
 /// The reason a peer request failed.
 #[derive(Clone, Debug)]
-pub enum NotTaken {
+pub enum PeerError {
     /// The owner refused it.
     Refused(Refusal),
     /// The owner was unreachable, or the outcome is unknown.
@@ -100,7 +100,7 @@ struct PeerChannel {
 #[derive(Debug)]
 struct PendingRequest {
     request: PeerRequest,
-    answer: oneshot::Sender<Result<Taken, NotTaken>>,
+    answer: oneshot::Sender<Result<PeerAck, PeerError>>,
 }
 
 // === impl PeerClient ===
@@ -115,17 +115,21 @@ impl PeerClient {
     }
 
     /// Sends a request to a member, and returns once it is durable there.
-    pub(super) async fn send(&self, member: &str, request: PeerRequest) -> Result<Taken, NotTaken> {
+    pub(super) async fn send(
+        &self,
+        member: &str,
+        request: PeerRequest,
+    ) -> Result<PeerAck, PeerError> {
         let queue = self
             .queue(member, &request)
-            .map_err(NotTaken::Unreachable)?;
+            .map_err(PeerError::Unreachable)?;
         let answer = queue.send(request);
         match timeout(REQUEST_TIMEOUT, answer).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(NotTaken::Unreachable("the call was aborted".to_owned())),
+            Ok(Err(_)) => Err(PeerError::Unreachable("the call was aborted".to_owned())),
             Err(_) => {
                 let why = format!("member {member} did not respond within {REQUEST_TIMEOUT:?}");
-                Err(NotTaken::Unreachable(why))
+                Err(PeerError::Unreachable(why))
             }
         }
     }
@@ -191,7 +195,10 @@ impl PeerClient {
 
 impl PeerChannel {
     /// Sends a request now, or with the next batch. The receiver yields its individual result.
-    fn send(self: Arc<Self>, request: PeerRequest) -> oneshot::Receiver<Result<Taken, NotTaken>> {
+    fn send(
+        self: Arc<Self>,
+        request: PeerRequest,
+    ) -> oneshot::Receiver<Result<PeerAck, PeerError>> {
         let (answer, answered) = oneshot::channel();
         let batch = self.batcher(|batcher| batcher.add(PendingRequest { request, answer }));
         if let Some(batch) = batch {
@@ -220,7 +227,7 @@ impl PeerChannel {
     }
 
     /// Makes one call and returns the result of each request.
-    async fn call(&self, requests: Vec<PeerRequest>) -> Vec<Result<Taken, NotTaken>> {
+    async fn call(&self, requests: Vec<PeerRequest>) -> Vec<Result<PeerAck, PeerError>> {
         let count = requests.len();
         let call = Call {
             path: PathAndQuery::from_static(METHOD),
@@ -234,13 +241,13 @@ impl PeerChannel {
                 Some(results) => {
                     let results = results.into_iter();
                     return results
-                        .map(|result| result.map_err(NotTaken::Refused))
+                        .map(|result| result.map_err(PeerError::Refused))
                         .collect();
                 }
-                None => NotTaken::Unreachable("failed to decode the peer's response".to_owned()),
+                None => PeerError::Unreachable("failed to decode the peer's response".to_owned()),
             },
-            Err(Fault::NoAnswer(why)) => NotTaken::Unreachable(why.0),
-            Err(Fault::Status(status)) => NotTaken::Refused(wire::refusal_of(&status)),
+            Err(Fault::NoAnswer(why)) => PeerError::Unreachable(why.0),
+            Err(Fault::Status(status)) => PeerError::Refused(wire::refusal_of(&status)),
         };
         vec![Err(not_taken); count]
     }
@@ -322,7 +329,7 @@ impl PeerServer {
     async fn take(
         &self,
         body: Pace<&mut CallBody>,
-    ) -> Result<Vec<Result<Taken, Refusal>>, Refusal> {
+    ) -> Result<Vec<Result<PeerAck, Refusal>>, Refusal> {
         let (bytes, reservation) = self.read(body).await?;
         let requests = wire::decode(bytes)?.into_iter();
         let tasks = requests.map(|request| {

@@ -37,7 +37,7 @@ pub struct Peer {
 /// The cluster's status from one node's point of view.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Standing {
+pub struct ClusterStatus {
     /// The cluster's name.
     pub cluster: String,
     /// Whether clustered components are running (`--cluster.wait-for-size`).
@@ -83,7 +83,7 @@ impl Peer {
     }
 }
 
-impl Standing {
+impl ClusterStatus {
     pub(super) fn new(cluster: &str, admission: Admission, view: &View, gossip: &Health) -> Self {
         Self {
             cluster: cluster.to_owned(),

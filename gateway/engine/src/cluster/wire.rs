@@ -39,7 +39,7 @@ pub struct PeerRequest {
 
 /// The result of a request that the owner has stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Taken {
+pub struct PeerAck {
     /// Number of items that were rejected permanently.
     pub rejected: u64,
     /// The reason for the rejection.
@@ -177,7 +177,7 @@ impl PeerRequest {
 }
 
 /// Encodes the results of a batch.
-pub(super) fn encode_responses(results: Vec<Result<Taken, Refusal>>) -> Bytes {
+pub(super) fn encode_responses(results: Vec<Result<PeerAck, Refusal>>) -> Bytes {
     let responses = results.into_iter().map(WireResponse::from).collect();
     WireResponses { responses }.encode_to_vec().into()
 }
@@ -186,14 +186,14 @@ pub(super) fn encode_responses(results: Vec<Result<Taken, Refusal>>) -> Bytes {
 pub(super) fn decode_responses(
     bytes: Bytes,
     requests: usize,
-) -> Option<Vec<Result<Taken, Refusal>>> {
+) -> Option<Vec<Result<PeerAck, Refusal>>> {
     let responses = WireResponses::decode(bytes).ok()?.responses;
     let is_complete = responses.len() == requests;
     is_complete.then(|| responses.into_iter().map(WireResponse::read).collect())
 }
 
-impl From<Result<Taken, Refusal>> for WireResponse {
-    fn from(result: Result<Taken, Refusal>) -> Self {
+impl From<Result<PeerAck, Refusal>> for WireResponse {
+    fn from(result: Result<PeerAck, Refusal>) -> Self {
         match result {
             Ok(taken) => Self {
                 rejected: taken.rejected,
@@ -214,9 +214,9 @@ impl From<Result<Taken, Refusal>> for WireResponse {
 }
 
 impl WireResponse {
-    fn read(self) -> Result<Taken, Refusal> {
+    fn read(self) -> Result<PeerAck, Refusal> {
         if self.code == Code::Ok as i32 {
-            return Ok(Taken {
+            return Ok(PeerAck {
                 rejected: self.rejected,
                 message: Some(self.message).filter(|text| !text.is_empty()),
             });
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn each_request_has_its_own_response() {
-        let taken = Taken {
+        let taken = PeerAck {
             rejected: 2,
             message: Some("why".to_owned()),
         };
@@ -311,13 +311,13 @@ mod tests {
                 message: "no".into(),
             })
         };
-        let mut results = vec![Ok(taken.clone()), Ok(Taken::default())];
+        let mut results = vec![Ok(taken.clone()), Ok(PeerAck::default())];
         results.extend(kinds.map(refused));
         let count = results.len();
         let bytes = encode_responses(results);
         assert_eq!(decode_responses(bytes.clone(), count + 1), None);
         let read = decode_responses(bytes, count).unwrap();
-        assert_eq!(read[..2], [Ok(taken), Ok(Taken::default())]);
+        assert_eq!(read[..2], [Ok(taken), Ok(PeerAck::default())]);
         let read: Vec<RefusalKind> = read
             .into_iter()
             .filter_map(|result| Some(result.err()?.kind))

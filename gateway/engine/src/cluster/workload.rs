@@ -44,7 +44,7 @@ impl Workload {
     }
 
     /// Returns a meter for a key whose data is processed entirely on this node.
-    pub fn toll(&self, key: RingKey) -> LoadMeter {
+    pub fn load_meter(&self, key: RingKey) -> LoadMeter {
         let workload = self.clone();
         LoadMeter { workload, key }
     }
@@ -118,19 +118,19 @@ mod tests {
         const WINDOW: Duration = Duration::from_secs(10);
         let key = |number: u64| RingKey::from_hash(number);
         let workload = Workload::counting();
-        (0..100).for_each(|number| workload.toll(key(number)).add(200));
-        workload.toll(key(7)).add(2000);
+        (0..100).for_each(|number| workload.load_meter(key(number)).add(200));
+        workload.load_meter(key(7)).add(2000);
         let work = workload.turn(WINDOW);
         assert_eq!((work.rate, work.heavy), (1100, vec![(key(7), 110)]));
         // The key becomes light, and a key processed elsewhere is still weighed.
-        (0..100).for_each(|number| workload.toll(key(number)).add(200));
+        (0..100).for_each(|number| workload.load_meter(key(number)).add(200));
         workload.weigh([(key(3), 4000)]);
         assert_eq!(workload.turn(WINDOW).heavy.len(), 2);
         let work = workload.turn(WINDOW);
         assert_eq!((work.rate, work.heavy), (1000, vec![(key(3), 210)]));
         assert_eq!(workload.turn(WINDOW), Work::default());
         let nobodys = Workload::default();
-        nobodys.toll(key(1)).add(5);
+        nobodys.load_meter(key(1)).add(5);
         assert_eq!(nobodys.turn(WINDOW), Work::default());
     }
 

@@ -194,7 +194,7 @@ impl Backlog {
         let find = || log.find_queue(&key.queue_name(self.ctx.id(), QueuePlace::First));
         queue
             .or_else(find)
-            .is_some_and(|queue| queue.owed_records() > 0)
+            .is_some_and(|queue| queue.pending_records() > 0)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, wal::Queue>> {

@@ -64,7 +64,7 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) struct QueueConsumer {
     pub(super) ctx: ComponentContext,
     pub(super) queue: wal::Queue,
-    pub(super) post: QueueSlot,
+    pub(super) slot: QueueSlot,
     pub(super) context: RequestSender,
     pub(super) settings: QueueSettings,
     pub(super) retry: Retry,
@@ -104,7 +104,7 @@ impl QueueConsumer {
                         prober = Prober::default();
                     }
                     let backoff = self.handle_failure(&mut state, &failure).await;
-                    let records = Some(self.queue.owed_records());
+                    let records = Some(self.queue.pending_records());
                     let is_idle =
                         std::mem::replace(&mut records_at_last_failure, records) == records;
                     let wait = self.back_off(&mut state, &mut prober, &failure, backoff, is_idle);
@@ -172,7 +172,7 @@ impl QueueConsumer {
         backoff: Duration,
         is_idle: bool,
     ) {
-        let (deadline, records) = (Instant::now() + backoff, self.queue.owed_records());
+        let (deadline, records) = (Instant::now() + backoff, self.queue.pending_records());
         let shutdown = self.ctx.services().shutdown();
         let was_draining = shutdown.is_draining();
         let had_poison = self.context.health.assume_outage();
@@ -184,7 +184,7 @@ impl QueueConsumer {
             return;
         }
         let new_data = async {
-            while self.queue.owed_records() <= records {
+            while self.queue.pending_records() <= records {
                 sleep(POLL_INTERVAL).await;
             }
         };
@@ -286,7 +286,7 @@ impl QueueConsumer {
             .await;
             let has_advanced = std::mem::replace(&mut progress, health.progress()) != progress;
             let is_paused = self.is_paused(&self.ctx.services().ledger().halted());
-            if has_advanced || is_paused || self.queue.owed_records() == 0 {
+            if has_advanced || is_paused || self.queue.pending_records() == 0 {
                 (since, is_stalled) = (Instant::now(), false);
                 self.pauses.end(&self.ctx, key);
             } else if !is_stalled && since.elapsed() >= STALL_TIMEOUT {

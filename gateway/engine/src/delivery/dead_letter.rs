@@ -17,7 +17,7 @@ pub(super) const WORDS_BYTES_MAX: usize = 512;
 
 /// Items of one record that a backend rejected permanently.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Letter {
+pub struct DeadLetter {
     /// The signal and the tenant.
     pub key: QueueKey,
     /// The sequence number of the original record, which is unique in the WAL.
@@ -42,7 +42,7 @@ pub struct Letter {
     pub merging: Option<Merging>,
 }
 
-impl Letter {
+impl DeadLetter {
     /// A unique ID.
     pub fn id(&self) -> String {
         format!("{}-{}", self.origin, self.first)
@@ -173,8 +173,8 @@ mod tests {
     use super::*;
     use crate::batch::{Codec, Signal};
 
-    fn letter() -> Letter {
-        Letter {
+    fn letter() -> DeadLetter {
+        DeadLetter {
             key: QueueKey {
                 signal: Signal::Traces,
                 tenant: Tenant::new("a").unwrap(),
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn letter_round_trips() {
         let letter = letter();
-        assert_eq!(Letter::decode(&letter.encode()).unwrap(), letter);
+        assert_eq!(DeadLetter::decode(&letter.encode()).unwrap(), letter);
         assert_eq!(
             (&*letter.id(), &*letter.plain().unwrap()),
             ("7-2", &b"body"[..])
@@ -216,7 +216,7 @@ mod tests {
             (letter.frame, letter.merging)
         );
         assert!(
-            Letter::decode(&revived).is_err(),
+            DeadLetter::decode(&revived).is_err(),
             "a replayed record is not a dead letter"
         );
     }

@@ -90,7 +90,7 @@ impl Endpoints {
         }))
     }
 
-    fn mapping(&self, log: &wal::Log) -> &Mapping {
+    fn mapping(&self, log: &wal::Wal) -> &Mapping {
         self.mapping.get_or_init(|| {
             let mut history = History::load(log, &self.component);
             let (names, replaced) = self.assign(&history);
@@ -220,7 +220,7 @@ impl Endpoints {
 
 impl QueueName {
     /// The name in this WAL.
-    pub(super) fn get(&self, log: &wal::Log) -> Arc<str> {
+    pub(super) fn get(&self, log: &wal::Wal) -> Arc<str> {
         match self {
             Self::Known(name) => name.clone(),
             Self::Endpoint(endpoints, at) => endpoints.mapping(log).names[*at].clone(),
@@ -228,7 +228,7 @@ impl QueueName {
     }
 
     /// Whether this destination delivers the backlog of the removed endpoint with that queue name.
-    pub(super) fn inherits(&self, log: &wal::Log, owner: &str) -> bool {
+    pub(super) fn inherits(&self, log: &wal::Wal, owner: &str) -> bool {
         match self {
             Self::Known(_) => false,
             Self::Endpoint(endpoints, at) => {
@@ -271,7 +271,7 @@ mod tests {
             .collect()
     }
 
-    async fn enqueue(log: &wal::Log, owner: &str) {
+    async fn enqueue(log: &wal::Wal, owner: &str) {
         let queue = log.queue(&format!("{owner}/logs/"), wal::QueueLimits::default());
         let append = wal::Append {
             queues: (&queue.unwrap()).into(),
@@ -289,7 +289,7 @@ mod tests {
     /// Returns for each endpoint of the last list the positions in the first whose record it gets.
     async fn route(lists: &[&str]) -> Vec<Vec<usize>> {
         let directory = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(directory.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let first: Vec<_> = endpoints(lists[0])
             .iter()
             .map(|one| one.get(&log))
@@ -336,7 +336,7 @@ mod tests {
     #[tokio::test]
     async fn queues_of_earlier_versions_keep_their_names_and_new_ones_have_no_secrets() {
         let directory = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(directory.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let old = ["c", "c#http:||a?token=two"];
         for owner in old {
             enqueue(&log, owner).await;

@@ -146,7 +146,7 @@ impl Intake {
         &self,
         to: &dyn Consumer,
         batch: Batch,
-        notes: Vec<(wal::Tally, u64)>,
+        notes: Vec<(wal::PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<Accepted, Refusal>> {
         // Not an `async fn`: each async layer stores another copy of the batch in the future.
         let span = match batch.context.own {
@@ -166,7 +166,7 @@ impl Intake {
         &self,
         to: &dyn Consumer,
         batch: Batch,
-        mut counts: Vec<(wal::Tally, u64)>,
+        mut counts: Vec<(wal::PersistentCounter, u64)>,
     ) -> Result<Accepted, Refusal> {
         let (signal, items) = (batch.signal(), batch.items());
         let tenant = batch.context.tenant.clone();
@@ -221,7 +221,7 @@ impl Intake {
 
     /// The ledger counts for items that processors dropped: accepted and dropped by the same
     /// component.
-    fn drops(&self, effects: &Effects) -> Vec<(wal::Tally, u64)> {
+    fn drops(&self, effects: &Effects) -> Vec<(wal::PersistentCounter, u64)> {
         let ledger = self.services.ledger();
         let drops = effects.drops().iter().flat_map(|dropped| {
             let Dropped {
@@ -263,7 +263,7 @@ impl Intake {
         &self,
         key: Option<wal::RequestKey>,
         mut staged: Staged,
-        counts: Vec<(wal::Tally, u64)>,
+        counts: Vec<(wal::PersistentCounter, u64)>,
         shares: bool,
     ) -> Result<(Accepted, wal::Committed), Refusal> {
         let accepted = Accepted {
@@ -320,7 +320,7 @@ impl Intake {
     async fn commit_separately(
         &self,
         staged: &[(wal::Queue, wal::Record)],
-        mut counts: Vec<(wal::Tally, u64)>,
+        mut counts: Vec<(wal::PersistentCounter, u64)>,
     ) -> Result<(), wal::CommitError> {
         let mut by_queue: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for append in staged {
@@ -374,7 +374,7 @@ impl Intake {
         &self,
         key: Option<wal::RequestKey>,
         appends: Vec<wal::Append>,
-        counts: Vec<(wal::Tally, u64)>,
+        counts: Vec<(wal::PersistentCounter, u64)>,
         shares: bool,
     ) -> Result<wal::Committed, wal::CommitError> {
         let log = self.services.log();

@@ -32,7 +32,7 @@ mod tests;
 
 pub use backlog::{Backlog, batch_of, body_of, record_of};
 pub use dead_letter::{
-    Letter,
+    DeadLetter,
     store::{DeadLetters, Kept, Moved, Selection},
 };
 pub use destination::{Destination, Refused, Request, SendFuture, Verdict, admit};

@@ -236,7 +236,7 @@ impl QueueAdmin {
         done: &mut QueueContents,
     ) -> Result<(), QueueOperationError> {
         let mut reader = queue.reader()?;
-        while done.stats.records < limit && queue.owed_records() > 0 {
+        while done.stats.records < limit && queue.pending_records() > 0 {
             let Ok(first) = tokio::time::timeout(READ_TIMEOUT, reader.next()).await else {
                 continue;
             };
@@ -269,7 +269,7 @@ impl QueueAdmin {
             }
             for entry in step {
                 let reason = operation.reason();
-                queue.settle(entry.position, wal::Outcome::Dropped { reason });
+                queue.ack(entry.position, wal::Outcome::Dropped { reason });
                 done.stats.records += 1;
                 done.stats.items += entry.record.items;
             }

@@ -53,7 +53,7 @@ enum Role {
 pub(super) struct QueuePair {
     component: Arc<str>,
     key: QueueKey,
-    form: PayloadFormat,
+    payload_format: PayloadFormat,
     limits: wal::QueueLimits,
     catch_up: CatchUp,
     state: Mutex<State>,
@@ -119,10 +119,10 @@ impl QueuePair {
     /// Opens the first queue, and the second if it exists. Blocks, because creating a queue is an
     /// fsync.
     pub(super) fn open(
-        log: &wal::Log,
+        log: &wal::Wal,
         component: &Arc<str>,
         key: &QueueKey,
-        form: PayloadFormat,
+        payload_format: PayloadFormat,
         settings: Option<&QueueSettings>,
         opened: Arc<Notify>,
     ) -> Result<Self, wal::Error> {
@@ -144,7 +144,7 @@ impl QueuePair {
         Ok(Self {
             component: component.clone(),
             key: key.clone(),
-            form,
+            payload_format,
             limits,
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
             state: Mutex::new(State {
@@ -159,7 +159,7 @@ impl QueuePair {
 
     /// Makes this pair wait until `elder` is empty, if the payload format is ordered.
     pub(super) fn go_behind(&self, elder: Arc<Self>) {
-        if self.form.is_ordered() {
+        if self.payload_format.is_ordered() {
             let mut elders = self.elders.lock().unwrap_or_else(PoisonError::into_inner);
             elders.push(elder);
         }
@@ -176,7 +176,7 @@ impl QueuePair {
     pub(super) fn is_empty(&self) -> bool {
         self.queues()
             .iter()
-            .all(|(_, queue)| queue.owed_records() == 0)
+            .all(|(_, queue)| queue.pending_records() == 0)
     }
 
     /// The queue that receives new data.
@@ -196,7 +196,7 @@ impl QueuePair {
 
     fn role(&self, place: QueuePlace) -> Role {
         let state = self.lock();
-        match state.queue(place.other()).map(wal::Queue::owed_records) {
+        match state.queue(place.other()).map(wal::Queue::pending_records) {
             None | Some(0) => Role::Alone,
             Some(_) if place == state.current => Role::Fresh,
             Some(_) => Role::Backlog,
@@ -213,7 +213,7 @@ impl QueuePair {
                 return true;
             }
         }
-        let Passing::Before(age_max) = self.form.passing() else {
+        let Passing::Before(age_max) = self.payload_format.passing() else {
             return false;
         };
         let state = self.lock();
@@ -223,7 +223,7 @@ impl QueuePair {
 
     /// Whether a queue's backlog is old and large enough for fresh data to bypass it.
     fn wants_split(&self, place: QueuePlace) -> bool {
-        let age_max = match self.form.passing() {
+        let age_max = match self.payload_format.passing() {
             _ if self.catch_up == CatchUp::InOrder => return false,
             Passing::Never => return false,
             Passing::Before(age_max) => age_max,
@@ -237,7 +237,7 @@ impl QueuePair {
         if !is_old
             || state
                 .queue(place.other())
-                .is_some_and(|other| other.owed_records() > 0)
+                .is_some_and(|other| other.pending_records() > 0)
         {
             return false;
         }
@@ -247,7 +247,7 @@ impl QueuePair {
     }
 
     /// Redirects new data to the other queue. Blocks if that queue must be created.
-    fn split(&self, log: &wal::Log, place: QueuePlace) -> Result<(), wal::Error> {
+    fn split(&self, log: &wal::Wal, place: QueuePlace) -> Result<(), wal::Error> {
         let mut made = None;
         if place.other() == QueuePlace::Second && self.lock().second.is_none() {
             made = Some(open_queue(
@@ -284,7 +284,7 @@ impl State {
 
 /// Opens a queue within its destination's share of the WAL.
 fn open_queue(
-    log: &wal::Log,
+    log: &wal::Wal,
     destination: &Arc<str>,
     key: &QueueKey,
     place: QueuePlace,

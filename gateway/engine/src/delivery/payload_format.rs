@@ -247,8 +247,8 @@ impl PayloadFormat {
         let bytes_max = usize::try_from(bytes_max.get()).unwrap_or(usize::MAX);
         let parts = match self {
             Self::Otlp(signal) => protos::split_bytes(signal, body, bytes_max),
-            Self::Prometheus => return prometheus::joints(body, bytes_max),
-            Self::Loki => return loki::joints(body, bytes_max),
+            Self::Prometheus => return prometheus::split_points(body, bytes_max),
+            Self::Loki => return loki::split_points(body, bytes_max),
             Self::Profile => return Vec::new(),
         };
         let mut ends = sums(parts.iter().map(|part| part.items));
@@ -345,9 +345,9 @@ mod tests {
             (Family::Otlp, Signal::Metrics, Passing::Never),
             (Family::Prometheus, Signal::Metrics, Passing::Never),
         ] {
-            let form = PayloadFormat::of(family, signal.into());
-            assert_eq!(form.passing(), expected, "{form:?}");
-            assert!(!form.is_ordered() || expected == Passing::Never);
+            let payload_format = PayloadFormat::of(family, signal.into());
+            assert_eq!(payload_format.passing(), expected, "{payload_format:?}");
+            assert!(!payload_format.is_ordered() || expected == Passing::Never);
         }
     }
 

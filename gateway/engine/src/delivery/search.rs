@@ -51,7 +51,7 @@ pub struct DeadLettered {
 ///
 /// # Errors
 /// If the WAL cannot be read.
-pub fn owed(log: &wal::Log, trace: &TraceId) -> Result<Found, String> {
+pub fn owed(log: &wal::Wal, trace: &TraceId) -> Result<Found, String> {
     let (mut left, mut found) = (BYTES_MAX, Found::default());
     for stats in log.queues() {
         let Some((component, key)) = QueueKey::parse(&stats.name) else {
@@ -104,7 +104,7 @@ fn add(owing: &mut Vec<PendingSpans>, component: &str, spans: usize, since: Syst
 ///
 /// # Errors
 /// If the dead letters cannot be read at the moment.
-pub async fn dead_lettered(log: &wal::Log, trace: &TraceId) -> Result<Vec<DeadLettered>, String> {
+pub async fn dead_lettered(log: &wal::Wal, trace: &TraceId) -> Result<Vec<DeadLettered>, String> {
     let selection = Selection {
         signal: Some(Signal::Traces),
         ..Selection::default()

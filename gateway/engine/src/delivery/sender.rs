@@ -140,17 +140,17 @@ impl Sender {
         key: &QueueKey,
         limit: &Arc<AdaptiveConcurrency>,
         permits: QueuePermits,
-        pace: &Arc<BisectionRateLimiter>,
+        bisection_limiter: &Arc<BisectionRateLimiter>,
     ) -> RequestSender {
         RequestSender {
             component: self.name(),
-            form: PayloadFormat::of(self.family, key.signal),
+            payload_format: PayloadFormat::of(self.family, key.signal),
             limit: limit.clone(),
             key: key.clone(),
             destination: self.destination.clone(),
             codec: self.settings.codec,
             permits,
-            pace: pace.clone(),
+            bisection_limiter: bisection_limiter.clone(),
             suspects: Mutex::default(),
             context_keys: self.settings.context_keys.clone(),
             link: LinkWindow::new(self.destination.timeout()),
@@ -158,17 +158,17 @@ impl Sender {
         }
     }
 
-    fn lane(
+    fn consumer(
         &self,
         context: RequestSender,
         queue: wal::Queue,
-        post: QueueSlot,
+        slot: QueueSlot,
         settings: &QueueSettings,
     ) -> QueueConsumer {
         QueueConsumer {
             ctx: self.ctx.clone(),
             queue,
-            post,
+            slot,
             context,
             settings: settings.clone(),
             retry: self.settings.retry.clone(),
@@ -217,11 +217,12 @@ impl Sender {
             return Ok(pair.clone());
         }
         let log = self.ctx.services().log().clone();
-        let form = PayloadFormat::of(self.family, key.signal);
+        let payload_format = PayloadFormat::of(self.family, key.signal);
         let (settings, opened) = (self.settings.queue.clone(), self.opened.clone());
         let (name, key) = of.clone();
         // Creating a queue blocks on an fsync.
-        let open = move || QueuePair::open(&log, &name, &key, form, settings.as_ref(), opened);
+        let open =
+            move || QueuePair::open(&log, &name, &key, payload_format, settings.as_ref(), opened);
         let pair = tokio::task::spawn_blocking(open).await;
         let pair = pair.map_err(|error| error.to_string())?;
         let pair = Arc::new(pair.map_err(|error| error.to_string())?);

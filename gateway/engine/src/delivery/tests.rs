@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    DeadLetters, Destination, Intake, Letter, Moved, QueueSettings, QueueSize, Request, Retry,
+    DeadLetter, DeadLetters, Destination, Intake, Moved, QueueSettings, QueueSize, Request, Retry,
     Selection, SendFuture, Sender, Settings, Verdict,
 };
 use crate::{
@@ -210,7 +210,7 @@ impl Rig {
     ) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
         options.path = folder.path().to_owned();
-        services.open(wal::Log::open(options).unwrap());
+        services.open(wal::Wal::open(options).unwrap());
         let ctx = ComponentContext::alone("otelcol.exporter.otlp.x", services.clone());
         let sender = Arc::new(Sender::new(ctx.clone(), settings, backend.clone()));
         Self {
@@ -596,7 +596,7 @@ async fn removed_dead_letters_stay_removed() {
     rig.drained("a").await;
     let letters = DeadLetters::new(rig.services.log().clone());
     let kept = letters.list(&Selection::default()).await.unwrap();
-    let ids: Vec<_> = kept[0].letters.iter().map(Letter::id).collect();
+    let ids: Vec<_> = kept[0].letters.iter().map(DeadLetter::id).collect();
     assert_eq!(ids.len(), 6);
     let some = Selection {
         ids: [ids[1].clone(), ids[4].clone()].into(),
@@ -611,7 +611,7 @@ async fn removed_dead_letters_stay_removed() {
     let rig = Rig::in_folder(folder, &backend, settings());
     let letters = DeadLetters::new(rig.services.log().clone());
     let kept = letters.list(&Selection::default()).await.unwrap();
-    let mut left: Vec<_> = kept[0].letters.iter().map(Letter::id).collect();
+    let mut left: Vec<_> = kept[0].letters.iter().map(DeadLetter::id).collect();
     let mut expected = [&ids[0], &ids[2], &ids[3], &ids[5]].map(String::clone);
     left.sort();
     expected.sort();

@@ -194,7 +194,7 @@ mod tests {
     #[tokio::test]
     async fn account_includes_queue_state() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let ledger = Ledger::default();
         ledger.follow(log.clone());
         let limits = wal::QueueLimits {

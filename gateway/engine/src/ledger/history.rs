@@ -52,7 +52,7 @@ impl Ledger {
         self.clock(&accounts);
         let row = Row {
             signals: totals(&accounts, hands_on),
-            written: self.shared.log.get().map_or(0, wal::Log::written_bytes),
+            written: self.shared.log.get().map_or(0, wal::Wal::written_bytes),
         };
         let rows = &self.shared.history.0;
         let mut rows = rows.lock().unwrap_or_else(PoisonError::into_inner);
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn totals_count_sources_as_received_and_destinations_as_delivered() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let ledger = Ledger::default();
         ledger.follow(log.clone());
         for (component, outcome, items) in [

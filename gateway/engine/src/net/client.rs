@@ -68,15 +68,15 @@ pub struct Answer {
 /// The error for a request without a response. The backend may or may not have processed the
 /// request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoAnswer(pub String);
+pub struct NoResponse(pub String);
 
-impl fmt::Display for NoAnswer {
+impl fmt::Display for NoResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0)
     }
 }
 
-impl Error for NoAnswer {}
+impl Error for NoResponse {}
 
 impl Client {
     /// Creates a client. Connections are opened on demand.
@@ -98,7 +98,7 @@ impl Client {
         &self,
         mut request: Request<Full<Bytes>>,
         limit: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<Answer, NoResponse> {
         let uri = request.uri().clone();
         let headers = request.headers_mut();
         if let Some(cookies) = self.jar.as_ref().and_then(|jar| jar.header(&uri)) {
@@ -106,7 +106,9 @@ impl Client {
         }
         let Ok(result) = timeout(limit, self.exchange(request)).await else {
             let host = uri.authority().map_or("", |authority| authority.as_str());
-            return Err(NoAnswer(format!("{host} did not answer within {limit:?}")));
+            return Err(NoResponse(format!(
+                "{host} did not answer within {limit:?}"
+            )));
         };
         let answer = result?;
         if let Some(jar) = &self.jar {
@@ -125,7 +127,7 @@ impl Client {
     pub async fn open(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, NoAnswer> {
+    ) -> Result<Response<Body>, NoResponse> {
         // Credentials in the URL move to the header, so that they do not appear in error messages.
         let (uri, account) = without_account(request.uri());
         *request.uri_mut() = uri.clone();
@@ -146,11 +148,11 @@ impl Client {
         Box::pin(self.pool.send(request)).await
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, NoAnswer> {
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, NoResponse> {
         let response = self.open(request).await?;
         let (head, body) = response.into_parts();
         let body = read(body).await.map_err(|error| {
-            NoAnswer(format!(
+            NoResponse(format!(
                 "failed to read the response body: {}",
                 sentence(error)
             ))

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::{
-    client::{NoAnswer, RESPONSE_BYTES_MAX, USER_AGENT},
+    client::{NoResponse, RESPONSE_BYTES_MAX, USER_AGENT},
     dial::sentence,
     failures::is_grpc_server_specific,
     grpc,
@@ -74,7 +74,7 @@ pub enum Fault {
     /// The backend returned an error status.
     Status(Box<Status>),
     /// The backend was unreachable or did not respond.
-    NoAnswer(NoAnswer),
+    NoAnswer(NoResponse),
 }
 
 impl From<Status> for Fault {
@@ -85,7 +85,7 @@ impl From<Status> for Fault {
 
 impl Fault {
     fn no_answer(why: String) -> Self {
-        Self::NoAnswer(NoAnswer(why))
+        Self::NoAnswer(NoResponse(why))
     }
 
     fn lost(error: hyper::Error) -> Self {

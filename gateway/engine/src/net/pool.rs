@@ -39,7 +39,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    client::{HEADER_BYTES_MAX, NoAnswer, Settings},
+    client::{HEADER_BYTES_MAX, NoResponse, Settings},
     dial::{Dialer, sentence},
     failures::{Failures, is_server_specific},
     url::{bare, without_usual_port},
@@ -119,7 +119,7 @@ struct HostConnections {
     /// Whether the last connection negotiated HTTP/1.
     is_exclusive: bool,
     /// The last connection error, and its time.
-    failure: Option<(Instant, NoAnswer)>,
+    failure: Option<(Instant, NoResponse)>,
     /// When the name was last resolved. `addresses` is the result, or empty if it is unknown.
     confirmed: Option<Instant>,
     addresses: HashSet<IpAddr>,
@@ -172,7 +172,7 @@ pub struct Body {
 
 /// A request that got no response.
 struct SendError {
-    why: NoAnswer,
+    why: NoResponse,
     /// The request, if nothing of it was sent.
     unsent: Option<Request<Full<Bytes>>>,
     /// Whether the response may never have started.
@@ -221,7 +221,7 @@ impl Pool {
     pub(super) async fn send(
         &self,
         mut request: Request<Full<Bytes>>,
-    ) -> Result<Response<Body>, NoAnswer> {
+    ) -> Result<Response<Body>, NoResponse> {
         *request.uri_mut() = without_usual_port(request.uri());
         let origin = Origin::of(request.uri())?;
         let host = self.host(&origin);
@@ -259,7 +259,7 @@ impl Pool {
         origin: &Origin,
         host: &Arc<Host>,
         after: Option<Instant>,
-    ) -> Result<Connection, NoAnswer> {
+    ) -> Result<Connection, NoResponse> {
         self.confirm(origin, host);
         if let Some(found) = self.shared.take(host, after) {
             return Ok(found);
@@ -300,7 +300,7 @@ impl Pool {
             let freed = host.freed.notified();
             tokio::select! {
                 opened = &mut opened => {
-                    let ended = |_| Err(NoAnswer("the process is shutting down".to_owned()));
+                    let ended = |_| Err(NoResponse("the process is shutting down".to_owned()));
                     return opened.unwrap_or_else(ended);
                 }
                 () = freed => if let Some(found) = self.shared.take(host, after) {
@@ -379,7 +379,11 @@ impl Pool {
 
 impl Shared {
     /// Opens a connection. An HTTP/2 connection is added to the pool immediately.
-    async fn open(self: &Arc<Self>, origin: &Origin, host: &Host) -> Result<Connection, NoAnswer> {
+    async fn open(
+        self: &Arc<Self>,
+        origin: &Origin,
+        host: &Host,
+    ) -> Result<Connection, NoResponse> {
         let opened = self.handshake(origin).await;
         let mut known = lock(&host.known);
         match &opened {
@@ -407,10 +411,10 @@ impl Shared {
         opened
     }
 
-    async fn handshake(&self, origin: &Origin) -> Result<Connection, NoAnswer> {
+    async fn handshake(&self, origin: &Origin) -> Result<Connection, NoResponse> {
         let place = origin.uri()?;
         let stream = self.dialer.dial(&place, None).await;
-        let stream = stream.map_err(|error| NoAnswer(error.to_string()))?;
+        let stream = stream.map_err(|error| NoResponse(error.to_string()))?;
         let state = Arc::new(ConnectionState {
             opened: Instant::now(),
             address: stream.address(),
@@ -420,7 +424,7 @@ impl Shared {
             failures: Failures::default(),
             streams_max: AtomicUsize::new(STREAMS_UNKNOWN),
         });
-        let failed = |error| NoAnswer(format!("{}: {}", origin.1, sentence(error)));
+        let failed = |error| NoResponse(format!("{}: {}", origin.1, sentence(error)));
         if !stream.is_http2() {
             let (mut sender, connection) = self
                 .http1
@@ -589,21 +593,21 @@ impl ConnectionState {
 }
 
 impl Origin {
-    fn of(uri: &Uri) -> Result<Self, NoAnswer> {
+    fn of(uri: &Uri) -> Result<Self, NoResponse> {
         match (uri.scheme(), uri.authority()) {
             (Some(scheme), Some(authority)) => Ok(Self(scheme.clone(), authority.clone())),
-            _ => Err(NoAnswer(format!(
+            _ => Err(NoResponse(format!(
                 "{uri} is not a URL with a scheme and a host"
             ))),
         }
     }
 
-    fn uri(&self) -> Result<Uri, NoAnswer> {
+    fn uri(&self) -> Result<Uri, NoResponse> {
         let uri = Uri::builder()
             .scheme(self.0.clone())
             .authority(self.1.clone());
         let uri = uri.path_and_query("/").build();
-        uri.map_err(|error| NoAnswer(error.to_string()))
+        uri.map_err(|error| NoResponse(error.to_string()))
     }
 }
 
@@ -662,7 +666,7 @@ impl SendError {
             unsent,
             is_lost,
             is_refused,
-            why: NoAnswer(format!("{words}{advice}")),
+            why: NoResponse(format!("{words}{advice}")),
         }
     }
 }

@@ -127,7 +127,7 @@ fn spanmetrics(criterion: &mut Criterion) {
     let before = resident();
     let mut metrics = SpanMetrics::new(settings(), 0);
     for body in &bodies {
-        metrics.take(body, 1);
+        metrics.ingest(body, 1);
     }
     if let (Some(before), Some(after)) = (before, resident()) {
         let series = SERVICES * NAMES * ROUTES;
@@ -140,7 +140,7 @@ fn spanmetrics(criterion: &mut Criterion) {
     group.bench_function("count spans in 10,000 series", |bencher| {
         bencher.iter(|| {
             for body in &bodies {
-                metrics.take(black_box(body), 1);
+                metrics.ingest(black_box(body), 1);
             }
         });
     });

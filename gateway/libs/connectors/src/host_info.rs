@@ -38,7 +38,7 @@ impl Aggregate for HostInfo {
         }
     }
 
-    fn take(&mut self, body: &[u8], _now: u64) {
+    fn ingest(&mut self, body: &[u8], _now: u64) {
         for resource in resources(body).filter(|it| it.scopes().next().is_some()) {
             for attribute in resource.attributes() {
                 let host = attribute.value.to_text();
@@ -87,7 +87,7 @@ mod tests {
             [("host.id", "a"), ("host.name", "y")],
             [("host.id", "b"), ("host.name", "z")],
         ] {
-            hosts.take(&request(&resource, vec![span("GET", 1, &[])]), 1);
+            hosts.ingest(&request(&resource, vec![span("GET", 1, &[])]), 1);
         }
         let found = points(&hosts.flush(2));
         let host = |name| {

@@ -31,7 +31,7 @@ pub trait Aggregate: Send + 'static {
     fn new(settings: Arc<Self::Settings>, now: u64) -> Self;
 
     /// Aggregates the spans of an encoded request that has passed [`protos::check()`].
-    fn take(&mut self, body: &[u8], now: u64);
+    fn ingest(&mut self, body: &[u8], now: u64);
 
     /// Returns the current metrics as an encoded request, which is empty if there are none.
     fn flush(&mut self, now: u64) -> Vec<u8>;

@@ -3,7 +3,7 @@
 //! No state is kept between requests, so sums have delta temporality.
 
 use hashbrown::HashMap;
-use ottl::{AttributeLevel, Client, ErrorMode, Failure, Item, Measure, Number, Report};
+use ottl::{AttributeLevel, Client, ErrorMode, EvalError, Item, Measure, Number, Report};
 use protos::{
     Attribute, AttributeValue, Signal,
     otlp::{
@@ -38,9 +38,9 @@ pub struct Definition {
     /// How the numbers are aggregated.
     pub kind: Kind,
     /// Attributes of the data points.
-    pub attributes: Vec<Wanted>,
+    pub attributes: Vec<AttributeSelector>,
     /// Resource attributes to keep. If empty, all are kept.
-    pub resource: Vec<Wanted>,
+    pub resource: Vec<AttributeSelector>,
 }
 
 /// The aggregation of a derived metric.
@@ -58,7 +58,7 @@ pub enum Kind {
 
 /// An attribute to copy to the derived metric.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Wanted {
+pub struct AttributeSelector {
     /// The attribute key.
     pub key: String,
     /// The value to use if the attribute is missing.
@@ -140,7 +140,7 @@ pub fn derive(
     client: &Client,
     now: u64,
     report: Report<'_>,
-) -> Result<(Vec<u8>, u64), Failure> {
+) -> Result<(Vec<u8>, u64), EvalError> {
     let measures = settings.definitions.iter().map(|one| one.measure.clone());
     let measures: Vec<Measure> = measures.collect();
     // Definitions of the same metric share their data points.
@@ -227,7 +227,11 @@ pub fn derive(
 }
 
 /// Returns the attributes of a data point, or `None` if a required one is missing.
-fn labels<'a>(wanted: &'a [Wanted], item: Item<'a>, looks_around: bool) -> Option<Labels<'a>> {
+fn labels<'a>(
+    wanted: &'a [AttributeSelector],
+    item: Item<'a>,
+    looks_around: bool,
+) -> Option<Labels<'a>> {
     let mut labels = Labels::default();
     for wanted in wanted {
         let around: &[AttributeLevel] = match looks_around {

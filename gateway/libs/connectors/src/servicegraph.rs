@@ -102,7 +102,7 @@ impl Aggregate for ServiceGraph {
         }
     }
 
-    fn take(&mut self, body: &[u8], now: u64) {
+    fn ingest(&mut self, body: &[u8], now: u64) {
         self.expire(now);
         for resource in resources(body) {
             let attributes: Vec<_> = resource.attributes().collect();

@@ -53,7 +53,7 @@ impl Aggregate for SpanMetrics {
         }
     }
 
-    fn take(&mut self, body: &[u8], now: u64) {
+    fn ingest(&mut self, body: &[u8], now: u64) {
         let settings = self.settings.clone();
         let mut key = Vec::new();
         for resource in resources(body) {

@@ -9,7 +9,7 @@ static CLOCK: OnceLock<fn() -> Timestamp> = OnceLock::new();
 
 /// Replaces the system clock, so that statements can be tested at a simulated time. Only the first
 /// call has an effect.
-pub fn tell_time_by(clock: fn() -> Timestamp) {
+pub fn set_clock(clock: fn() -> Timestamp) {
     let _ = CLOCK.set(clock);
 }
 

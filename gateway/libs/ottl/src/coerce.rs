@@ -4,62 +4,62 @@ use std::borrow::Cow;
 
 use crate::path::hex;
 use crate::value::{Map, Time};
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
-fn expected(wanted: &str, found: &Value<'_>) -> Failure {
-    Failure::new(format!("expected {wanted} but got {}", found.type_name()))
+fn expected(wanted: &str, found: &Value<'_>) -> EvalError {
+    EvalError::new(format!("expected {wanted} but got {}", found.type_name()))
 }
 
-pub(crate) fn text<'v>(value: Value<'v>) -> Result<Cow<'v, str>, Failure> {
+pub(crate) fn text<'v>(value: Value<'v>) -> Result<Cow<'v, str>, EvalError> {
     match value {
         Value::Text(text) => Ok(text),
         other => Err(expected("string", &other)),
     }
 }
 
-pub(crate) fn int(value: &Value<'_>) -> Result<i64, Failure> {
+pub(crate) fn int(value: &Value<'_>) -> Result<i64, EvalError> {
     match value {
         Value::Int(number) => Ok(*number),
         other => Err(expected("int64", other)),
     }
 }
 
-pub(crate) fn double(value: &Value<'_>) -> Result<f64, Failure> {
+pub(crate) fn double(value: &Value<'_>) -> Result<f64, EvalError> {
     match value {
         Value::Double(number) => Ok(*number),
         other => Err(expected("float64", other)),
     }
 }
 
-pub(crate) fn boolean(value: &Value<'_>) -> Result<bool, Failure> {
+pub(crate) fn boolean(value: &Value<'_>) -> Result<bool, EvalError> {
     match value {
         Value::Bool(value) => Ok(*value),
         other => Err(expected("bool", other)),
     }
 }
 
-pub(crate) fn time(value: Value<'_>) -> Result<Time, Failure> {
+pub(crate) fn time(value: Value<'_>) -> Result<Time, EvalError> {
     match value {
         Value::Time(time) => Ok(time),
         other => Err(expected("time", &other)),
     }
 }
 
-pub(crate) fn duration(value: &Value<'_>) -> Result<i64, Failure> {
+pub(crate) fn duration(value: &Value<'_>) -> Result<i64, EvalError> {
     match value {
         Value::Duration(nanoseconds) => Ok(*nanoseconds),
         other => Err(expected("duration", other)),
     }
 }
 
-pub(crate) fn map<'v>(value: Value<'v>) -> Result<Map<'v>, Failure> {
+pub(crate) fn map<'v>(value: Value<'v>) -> Result<Map<'v>, EvalError> {
     match value {
         Value::Map(map) => Ok(map),
         other => Err(expected("pcommon.Map", &other)),
     }
 }
 
-pub(crate) fn list<'v>(value: Value<'v>) -> Result<Vec<Value<'v>>, Failure> {
+pub(crate) fn list<'v>(value: Value<'v>) -> Result<Vec<Value<'v>>, EvalError> {
     match value {
         Value::List(values) => Ok(values),
         other => Err(expected("pcommon.Slice", &other)),
@@ -68,7 +68,7 @@ pub(crate) fn list<'v>(value: Value<'v>) -> Result<Vec<Value<'v>>, Failure> {
 
 /// Converts a value to a string, or nil to `None`. Bytes become hexadecimal; lists and maps become
 /// JSON.
-pub(crate) fn text_like<'v>(value: Value<'v>) -> Result<Option<Cow<'v, str>>, Failure> {
+pub(crate) fn text_like<'v>(value: Value<'v>) -> Result<Option<Cow<'v, str>>, EvalError> {
     Ok(Some(match value {
         Value::Nil => return Ok(None),
         Value::Text(text) => text,
@@ -90,7 +90,7 @@ pub(crate) fn text_like<'v>(value: Value<'v>) -> Result<Option<Cow<'v, str>>, Fa
 }
 
 /// Converts a value to an integer. Returns `None` for nil and for a non-numeric string.
-pub(crate) fn int_like(value: &Value<'_>) -> Result<Option<i64>, Failure> {
+pub(crate) fn int_like(value: &Value<'_>) -> Result<Option<i64>, EvalError> {
     Ok(match value {
         Value::Nil => None,
         Value::Int(number) => Some(*number),
@@ -101,21 +101,21 @@ pub(crate) fn int_like(value: &Value<'_>) -> Result<Option<i64>, Failure> {
     })
 }
 
-pub(crate) fn double_like(value: &Value<'_>) -> Result<Option<f64>, Failure> {
+pub(crate) fn double_like(value: &Value<'_>) -> Result<Option<f64>, EvalError> {
     Ok(match value {
         Value::Nil => None,
         Value::Double(number) => Some(*number),
         Value::Int(number) => Some(*number as f64),
         Value::Text(text) => Some(
             text.parse()
-                .map_err(|_| Failure::new(format!("{text:?} is not a number")))?,
+                .map_err(|_| EvalError::new(format!("{text:?} is not a number")))?,
         ),
         Value::Bool(value) => Some(u8::from(*value).into()),
         other => return Err(unsupported(other)),
     })
 }
 
-pub(crate) fn boolean_like(value: &Value<'_>) -> Result<Option<bool>, Failure> {
+pub(crate) fn boolean_like(value: &Value<'_>) -> Result<Option<bool>, EvalError> {
     Ok(match value {
         Value::Nil => None,
         Value::Bool(value) => Some(*value),
@@ -124,14 +124,14 @@ pub(crate) fn boolean_like(value: &Value<'_>) -> Result<Option<bool>, Failure> {
         Value::Text(text) => match &**text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-            _ => return Err(Failure::new(format!("{text:?} is not a boolean"))),
+            _ => return Err(EvalError::new(format!("{text:?} is not a boolean"))),
         },
         other => return Err(unsupported(other)),
     })
 }
 
 /// Converts a value to bytes. Numbers are big-endian, and nil is empty.
-pub(crate) fn bytes_like<'v>(value: Value<'v>) -> Result<Cow<'v, [u8]>, Failure> {
+pub(crate) fn bytes_like<'v>(value: Value<'v>) -> Result<Cow<'v, [u8]>, EvalError> {
     Ok(match value {
         Value::Nil => Cow::default(),
         Value::Bytes(bytes) => bytes,
@@ -144,6 +144,6 @@ pub(crate) fn bytes_like<'v>(value: Value<'v>) -> Result<Cow<'v, [u8]>, Failure>
     })
 }
 
-fn unsupported(found: &Value<'_>) -> Failure {
-    Failure::new(format!("unsupported type: {}", found.type_name()))
+fn unsupported(found: &Value<'_>) -> EvalError {
+    EvalError::new(format!("unsupported type: {}", found.type_name()))
 }

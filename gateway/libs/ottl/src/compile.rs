@@ -11,7 +11,7 @@ use crate::functions::{Call, Compile, Function, Functions, Run, known};
 use crate::path::{Key, Names, Path, resolve};
 use crate::tree::{self, Expression, Node, Segment};
 use crate::value::{Map, compare};
-use crate::{CompileError, Failure, Value, math, parser};
+use crate::{CompileError, EvalError, Value, math, parser};
 
 pub(crate) use infer::{belongs, infer};
 
@@ -81,7 +81,7 @@ impl Target {
 
 impl Statement {
     /// Runs the editor on the current item if it meets the condition.
-    pub(crate) fn apply(&self, context: &mut Context<'_>) -> Result<(), Failure> {
+    pub(crate) fn apply(&self, context: &mut Context<'_>) -> Result<(), EvalError> {
         let is_true = match &self.condition {
             Condition::Always(is_true) => *is_true,
             condition => condition.is_true(Scope::of(context))?,

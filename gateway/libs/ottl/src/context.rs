@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use protos::{Fields, MetricKind, otlp::Message as _, otlp::metrics::v1::Metric, write};
 
-use crate::Failure;
+use crate::EvalError;
 use crate::record::Record;
 use crate::value::Map;
 
@@ -132,10 +132,11 @@ impl<'a> Context<'a> {
     }
 
     /// Decodes the current metric.
-    pub(crate) fn metric(&self) -> Result<Metric, Failure> {
+    pub(crate) fn metric(&self) -> Result<Metric, EvalError> {
         let mut bytes = Vec::new();
         self.write_metric(&mut bytes);
-        Metric::decode(&*bytes).map_err(|error| Failure::new(format!("malformed metric: {error}")))
+        Metric::decode(&*bytes)
+            .map_err(|error| EvalError::new(format!("malformed metric: {error}")))
     }
 
     /// Replaces the current metric.

@@ -47,9 +47,9 @@ impl CompileError {
 /// A statement or condition failed on an item.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Failure(Cow<'static, str>);
+pub struct EvalError(Cow<'static, str>);
 
-impl Failure {
+impl EvalError {
     pub(crate) fn new(message: impl Into<Cow<'static, str>>) -> Self {
         Self(message.into())
     }

@@ -7,7 +7,7 @@ use crate::functions::Call;
 use crate::path::{Key, Path, pick};
 use crate::tree::{Comparison, Operator};
 use crate::value::{Map, compare};
-use crate::{Failure, Value, math};
+use crate::{EvalError, Value, math};
 
 /// An expression that yields a value.
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ impl Lambda {
         &self,
         scope: Scope<'_>,
         arguments: &[Value<'_>],
-    ) -> Result<Value<'static>, Failure> {
+    ) -> Result<Value<'static>, EvalError> {
         let locals = Locals {
             names: &self.names,
             values: arguments,
@@ -77,10 +77,14 @@ impl Lambda {
     }
 
     /// Calls a lambda that must return a boolean.
-    pub(crate) fn test(&self, scope: Scope<'_>, arguments: &[Value<'_>]) -> Result<bool, Failure> {
+    pub(crate) fn test(
+        &self,
+        scope: Scope<'_>,
+        arguments: &[Value<'_>],
+    ) -> Result<bool, EvalError> {
         match self.call(scope, arguments)? {
             Value::Bool(value) => Ok(value),
-            other => Err(Failure::new(format!(
+            other => Err(EvalError::new(format!(
                 "lambda expression must return a value of type bool, got {}",
                 other.type_name()
             ))),
@@ -109,7 +113,7 @@ impl<'v> Scope<'v> {
 }
 
 impl Expr {
-    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, Failure> {
+    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, EvalError> {
         Ok(match self {
             Self::Literal(value) => value.borrowed(),
             Self::Path(path) => return path.get(scope),
@@ -123,7 +127,7 @@ impl Expr {
                     let key: Cow<'_, str> = key.into();
                     Ok((key, value.get(scope)?))
                 });
-                Value::Map(entries.collect::<Result<Map<'_>, Failure>>()?)
+                Value::Map(entries.collect::<Result<Map<'_>, EvalError>>()?)
             }
             Self::Math(operator, operands) => {
                 let (left, right) = &**operands;
@@ -135,7 +139,7 @@ impl Expr {
                 other => {
                     let kind = other.type_name();
                     let message = format!("unsupported unary minus operation on type {kind}");
-                    return Err(Failure::new(message));
+                    return Err(EvalError::new(message));
                 }
             },
             Self::Local(name, keys) => {
@@ -156,7 +160,7 @@ impl Expr {
 }
 
 impl Condition {
-    pub(crate) fn is_true(&self, scope: Scope<'_>) -> Result<bool, Failure> {
+    pub(crate) fn is_true(&self, scope: Scope<'_>) -> Result<bool, EvalError> {
         match self {
             Self::Always(value) => Ok(*value),
             Self::Not(condition) => condition.is_true(scope).map(|is_true| !is_true),
@@ -189,7 +193,7 @@ impl Condition {
             }
             Self::Call(call) => match call.get(scope)? {
                 Value::Bool(value) => Ok(value),
-                other => Err(Failure::new(format!(
+                other => Err(EvalError::new(format!(
                     "value returned from Converter in constant expression must be bool but got {}",
                     other.type_name()
                 ))),

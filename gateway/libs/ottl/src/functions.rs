@@ -30,7 +30,7 @@ use regex::Regex;
 use crate::context::{Context, Level};
 use crate::eval::{Expr, Lambda, Scope};
 use crate::path::{Key, Path, pick};
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 pub(crate) use inputs::Inputs;
 pub use parse::{csv_fields, split_pairs};
@@ -51,8 +51,8 @@ pub(crate) struct Function {
 
 /// Validates arguments at compile time.
 pub(crate) type Check = fn(&mut [Argument], Compile) -> Result<(), String>;
-pub(crate) type Convert = for<'v> fn(Inputs<'v>) -> Result<Value<'v>, Failure>;
-pub(crate) type Edit = fn(&[Argument], &mut Context<'_>) -> Result<(), Failure>;
+pub(crate) type Convert = for<'v> fn(Inputs<'v>) -> Result<Value<'v>, EvalError>;
+pub(crate) type Edit = fn(&[Argument], &mut Context<'_>) -> Result<(), EvalError>;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Run {
@@ -201,9 +201,9 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, Failure> {
+    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, EvalError> {
         let Run::Convert(run) = self.function.run else {
-            return Err(Failure::new("an editor does not return a value"));
+            return Err(EvalError::new("an editor does not return a value"));
         };
         let value = run(Inputs::new(&self.arguments, scope))?;
         match &*self.keys {

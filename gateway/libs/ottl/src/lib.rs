@@ -31,13 +31,13 @@ mod tree;
 mod value;
 mod walk;
 
-pub use clock::{now, tell_time_by};
+pub use clock::{now, set_clock};
 pub use context::{Client, Level};
-pub use error::{CompileError, Failure};
+pub use error::{CompileError, EvalError};
 pub use functions::{Compile, csv_fields, parse_duration, split_pairs};
 pub use measure::{AttributeLevel, Item, Measure, Number, measure};
 pub use parser::{NESTING_MAX, STATEMENT_BYTES_MAX};
-pub use program::{Conditions, ErrorMode, Filter, Report, Statements, Wrong};
+pub use program::{Conditions, ErrorMode, Filter, Report, StatementError, Statements};
 pub use strftime::Format as TimeFormat;
 
 pub(crate) use value::Value;

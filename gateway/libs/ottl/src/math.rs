@@ -2,16 +2,16 @@
 
 use crate::tree::Operator;
 use crate::value::Time;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 /// As in Go, integer arithmetic yields integers and wraps on overflow.
 pub(crate) fn calculate<'v>(
     left: Value<'_>,
     operator: Operator,
     right: Value<'_>,
-) -> Result<Value<'v>, Failure> {
+) -> Result<Value<'v>, EvalError> {
     use Operator::{Add, Divide, Multiply, Subtract};
-    let zero = || Failure::new("attempted to divide by 0");
+    let zero = || EvalError::new("attempted to divide by 0");
     Ok(match (left, operator, right) {
         (Value::Int(_), Divide, Value::Int(0)) => return Err(zero()),
         (Value::Int(left), _, Value::Int(right)) => Value::Int(match operator {
@@ -59,14 +59,14 @@ fn number(value: &Value<'_>) -> Option<f64> {
     }
 }
 
-fn later<'v>(time: Time, nanoseconds: i64) -> Result<Value<'v>, Failure> {
+fn later<'v>(time: Time, nanoseconds: i64) -> Result<Value<'v>, EvalError> {
     let at = time.at.as_nanosecond() + i128::from(nanoseconds);
-    let moved = Time::utc(at).ok_or_else(|| Failure::new("the time is out of range"))?;
+    let moved = Time::utc(at).ok_or_else(|| EvalError::new("the time is out of range"))?;
     let zone = time.zone;
     Ok(Value::Time(Time { zone, ..moved }))
 }
 
-fn cannot(left: &Value<'_>, operator: Operator, right: &Value<'_>) -> Failure {
+fn cannot(left: &Value<'_>, operator: Operator, right: &Value<'_>) -> EvalError {
     let what = match operator {
         Operator::Add => "add",
         Operator::Subtract => "subtract",
@@ -74,7 +74,7 @@ fn cannot(left: &Value<'_>, operator: Operator, right: &Value<'_>) -> Failure {
         Operator::Divide => "divide",
     };
     let (left, right) = (left.type_name(), right.type_name());
-    Failure::new(format!("cannot {what} {left} and {right}"))
+    EvalError::new(format!("cannot {what} {left} and {right}"))
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@ use crate::context::{Client, Context, Frame, Level};
 use crate::eval::{Condition, Expr, Scope};
 use crate::functions::{Compile, Functions};
 use crate::path::Names;
-use crate::program::{ErrorMode, Report, Wrong, keep, matches_any, read};
+use crate::program::{ErrorMode, Report, StatementError, keep, matches_any, read};
 use crate::walk::{Visitor, walk};
-use crate::{CompileError, Failure, Value};
+use crate::{CompileError, EvalError, Value};
 
 /// Numeric expressions, evaluated for the items of one context that meet any of the conditions.
 #[derive(Clone, Debug)]
@@ -119,11 +119,11 @@ impl Measure {
         conditions: &[impl AsRef<str>],
         values: &[impl AsRef<str>],
         compile: Compile,
-    ) -> Result<Self, Vec<Wrong>> {
+    ) -> Result<Self, Vec<StatementError>> {
         if !belongs(level, signal) {
             let error = CompileError::new(0, format!("{signal} have no context {}", level.name()));
             let text = String::new();
-            return Err(vec![Wrong { text, error }]);
+            return Err(vec![StatementError { text, error }]);
         }
         let target = Target {
             level,
@@ -155,7 +155,7 @@ impl Measure {
     }
 
     /// Evaluates the expressions. Returns `None` if the item is to be skipped.
-    fn numbers(&self, context: &Context<'_>) -> Result<Option<Vec<Number>>, (String, Failure)> {
+    fn numbers(&self, context: &Context<'_>) -> Result<Option<Vec<Number>>, (String, EvalError)> {
         let mut numbers = Vec::with_capacity(self.values.len());
         for (text, value) in &self.values {
             let fail = |failure| (text.clone(), failure);
@@ -167,7 +167,7 @@ impl Measure {
                 other => {
                     let kind = other.type_name();
                     let why = format!("failed to parse OTTL value of type {kind} into a number");
-                    return Err(fail(Failure::new(why)));
+                    return Err(fail(EvalError::new(why)));
                 }
             });
         }
@@ -188,7 +188,7 @@ pub fn measure(
     mode: ErrorMode,
     report: Report<'_>,
     take: &mut dyn FnMut(usize, Item<'_>, &[Number]),
-) -> Result<(), Failure> {
+) -> Result<(), EvalError> {
     let mut all = MeasureVisitor {
         measures,
         mode,
@@ -214,7 +214,7 @@ impl Visitor for MeasureVisitor<'_, '_> {
         false
     }
 
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, Failure> {
+    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError> {
         let measures = self.measures.iter().enumerate();
         for (place, measure) in measures.filter(|(_, measure)| measure.level == level) {
             let conditions = &measure.conditions;

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use crate::context::{Context, Frame};
 use crate::eval::{Expr, Scope};
 use crate::value::Map;
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 pub(crate) use keys::pick;
 pub(crate) use read::hex;
@@ -155,12 +155,12 @@ impl Path {
     }
 
     /// Reads the path as a map.
-    pub(crate) fn map(&self, context: &Context<'_>) -> Result<Map<'static>, Failure> {
+    pub(crate) fn map(&self, context: &Context<'_>) -> Result<Map<'static>, EvalError> {
         coerce::map(self.get(Scope::of(context))?).map(Map::into_owned)
     }
 
     /// Removes a key from the map at this path.
-    pub(crate) fn remove(&self, context: &mut Context<'_>, key: &str) -> Result<(), Failure> {
+    pub(crate) fn remove(&self, context: &mut Context<'_>, key: &str) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
             context.frame_mut(frame).remove_attribute(number, key);
             return Ok(());
@@ -176,7 +176,7 @@ impl Path {
         &self,
         context: &mut Context<'_>,
         mut keep: impl FnMut(&str) -> bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
             context.frame_mut(frame).retain(number, keep);
             return Ok(());
@@ -192,7 +192,7 @@ impl Path {
         context: &mut Context<'_>,
         entries: Vec<(Cow<'static, str>, Value<'static>)>,
         is_wanted: impl Fn(bool) -> bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
             return context
                 .frame_mut(frame)
@@ -212,7 +212,7 @@ impl Path {
         &self,
         context: &mut Context<'_>,
         mut change: impl FnMut(&str, &Value<'_>) -> Option<Value<'static>>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
             let attributes = context.frame(frame).attributes(number);
             let changed = attributes.filter_map(|(key, value)| {

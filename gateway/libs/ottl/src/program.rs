@@ -8,7 +8,7 @@ use crate::eval::{Condition, Scope};
 use crate::functions::{Compile, Functions};
 use crate::path::Names;
 use crate::walk::{Visitor, walk};
-use crate::{CompileError, Failure};
+use crate::{CompileError, EvalError};
 
 /// How an error in a statement or condition is handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,12 +23,12 @@ pub enum ErrorMode {
 }
 
 /// Receives each ignored error, with the source of the statement or condition.
-pub type Report<'r> = &'r mut dyn FnMut(&str, &Failure);
+pub type Report<'r> = &'r mut dyn FnMut(&str, &EvalError);
 
 /// An invalid statement or condition.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", error.explain(text))]
-pub struct Wrong {
+pub struct StatementError {
     /// Its source.
     pub text: String,
     /// The error.
@@ -59,7 +59,7 @@ impl Statements {
         conditions: &[impl AsRef<str>],
         mode: ErrorMode,
         compile: Compile,
-    ) -> Result<Self, Vec<Wrong>> {
+    ) -> Result<Self, Vec<StatementError>> {
         let statements: Vec<&str> = statements.iter().map(AsRef::as_ref).collect();
         let conditions: Vec<&str> = conditions.iter().map(AsRef::as_ref).collect();
         let functions = Functions::Transform;
@@ -111,7 +111,7 @@ impl Statements {
         body: &[u8],
         client: &Client,
         report: Report<'_>,
-    ) -> Result<Option<Vec<u8>>, Failure> {
+    ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut applied = StatementVisitor {
             statements: self,
             report,
@@ -127,7 +127,7 @@ fn find_level(
     functions: Functions,
     statements: &[&str],
     conditions: &[&str],
-) -> Result<(Level, Names), Vec<Wrong>> {
+) -> Result<(Level, Names), Vec<StatementError>> {
     let Some(level) = level else {
         let texts = || statements.iter().chain(conditions);
         let level = infer(signal, functions, statements, conditions);
@@ -135,7 +135,7 @@ fn find_level(
             .map(|level| (level, Names::Full))
             .map_err(|(index, error)| {
                 let text = texts().nth(index).map_or("", |text| text).to_owned();
-                vec![Wrong { text, error }]
+                vec![StatementError { text, error }]
             });
     };
     if belongs(level, signal) {
@@ -146,7 +146,7 @@ fn find_level(
         .or(conditions.first())
         .map_or("", |text| text);
     let message = format!("{signal} have no context {}", level.name());
-    Err(vec![Wrong {
+    Err(vec![StatementError {
         text: text.to_owned(),
         error: CompileError::new(0, message),
     }])
@@ -155,8 +155,8 @@ fn find_level(
 pub(crate) fn read<T>(
     text: &str,
     read: impl Fn(&str) -> Result<T, CompileError>,
-) -> Result<T, Wrong> {
-    read(text).map_err(|error| Wrong {
+) -> Result<T, StatementError> {
+    read(text).map_err(|error| StatementError {
         text: text.to_owned(),
         error,
     })
@@ -164,8 +164,8 @@ pub(crate) fn read<T>(
 
 /// Returns the successes and appends the errors to `wrong`.
 pub(crate) fn keep<T>(
-    read: impl Iterator<Item = Result<T, Wrong>>,
-    wrong: &mut Vec<Wrong>,
+    read: impl Iterator<Item = Result<T, StatementError>>,
+    wrong: &mut Vec<StatementError>,
 ) -> Vec<T> {
     read.filter_map(|read| read.map_err(|error| wrong.push(error)).ok())
         .collect()
@@ -176,8 +176,8 @@ pub(crate) fn matches_any(
     conditions: &[(String, Condition)],
     mode: ErrorMode,
     context: &Context<'_>,
-    report: &mut dyn FnMut(&str, &Failure),
-) -> Result<bool, Failure> {
+    report: &mut dyn FnMut(&str, &EvalError),
+) -> Result<bool, EvalError> {
     for (text, condition) in conditions {
         match condition.is_true(Scope::of(context)) {
             Ok(true) => return Ok(true),
@@ -208,7 +208,7 @@ impl Visitor for StatementVisitor<'_, '_> {
         false
     }
 
-    fn visit(&mut self, _: Level, context: &mut Context<'_>) -> Result<bool, Failure> {
+    fn visit(&mut self, _: Level, context: &mut Context<'_>) -> Result<bool, EvalError> {
         let Statements {
             mode,
             conditions,
@@ -251,7 +251,7 @@ impl Conditions {
         level: Level,
         conditions: &[impl AsRef<str>],
         compile: Compile,
-    ) -> Result<Self, Vec<Wrong>> {
+    ) -> Result<Self, Vec<StatementError>> {
         let texts: Vec<&str> = conditions.iter().map(AsRef::as_ref).collect();
         let (level, names) = find_level(signal, Some(level), Functions::Conditions, &[], &texts)?;
         Self::read(level, names, conditions, compile)
@@ -265,7 +265,7 @@ impl Conditions {
         signal: Signal,
         conditions: &[impl AsRef<str>],
         compile: Compile,
-    ) -> Result<Vec<Self>, Vec<Wrong>> {
+    ) -> Result<Vec<Self>, Vec<StatementError>> {
         let mut wrong = Vec::new();
         let read = conditions.iter().map(|text| {
             let text = text.as_ref();
@@ -285,7 +285,7 @@ impl Conditions {
         names: Names,
         conditions: &[impl AsRef<str>],
         compile: Compile,
-    ) -> Result<Self, Vec<Wrong>> {
+    ) -> Result<Self, Vec<StatementError>> {
         let target = Target {
             level,
             names,
@@ -334,7 +334,7 @@ impl Filter {
         body: &[u8],
         client: &Client,
         report: Report<'_>,
-    ) -> Result<Option<Vec<u8>>, Failure> {
+    ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut removal = RemovalVisitor {
             filter: self,
             report,
@@ -352,7 +352,7 @@ impl Filter {
         body: &[u8],
         client: &Client,
         report: Report<'_>,
-    ) -> Result<Vec<bool>, Failure> {
+    ) -> Result<Vec<bool>, EvalError> {
         let mut search = SearchVisitor {
             filter: self,
             report,
@@ -367,8 +367,8 @@ impl Filter {
         &self,
         level: Level,
         context: &Context<'_>,
-        report: &mut dyn FnMut(&str, &Failure),
-    ) -> Result<bool, Failure> {
+        report: &mut dyn FnMut(&str, &EvalError),
+    ) -> Result<bool, EvalError> {
         let of_level = self.conditions.iter().filter(|some| some.level == level);
         for conditions in of_level {
             if matches_any(&conditions.conditions, self.mode, context, report)? {
@@ -398,7 +398,7 @@ impl Visitor for RemovalVisitor<'_, '_> {
         true
     }
 
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, Failure> {
+    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError> {
         let is_true = self.filter.meets(level, context, self.report)?;
         Ok(!is_true)
     }
@@ -421,7 +421,7 @@ impl Visitor for SearchVisitor<'_, '_> {
         false
     }
 
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, Failure> {
+    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError> {
         let is_known = match level {
             Level::Resource | Level::Scope => false,
             _ if is_item(level) => self.around.contains(&true),

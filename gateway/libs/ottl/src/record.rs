@@ -7,7 +7,7 @@ use std::{borrow::Cow, ops::Range};
 use hashbrown::HashMap;
 use protos::{Field, Fields, Value as Wire, write};
 
-use crate::Failure;
+use crate::EvalError;
 use crate::value::{KEY, LINEAR_SEARCH_MAX, VALUE, Value, write_attribute, write_key};
 
 /// An encoded message.
@@ -442,7 +442,7 @@ impl<'a> Record<'a> {
         number: u32,
         entries: &[(Cow<'_, str>, Value<'_>)],
         is_wanted: impl Fn(bool) -> bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), EvalError> {
         if entries.is_empty() {
             return Ok(());
         }

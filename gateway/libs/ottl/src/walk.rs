@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use protos::{Fields, MetricKind, Signal, write};
 
-use crate::Failure;
+use crate::EvalError;
 use crate::context::{Client, Context, Frame, Level, data_of};
 use crate::output::Output;
 use crate::record::Record;
@@ -18,7 +18,7 @@ pub(crate) trait Visitor {
     fn drops(&self) -> bool;
 
     /// Visits the current item and returns whether to keep it.
-    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, Failure>;
+    fn visit(&mut self, level: Level, context: &mut Context<'_>) -> Result<bool, EvalError>;
 }
 
 /// Field numbers of a request's resource entries, and of the resource or scope within an entry.
@@ -66,7 +66,7 @@ pub(crate) fn walk<'a>(
     body: &'a [u8],
     client: &'a Client,
     visitor: &mut dyn Visitor,
-) -> Result<Option<Vec<u8>>, Failure> {
+) -> Result<Option<Vec<u8>>, EvalError> {
     let mut walk = Walk {
         signal,
         output: Output::new(body),
@@ -87,7 +87,7 @@ pub(crate) fn walk<'a>(
 }
 
 impl<'a> Walk<'a, '_> {
-    fn visit(&mut self, level: Level) -> Result<bool, Failure> {
+    fn visit(&mut self, level: Level) -> Result<bool, EvalError> {
         if !self.visitor.wants(level) {
             return Ok(true);
         }
@@ -96,7 +96,7 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// Visits a resource and its scopes, or a scope and its items.
-    fn group(&mut self, level: Level, raw: &[u8], content: &'a [u8]) -> Result<Outcome, Failure> {
+    fn group(&mut self, level: Level, raw: &[u8], content: &'a [u8]) -> Result<Outcome, EvalError> {
         let is_resource = level == Level::Resource;
         let (number, entry, inner) = match is_resource {
             true => (RESOURCES, Frame::ResourceEntry, Frame::Resource),
@@ -187,7 +187,7 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// Visits a log record, span or metric. `raw` is `None` for a metric that a statement added.
-    fn item(&mut self, raw: Option<&[u8]>, content: Cow<'a, [u8]>) -> Result<Outcome, Failure> {
+    fn item(&mut self, raw: Option<&[u8]>, content: Cow<'a, [u8]>) -> Result<Outcome, EvalError> {
         let level = match self.signal {
             Signal::Logs => Level::Log,
             Signal::Traces => Level::Span,
@@ -234,7 +234,7 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// Visits the events of the current span. The span is kept even if all events are dropped.
-    fn events(&mut self) -> Result<bool, Failure> {
+    fn events(&mut self) -> Result<bool, EvalError> {
         if self.visitor.wants(Level::SpanEvent) {
             self.parts(Frame::Item, EVENTS, Frame::Part, Level::SpanEvent)?;
         }
@@ -242,7 +242,7 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// Visits the data points of the current metric.
-    fn points(&mut self) -> Result<bool, Failure> {
+    fn points(&mut self) -> Result<bool, EvalError> {
         let wants = |level| self.visitor.wants(level);
         if self.context.kind.is_none() || !wants(Level::DataPoint) && !wants(Level::Exemplar) {
             return Ok(true);
@@ -258,7 +258,7 @@ impl<'a> Walk<'a, '_> {
         number: u32,
         part: Frame,
         level: Level,
-    ) -> Result<usize, Failure> {
+    ) -> Result<usize, EvalError> {
         let messages = self.context.frame(whole).taken(number);
         if messages.len() > LINEAR_SEARCH_MAX {
             self.context.frame_mut(whole).skip_in_lookups(number);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    Frame, Origin, Profile, Stack, Taken,
+    Frame, Origin, Profile, Snapshot, Stack,
     binaries::Binaries,
     kernel::Kernel,
     perf_map,
@@ -276,7 +276,7 @@ impl Aggregator {
     }
 
     /// Symbolizes and returns the stacks sampled since the last call.
-    pub(crate) fn take(&mut self) -> Taken {
+    pub(crate) fn take(&mut self) -> Snapshot {
         let frames = self.name();
         let mut profiles: Vec<Profile> = self.ended.drain(..).map(ProcessStacks::take).collect();
         self.processes.retain(|pid, process| {
@@ -303,7 +303,7 @@ impl Aggregator {
             .collect();
         self.binaries.retain(&used);
         self.stacks = 0;
-        Taken {
+        Snapshot {
             frames,
             profiles,
             lost: std::mem::take(&mut self.lost),

@@ -33,7 +33,7 @@ pub struct Profiler {
 
 /// The profiles of one collection interval.
 #[derive(Debug)]
-pub struct Taken {
+pub struct Snapshot {
     /// The frames that the stacks refer to.
     pub frames: Vec<Frame>,
     /// One profile per process.
@@ -126,7 +126,7 @@ impl Profiler {
     }
 
     /// Symbolizes and returns the stacks sampled since the last call.
-    pub fn take(&mut self) -> Taken {
+    pub fn take(&mut self) -> Snapshot {
         // A failure is retried at the next call.
         let _ = self.perf_events.follow();
         self.aggregator.take()

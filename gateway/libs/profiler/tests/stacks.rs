@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use profiler::{Frame, Origin, Profiler, Taken};
+use profiler::{Frame, Origin, Profiler, Snapshot};
 
 /// A child process that spins until it is dropped.
 struct Busy(Child);
@@ -62,7 +62,7 @@ fn watch(profiler: &mut Profiler, pid: u32) {
     }
 }
 
-fn sample(profiler: &mut Profiler, pid: u32) -> Taken {
+fn sample(profiler: &mut Profiler, pid: u32) -> Snapshot {
     watch(profiler, pid);
     let taken = profiler.take();
     assert!(taken.profiles.iter().all(|profile| profile.pid == pid));
@@ -70,7 +70,7 @@ fn sample(profiler: &mut Profiler, pid: u32) -> Taken {
 }
 
 /// Returns the most frequent stack without its kernel frames.
-fn usual(taken: &Taken) -> Vec<&Frame> {
+fn usual(taken: &Snapshot) -> Vec<&Frame> {
     let stacks = taken.profiles.iter().flat_map(|profile| &profile.stacks);
     let usual = stacks.max_by_key(|stack| stack.samples).unwrap();
     let frames = usual.frames.iter();

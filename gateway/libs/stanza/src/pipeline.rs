@@ -216,7 +216,7 @@ impl Pipeline {
             match is_meant {
                 Ok(false) => {}
                 Ok(true) => {
-                    if let Err(why) = route.labels.give(&mut entry) {
+                    if let Err(why) = route.labels.apply(&mut entry) {
                         state.fail(operator, why);
                     }
                     return self.send_all(&route.outputs, entry, state);

@@ -85,7 +85,7 @@ impl Labels {
     ///
     /// # Errors
     /// Fails if an expression fails. The other attributes are still added.
-    pub fn give(&self, entry: &mut Entry) -> Result<(), String> {
+    pub fn apply(&self, entry: &mut Entry) -> Result<(), String> {
         let mut failed = Ok(());
         for (field, template) in &self.0 {
             match template.text(entry) {
@@ -115,7 +115,7 @@ mod tests {
             ("open", "EXPR(body"),
         ];
         let labels = Labels::new(labels, [("host", "EXPR('h' + \"1\")")], compile).unwrap();
-        assert_eq!(labels.give(&mut entry), Ok(()));
+        assert_eq!(labels.apply(&mut entry), Ok(()));
         let expected = json!({
             "plain": "a) EXPR b", "one": "HELLO", "two": "<hello|five>", "open": "EXPR(body"
         });
@@ -124,7 +124,7 @@ mod tests {
             (expected, json!({"host": "h1"}))
         );
         let number = Labels::new([("n", "EXPR(1)")], [], compile).unwrap();
-        assert!(number.give(&mut entry).is_err());
+        assert!(number.apply(&mut entry).is_err());
         assert!(Labels::new([("n", "EXPR(1 +)")], [], compile).is_err());
     }
 }

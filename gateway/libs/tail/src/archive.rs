@@ -95,7 +95,7 @@ struct Decompressor {
 pub(crate) struct Fingerprint {
     pub(crate) head: Vec<u8>,
     pub(crate) tail: Vec<u8>,
-    /// [`crate::Place::line`].
+    /// [`crate::ReadPosition::line`].
     pub(crate) line: u64,
 }
 

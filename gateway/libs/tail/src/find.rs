@@ -10,7 +10,7 @@ use std::{
 use encoding_rs::Encoding;
 
 use crate::{
-    Disk, Format, Log, Notice, Place, Start, Stat,
+    Disk, Format, Notice, ReadPosition, Start, Stat, Tailer,
     archive::{Contents, Fingerprint},
     lines::{encoding_of, last_end},
     log::{Next, file_version},
@@ -57,7 +57,7 @@ impl RotatedFile {
     }
 }
 
-impl<D: Disk> Log<D> {
+impl<D: Disk> Tailer<D> {
     /// Opens the first file to read and returns whether there is one.
     pub(crate) fn open(&mut self, now: u64) -> bool {
         let is_archive = self.archive.is_some();
@@ -113,7 +113,13 @@ impl<D: Disk> Log<D> {
     }
 
     /// Resumes at a saved position.
-    fn open_at(&mut self, place: Place, mut text: Contents<D>, stat: Stat, now: u64) -> bool {
+    fn open_at(
+        &mut self,
+        place: ReadPosition,
+        mut text: Contents<D>,
+        stat: Stat,
+        now: u64,
+    ) -> bool {
         let around = recognise(&mut text, &stat, &place);
         let is_same = around.is_some() && is_file_of(&stat, &place);
         let old = match is_same {
@@ -384,7 +390,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Finds the file of a position under its current name.
-    fn renamed(&self, place: &Place, now: u64) -> Option<LogFile<D>> {
+    fn renamed(&self, place: &ReadPosition, now: u64) -> Option<LogFile<D>> {
         let mut older = self.older().into_iter();
         let (name, format) = match older.find(|older| is_file_of(&older.stat, place)) {
             Some(older) => (older.name, older.rotated.format),
@@ -408,7 +414,7 @@ impl<D: Disk> Log<D> {
     /// `times`.
     pub(crate) fn copy(
         &self,
-        place: &Place,
+        place: &ReadPosition,
         times: RangeInclusive<u64>,
         now: u64,
     ) -> Option<LogFile<D>> {
@@ -417,7 +423,7 @@ impl<D: Disk> Log<D> {
 
     fn copy_that(
         &self,
-        place: &Place,
+        place: &ReadPosition,
         times: RangeInclusive<u64>,
         now: u64,
         mut is_it: impl FnMut(&mut LogFile<D>) -> bool,
@@ -445,7 +451,7 @@ impl<D: Disk> Log<D> {
     /// beginning.
     pub(crate) fn copy_of_old(
         &self,
-        place: &Place,
+        place: &ReadPosition,
         times: RangeInclusive<u64>,
         text: &mut Contents<D>,
         now: u64,
@@ -534,7 +540,7 @@ impl<D: Disk> Log<D> {
     fn next_held(
         &mut self,
         current: u64,
-        read: Option<(Place, Place)>,
+        read: Option<(ReadPosition, ReadPosition)>,
         between: &mut Option<UnreadFile<D>>,
         now: u64,
     ) -> Option<UnreadFile<D>> {
@@ -577,7 +583,7 @@ impl<D: Disk> Log<D> {
     fn between(
         &self,
         after: (u64, i64),
-        read: Option<(Place, Place)>,
+        read: Option<(ReadPosition, ReadPosition)>,
         current: u64,
         now: u64,
     ) -> Option<UnreadFile<D>> {
@@ -607,7 +613,7 @@ impl<D: Disk> Log<D> {
     fn unread(
         &self,
         older: &RotatedFile,
-        read: Option<(Place, Place)>,
+        read: Option<(ReadPosition, ReadPosition)>,
         now: u64,
     ) -> Option<UnreadFile<D>> {
         let format = older.rotated.format.or(self.options.format);
@@ -629,8 +635,8 @@ impl<D: Disk> Log<D> {
 fn after<D: Disk>(
     text: &mut Contents<D>,
     stat: &Stat,
-    end: &Place,
-    place: &Place,
+    end: &ReadPosition,
+    place: &ReadPosition,
 ) -> Option<(u64, Fingerprint)> {
     recognise(text, stat, end)?;
     Some((place.offset, text.around(place.offset).ok()??))
@@ -643,7 +649,7 @@ fn holds_rotated_files(directory: &Path) -> bool {
 }
 
 /// Whether the file can be that of the position. A file created later only reuses the inode.
-fn is_file_of(stat: &Stat, place: &Place) -> bool {
+fn is_file_of(stat: &Stat, place: &ReadPosition) -> bool {
     let is_younger = stat.born.is_some_and(|born| born > place.time);
     stat.id == place.file && (place.time == 0 || !is_younger)
 }

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::Place;
+use crate::ReadPosition;
 
 /// Maximum number of positions remembered for files that are no longer read.
 pub const LEFT_MAX: usize = 10_000;
@@ -17,7 +17,7 @@ const SEEN_NANOSECONDS: u64 = 3_600_000_000_000;
 
 /// The registry of files shared by a group of tailers.
 #[derive(Debug, Default)]
-pub struct Known(Mutex<State>);
+pub struct FileRegistry(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -27,9 +27,9 @@ struct State {
     seen: HashMap<u64, u64>,
     /// By [`crate::Stat::id`].
     files: HashMap<u64, File>,
-    /// Positions by [`Place::text_key`], for recognizing copies and compressed versions, which have
+    /// Positions by [`ReadPosition::text_key`], for recognizing copies and compressed versions, which have
     /// other IDs.
-    texts: HashMap<u64, Vec<Place>>,
+    texts: HashMap<u64, Vec<ReadPosition>>,
     texts_count: usize,
     /// Number of positions added since the last eviction.
     remembered: usize,
@@ -47,15 +47,15 @@ struct TailedPath {
 #[derive(Debug, Default)]
 struct File {
     /// How far the file was read.
-    place: Option<Place>,
+    place: Option<ReadPosition>,
     /// The path of the tailer that reads it.
     reader: Option<Arc<Path>>,
 }
 
-impl Known {
+impl FileRegistry {
     /// Creates a registry with the saved positions of earlier files.
     #[must_use]
-    pub fn new(places: impl IntoIterator<Item = Place>) -> Self {
+    pub fn new(places: impl IntoIterator<Item = ReadPosition>) -> Self {
         let known = Self::default();
         for place in places {
             known.lock().remember(place);
@@ -132,40 +132,40 @@ impl Known {
     }
 
     /// Returns the position in a file that is no longer being read.
-    pub(crate) fn place(&self, id: u64) -> Option<Place> {
+    pub(crate) fn place(&self, id: u64) -> Option<ReadPosition> {
         let state = self.lock();
         let file = state.files.get(&id).filter(|file| file.reader.is_none());
         file?.place
     }
 
-    /// Returns the positions with this [`Place::text_key`].
-    pub(crate) fn texts(&self, key: u64) -> Vec<Place> {
+    /// Returns the positions with this [`ReadPosition::text_key`].
+    pub(crate) fn texts(&self, key: u64) -> Vec<ReadPosition> {
         let state = self.lock();
         state.texts.get(&key).cloned().unwrap_or_default()
     }
 
     /// Returns the position in a file that is being read.
-    pub(crate) fn progress(&self, id: u64) -> Option<Place> {
+    pub(crate) fn progress(&self, id: u64) -> Option<ReadPosition> {
         let state = self.lock();
         let file = state.files.get(&id).filter(|file| file.reader.is_some());
         file?.place
     }
 
     /// Updates the position in a file that is being read.
-    pub(crate) fn read(&self, place: Place) {
+    pub(crate) fn read(&self, place: ReadPosition) {
         if let Some(file) = self.lock().files.get_mut(&place.file) {
             file.place = Some(place);
         }
     }
 
     /// Records the position in a file that its tailer has moved on from.
-    pub(crate) fn remember(&self, place: Place) {
+    pub(crate) fn remember(&self, place: ReadPosition) {
         self.lock().remember(place);
     }
 
     /// Records that a tailer stops reading a file. Returns whether the position is kept, which is
     /// useful only while the file exists.
-    pub(crate) fn leave(&self, place: Place, log: &Arc<Path>, is_there: bool) -> bool {
+    pub(crate) fn leave(&self, place: ReadPosition, log: &Arc<Path>, is_there: bool) -> bool {
         let mut state = self.lock();
         let file = state.files.get(&place.file);
         let is_readers = file.and_then(|file| file.reader.as_ref()) == Some(log);
@@ -182,7 +182,7 @@ impl Known {
 
 impl State {
     /// Indexes a position by its contents.
-    fn remember_text(&mut self, place: Place) {
+    fn remember_text(&mut self, place: ReadPosition) {
         if place.offset == 0 || place.text == 0 {
             return;
         }
@@ -205,10 +205,10 @@ impl State {
         }
     }
 
-    fn remember(&mut self, place: Place) {
+    fn remember(&mut self, place: ReadPosition) {
         self.remember_text(place);
         let file = self.files.entry(place.file).or_default();
-        let how_far = |place: Place| (place.time, place.offset);
+        let how_far = |place: ReadPosition| (place.time, place.offset);
         if file
             .place
             .is_none_or(|known| how_far(known) <= how_far(place))

@@ -24,7 +24,7 @@ mod place;
 
 pub use archive::Format;
 pub use disk::{Disk, Handle, Stat, System, nanoseconds};
-pub use known::{Known, LEFT_MAX};
+pub use known::{FileRegistry, LEFT_MAX};
 pub use lines::LINE_BYTES_MAX;
-pub use log::{Line, Log, Notice, Options, Start};
-pub use place::Place;
+pub use log::{Line, Notice, Options, Start, Tailer};
+pub use place::ReadPosition;

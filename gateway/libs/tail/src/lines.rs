@@ -40,7 +40,7 @@ pub(crate) struct LineSplitter {
     bytes_max: usize,
 }
 
-/// The fields of a [`crate::Place`] that depend only on the contents: `offset`, `text` and `line`.
+/// The fields of a [`crate::ReadPosition`] that depend only on the contents: `offset`, `text` and `line`.
 pub(crate) type ContentPosition = (u64, u64, u64);
 
 /// A line and the position after it.

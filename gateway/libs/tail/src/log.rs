@@ -12,7 +12,7 @@ use std::{
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::{
-    Disk, Format, Known, Place, Stat,
+    Disk, FileRegistry, Format, ReadPosition, Stat,
     archive::Contents,
     log_file::{LogFile, Progress},
 };
@@ -46,7 +46,7 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// At a saved position.
-    At(Place),
+    At(ReadPosition),
     /// At another agent's offset if the file was created before `before`, otherwise at the
     /// beginning. For a compressed file the offset may be a line count.
     Offset { offset: u64, before: u64 },
@@ -65,7 +65,7 @@ pub enum Start {
 pub struct Line {
     pub text: String,
     /// The position after the line.
-    pub end: Place,
+    pub end: ReadPosition,
     /// Whether it is the first line of its file.
     pub is_first: bool,
     /// Whether a trailing carriage return was removed from `text`.
@@ -102,9 +102,9 @@ pub(crate) enum Next<D: Disk> {
 }
 
 /// Tails the log at one path.
-pub struct Log<D: Disk> {
+pub struct Tailer<D: Disk> {
     pub(crate) disk: Arc<D>,
-    pub(crate) known: Arc<Known>,
+    pub(crate) known: Arc<FileRegistry>,
     pub(crate) options: Options,
     pub(crate) path: Arc<Path>,
     /// The path with symlinks resolved.
@@ -126,17 +126,17 @@ pub struct Log<D: Disk> {
     is_over: bool,
     /// The time of the last poll.
     looked: u64,
-    left: Vec<Place>,
+    left: Vec<ReadPosition>,
     last_error: Option<ErrorKind>,
     pub(crate) notices: Vec<Notice>,
 }
 
-impl<D: Disk> Log<D> {
+impl<D: Disk> Tailer<D> {
     /// Creates a tailer for `path`.
     #[must_use]
     pub fn new(
         disk: Arc<D>,
-        known: Arc<Known>,
+        known: Arc<FileRegistry>,
         options: Options,
         path: &Path,
         start: Start,
@@ -188,13 +188,13 @@ impl<D: Disk> Log<D> {
 
     /// Returns the final positions of the files finished since the last call. Save them once all
     /// lines read so far have been delivered.
-    pub fn take_left(&mut self) -> Vec<Place> {
+    pub fn take_left(&mut self) -> Vec<ReadPosition> {
         std::mem::take(&mut self.left)
     }
 
     /// Returns the start of the next line, or `None` if no file has been opened.
     #[must_use]
-    pub fn place(&self) -> Option<Place> {
+    pub fn place(&self) -> Option<ReadPosition> {
         self.part.as_ref().map(LogFile::place)
     }
 

@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use encoding_rs::Encoding;
 
 use crate::{
-    Disk, Line, Place, Stat,
+    Disk, Line, ReadPosition, Stat,
     archive::{Contents, Fingerprint},
     lines::{ContentPosition, LineSplitter, SplitLine},
     place,
@@ -58,7 +58,7 @@ pub(crate) struct LogFile<D: Disk> {
     /// Whether the last read ended at preallocated space.
     has_room: bool,
     /// Remembered line ends, densest near the end, for resuming after the end is rewritten.
-    marks: Vec<Place>,
+    marks: Vec<ReadPosition>,
     /// Whether the first line was read.
     has_begun: bool,
     /// Whether it was the file at the log's path when last checked.
@@ -180,17 +180,17 @@ impl<D: Disk> LogFile<D> {
     }
 
     /// Returns the start of the next line.
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> ReadPosition {
         self.place_at(self.lines.place())
     }
 
     /// Returns the end of the data read so far.
-    pub(crate) fn end(&self) -> Place {
+    pub(crate) fn end(&self) -> ReadPosition {
         self.place_at(self.lines.end())
     }
 
-    fn place_at(&self, (offset, text, line): ContentPosition) -> Place {
-        Place {
+    fn place_at(&self, (offset, text, line): ContentPosition) -> ReadPosition {
+        ReadPosition {
             file: self.stat.id,
             offset,
             text,
@@ -384,7 +384,7 @@ pub(crate) fn begins_with<D: Disk>(
 pub(crate) fn recognise<D: Disk>(
     text: &mut Contents<D>,
     stat: &Stat,
-    place: &Place,
+    place: &ReadPosition,
 ) -> Option<Fingerprint> {
     let is_too_short = !text.is_compressed() && stat.size < place.offset;
     if is_too_short || place.text == 0 && place.file != stat.id {

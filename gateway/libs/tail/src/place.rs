@@ -13,7 +13,7 @@ const TAIL_SUM: u64 = 0xffff_ffff;
 
 /// How far a file was read, and which file it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct ReadPosition {
     /// [`crate::Stat::id`].
     pub file: u64,
     /// Number of bytes read, after decompression.
@@ -26,7 +26,7 @@ pub struct Place {
     pub line: u64,
 }
 
-impl Place {
+impl ReadPosition {
     /// Whether so little precedes the position that another file with the same header could match.
     pub(crate) fn is_weak(&self) -> bool {
         self.offset <= HEAD_BYTES as u64

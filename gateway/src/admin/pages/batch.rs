@@ -206,11 +206,11 @@ fn profiles(profiles: &Pyroscope) -> Vec<Profile> {
         let Ok(plain) = codec.inflate(bytes, BYTES_MAX, &mut |_| Ok(())) else {
             return shown;
         };
-        match pprof::measured(&plain.bytes) {
-            Ok(measured) => Profile {
-                kind: measured.kind.to_owned(),
-                unit: measured.unit.to_owned(),
-                whole: call(&measured.whole),
+        match pprof::flame_graph(&plain.bytes) {
+            Ok(flame_graph) => Profile {
+                kind: flame_graph.kind.to_owned(),
+                unit: flame_graph.unit.to_owned(),
+                whole: call(&flame_graph.whole),
                 ..shown
             },
             // The profile is not in pprof format.
@@ -225,7 +225,7 @@ fn profiles(profiles: &Pyroscope) -> Vec<Profile> {
         .collect()
 }
 
-fn call(flame: &pprof::Flame<'_>) -> Call {
+fn call(flame: &pprof::FlameNode<'_>) -> Call {
     Call {
         name: short(flame.name),
         value: flame.value,

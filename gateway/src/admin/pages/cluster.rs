@@ -8,7 +8,7 @@ use super::PageRequest;
 use crate::{
     admin::peer_queries::{self, PeerQuery, PeerResponses, TenantCounts, trace_id},
     app::App,
-    cluster::{Peer, RingKey, Standing},
+    cluster::{ClusterStatus, Peer, RingKey},
     trail::TraceId,
 };
 
@@ -28,7 +28,7 @@ pub(super) async fn page(visit: PageRequest, Query(search): Query<Search>) -> Re
     visit.answer(Cluster::render(cluster.as_ref(), &visit.frame))
 }
 
-fn cluster(standing: Standing) -> Cluster {
+fn cluster(standing: ClusterStatus) -> Cluster {
     Cluster {
         faults: faults(&standing),
         remarks: remarks(&standing),
@@ -77,7 +77,7 @@ pub(super) fn owned(app: &App, id: &TraceId) -> Option<TraceOwner> {
 }
 
 /// Problems that need an operator's attention.
-fn faults(standing: &Standing) -> Vec<String> {
+fn faults(standing: &ClusterStatus) -> Vec<String> {
     let told = [
         (
             standing.superseded,
@@ -108,7 +108,7 @@ fn faults(standing: &Standing) -> Vec<String> {
 }
 
 /// Conditions that are normal during a rollout, or if nodes differ on purpose.
-fn remarks(standing: &Standing) -> Vec<String> {
+fn remarks(standing: &ClusterStatus) -> Vec<String> {
     match standing.configurations.len() {
         0 | 1 => Vec::new(),
         many => vec![format!(

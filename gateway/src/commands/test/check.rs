@@ -3,7 +3,7 @@
 use std::{collections::HashSet, fmt::Write, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottl::{Client, Conditions, ErrorMode, Failure, Filter};
+use ottl::{Client, Conditions, ErrorMode, EvalError, Filter};
 use protos::{Signal, count_items};
 use syntax::{Object, Value};
 
@@ -165,7 +165,7 @@ fn unmet(condition: &str, actual: &[Payload]) -> Result<Option<String>, String> 
             error.join("\n")
         })?;
         let mut failure = None;
-        let mut note = |_: &str, why: &Failure| {
+        let mut note = |_: &str, why: &EvalError| {
             failure.get_or_insert_with(|| why.to_string());
         };
         let filter = Filter::new(signal, ErrorMode::Ignore, read);

@@ -94,7 +94,7 @@ impl TestHarness {
         files: &[SourceFile],
         stability: Stability,
         test_mode: TestMode,
-        log: wal::Log,
+        log: wal::Wal,
         paused_clock: PausedClock,
     ) -> Result<Self, String> {
         let logs = Logs::start();

@@ -99,7 +99,7 @@ pub(super) fn with_harness<T>(
     let kept = tempfile::tempdir().map_err(|error| error.to_string())?;
     let mut storage = wal::Options::new(kept.path()).within(LOG_BYTES);
     storage.disk_reserve_bytes = 0;
-    let log = wal::Log::open(storage).map_err(|error| error.to_string())?;
+    let log = wal::Wal::open(storage).map_err(|error| error.to_string())?;
     let runtime = runtime::Builder::new_current_thread()
         // Without the I/O driver, components cannot open sockets.
         .enable_time()
@@ -109,7 +109,7 @@ pub(super) fn with_harness<T>(
     let played = runtime.block_on(async {
         let paused_clock = PausedClock::begin();
         clock::set(begin);
-        ottl::tell_time_by(clock::timestamp);
+        ottl::set_clock(clock::timestamp);
         let harness =
             TestHarness::build(files, stability, test_mode, log.clone(), paused_clock).await;
         run_steps(harness?).await

@@ -61,7 +61,7 @@ use collectors::{
     mysql::Source,
     observability::{
         EXCLUDED,
-        mysql::{Options, Plans, Samples, Watched},
+        mysql::{ObservedServer, Options, Plans, Samples},
     },
 };
 use common::{receivers::loki::LogsReceiver, sharding::Clustering};
@@ -517,7 +517,7 @@ pub struct Exports {
 /// Servers that are watched.
 #[derive(Debug)]
 pub struct Component {
-    watch: Watch<Watched>,
+    watch: Watch<ObservedServer>,
 }
 
 impl graph::Component for Component {
@@ -533,7 +533,8 @@ impl graph::Component for Component {
                 Some(exporter) => Some(exporter.of(source.clone())),
                 None => Some(exporter::usual(source.clone())),
             };
-            let observer = Watched::new(arguments.options(source.clone(), provider), exporter);
+            let observer =
+                ObservedServer::new(arguments.options(source.clone(), provider), exporter);
             databases.push(Database {
                 name: name.to_owned(),
                 instance: source.instance(),

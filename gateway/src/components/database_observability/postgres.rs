@@ -55,7 +55,7 @@ use std::{
 use collectors::{
     observability::{
         EXCLUDED,
-        postgres::{EXCLUDED_USERS, Options, Samples, Watched, errors::Seen},
+        postgres::{EXCLUDED_USERS, ObservedServer, Options, Samples, errors::ParsedLogLine},
     },
     postgres::Source,
 };
@@ -333,7 +333,7 @@ pub struct Exports {
 /// A server that is watched.
 #[derive(Debug)]
 pub struct Component {
-    watch: Watch<Watched>,
+    watch: Watch<ObservedServer>,
 }
 
 impl graph::Component for Component {
@@ -351,7 +351,7 @@ impl graph::Component for Component {
             Some(exporter) => Some(exporter.of(source.clone(), excluded)?),
             None => Some(exporter::usual(source.clone(), excluded)),
         };
-        let observer = Watched::new(options, exporter);
+        let observer = ObservedServer::new(options, exporter);
         let database = Database {
             name: String::new(),
             instance: source.instance(),
@@ -394,7 +394,7 @@ impl Consumer for Component {
             for observer in self.watch.observers() {
                 let errors = observer.errors().clone();
                 let seen = lines.iter().filter_map(|line| errors.read(line));
-                let seen: Vec<Seen> = seen.collect();
+                let seen: Vec<ParsedLogLine> = seen.collect();
                 staged.effects.then(move || errors.count(&seen));
             }
             let ctx = self.watch.ctx();

@@ -9,12 +9,12 @@ use std::{
 };
 
 use collectors::observability::{
-    CONNECTION_INFO, Identity, Line, Observer, Provider, Teller, Told,
+    CONNECTION_INFO, EventSender, Identity, Line, Observer, ObserverEvent, Provider,
 };
 use common::{
     outlet::{Attached, Outlet, Refused},
     receivers::loki::LogsReceiver,
-    sharding::{Clustering, Share},
+    sharding::{Clustering, Shard},
     time::now,
 };
 use futures::{
@@ -140,7 +140,7 @@ impl<O: Observer> Watch<O> {
 
     /// Says which databases are this node's, whenever that changes.
     async fn share(&self, mine: &[watch::Sender<bool>]) {
-        let mut share = Share::new(&self.ctx, self.clustering.as_ref());
+        let mut share = Shard::new(&self.ctx, self.clustering.as_ref());
         let keys = self.databases.iter();
         let keys: Vec<_> = keys
             .map(|database| RingKey::of(database.instance.as_bytes()))
@@ -187,7 +187,7 @@ impl<O: Observer> Watch<O> {
                 if before.as_ref() != Some(&identity) {
                     publish();
                 }
-                let (teller, told) = Teller::new();
+                let (teller, told) = EventSender::new();
                 tokio::select! {
                     () = database.observer.run(&identity, teller) => {}
                     () = self.listen(database, &identity, told, outlet) => {}
@@ -202,19 +202,19 @@ impl<O: Observer> Watch<O> {
         &self,
         database: &Database<O>,
         identity: &Identity,
-        mut told: Receiver<Told>,
+        mut told: Receiver<ObserverEvent>,
         outlet: &Outlet,
     ) {
         let mut was_away = false;
         while let Some(told) = told.recv().await {
             let (collector, error) = match told {
-                Told::Lines(lines) => {
+                ObserverEvent::Lines(lines) => {
                     let lines = database.streams(identity, lines);
                     let forwarded = outlet.forward(lines, Attached::default()).await;
                     forwarded.unwrap_or_else(Refused::skip);
                     continue;
                 }
-                Told::Looked { collector, error } => (collector, error),
+                ObserverEvent::Looked { collector, error } => (collector, error),
             };
             if collector == CONNECTION_INFO {
                 let is_back = was_away && error.is_none();
@@ -351,7 +351,7 @@ mod tests {
             Err("nobody is there".to_owned())
         }
 
-        async fn run(&self, _: &Identity, _: Teller) {}
+        async fn run(&self, _: &Identity, _: EventSender) {}
 
         async fn write(&self, _: Option<&Identity>, _: &mut Exposition) {}
     }

@@ -34,7 +34,7 @@ use common::{
     meters::{counter, gauge},
     scrape::outlet::Outlet,
 };
-use profiler::{Demangle, Profiler, Taken};
+use profiler::{Demangle, Profiler, Snapshot};
 use profiles::{Look, Made};
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -377,7 +377,7 @@ impl Component {
     fn sample(
         &self,
         kept: &Kept,
-        sender: &mpsc::Sender<(Taken, Times)>,
+        sender: &mpsc::Sender<(Snapshot, Times)>,
         dropped: &Counter,
         stop: &CancellationToken,
     ) -> Result<(), String> {
@@ -422,7 +422,7 @@ impl Component {
 
     async fn forward(
         self: &Arc<Self>,
-        taken: Taken,
+        taken: Snapshot,
         times: Times,
         outlet: &Outlet,
         meters: &Meters,
@@ -495,7 +495,7 @@ fn explain(error: &Error) -> String {
 }
 
 /// How it is, by what was seen.
-fn health(taken: &Taken) -> Health {
+fn health(taken: &Snapshot) -> Health {
     match taken.outside > 0 && taken.profiles.is_empty() {
         true => Health::unhealthy(
             "the processes that work are in another PID namespace: run in that of the machine \
@@ -577,8 +577,8 @@ mod tests {
 
     use super::*;
 
-    fn taken(outside: u64) -> Taken {
-        Taken {
+    fn taken(outside: u64) -> Snapshot {
+        Snapshot {
             frames: Vec::new(),
             profiles: Vec::new(),
             lost: 0,

@@ -67,7 +67,7 @@ pub(super) fn seems_whole(profile: &[u8]) -> bool {
     profile.len() >= PEEKED_MIN
         && said.is_some_and(|said| believed.contains(&said.into()))
         && GzDecoder::new(profile).read_exact(&mut head).is_ok()
-        && protos::pprof::begins_well(&head)
+        && protos::pprof::is_profile_prefix(&head)
 }
 
 #[cfg(test)]

@@ -261,7 +261,7 @@ impl graph::Fetch for Component {
 
 impl Component {
     async fn ask(&self) -> Result<String, String> {
-        let headers = self.signer.sign_question(&self.url).await?;
+        let headers = self.signer.sign_get(&self.url).await?;
         let asked = self
             .client
             .get_whole(&self.url, &headers, TIMEOUT, CONTENT_BYTES_MAX);

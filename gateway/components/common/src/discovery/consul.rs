@@ -17,7 +17,7 @@ use syntax::Secret;
 
 use super::{
     json::{Labels, ask, below, joined, list, text},
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 use crate::{
     ArgumentError,
@@ -113,7 +113,7 @@ pub struct Consul {
 }
 
 /// The `discovery.consul` component.
-pub type Component = Looking<Consul>;
+pub type Component = PollingDiscovery<Consul>;
 
 impl TargetSource for Consul {
     type Arguments = Arguments;

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{DiscoveryState, Taker, every},
+    finder::{DiscoveryState, TargetSink, every},
 };
 use crate::{ArgumentError, meters::counter};
 
@@ -149,14 +149,14 @@ impl Search {
     }
 
     /// Reports all targets at every interval until cancelled.
-    pub async fn follow(&self, taker: &impl Taker, stop: CancellationToken) {
+    pub async fn follow(&self, taker: &impl TargetSink, stop: CancellationToken) {
         every(self.arguments.refresh_interval, stop, || {
             self.refresh(taker)
         })
         .await;
     }
 
-    async fn refresh(&self, taker: &impl Taker) {
+    async fn refresh(&self, taker: &impl TargetSink) {
         // Reload the resolver configuration, which may have changed.
         match Names::of_system() {
             Ok(resolver) => self.refresh_with(&resolver, taker).await,
@@ -168,7 +168,7 @@ impl Search {
         }
     }
 
-    async fn refresh_with(&self, resolver: &Names, taker: &impl Taker) {
+    async fn refresh_with(&self, resolver: &Names, taker: &impl TargetSink) {
         let mut problem = None;
         for names in self.arguments.names.chunks(CONCURRENT_LOOKUPS_MAX) {
             let asked = names.iter().map(|name| self.look_up(resolver, name));

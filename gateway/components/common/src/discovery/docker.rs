@@ -13,7 +13,7 @@ use std::{collections::HashMap, time::Duration};
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOptions};
 use engine::{discovery::Target, net::dial::sentence};
 
-use super::source::{Looking, TargetSource};
+use super::source::{PollingDiscovery, TargetSource};
 use crate::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -91,7 +91,7 @@ pub struct Engine {
 }
 
 /// The `discovery.docker` component.
-pub type Component = Looking<Engine>;
+pub type Component = PollingDiscovery<Engine>;
 
 impl TargetSource for Engine {
     type Arguments = Arguments;

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::{
     docker::Filter,
     json::{Labels, list, text},
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 use crate::{
     ArgumentError,
@@ -90,7 +90,7 @@ pub struct Swarm {
 }
 
 /// The `discovery.dockerswarm` component.
-pub type Component = Looking<Swarm>;
+pub type Component = PollingDiscovery<Swarm>;
 
 impl TargetSource for Swarm {
     type Arguments = Arguments;

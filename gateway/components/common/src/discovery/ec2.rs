@@ -30,7 +30,7 @@ use serde_json::Value;
 use super::{
     aws::{Account, Aws, Service, Session},
     json::{Labels, list, text},
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 use crate::ArgumentError;
 
@@ -93,7 +93,7 @@ pub struct Ec2 {
 }
 
 /// The `discovery.ec2` component.
-pub type Component = Looking<Ec2>;
+pub type Component = PollingDiscovery<Ec2>;
 
 impl TargetSource for Ec2 {
     type Arguments = Arguments;

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::{
     json::{Labels, ask, below, text},
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 use crate::{
     ArgumentError,
@@ -54,7 +54,7 @@ pub struct Eureka {
 }
 
 /// The `discovery.eureka` component.
-pub type Component = Looking<Eureka>;
+pub type Component = PollingDiscovery<Eureka>;
 
 impl TargetSource for Eureka {
     type Arguments = Arguments;

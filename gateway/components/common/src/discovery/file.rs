@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{DiscoveryState, Taker},
+    finder::{DiscoveryState, TargetSink},
 };
 use crate::{
     ArgumentError,
@@ -199,7 +199,7 @@ impl Search {
     }
 
     /// Reports all targets now and after every change.
-    pub async fn follow(self: &Arc<Self>, taker: &impl Taker) -> Infallible {
+    pub async fn follow(self: &Arc<Self>, taker: &impl TargetSink) -> Infallible {
         let interval = self.arguments.refresh_interval;
         let folders: BTreeSet<&Path> = self.patterns.iter().map(|one| &*one.folder).collect();
         let watch = |folder: &Path| Watch::new(&self.id, folder, Detector::FileSystem, interval);

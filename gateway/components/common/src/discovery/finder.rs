@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::Exports;
 
 /// Receives the results of a discoverer.
-pub trait Taker: Send + Sync {
+pub trait TargetSink: Send + Sync {
     /// Receives the current targets. If there is a `problem`, some of them are stale.
     fn take(&self, targets: Vec<Target>, problem: Option<String>);
 
@@ -51,7 +51,7 @@ impl DiscoveryState {
     }
 }
 
-impl Taker for DiscoveryState {
+impl TargetSink for DiscoveryState {
     fn take(&self, targets: Vec<Target>, problem: Option<String>) {
         let count = targets.len();
         if count > TARGETS_MAX {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use engine::discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 
-use super::source::{Looking, TargetSource};
+use super::source::{PollingDiscovery, TargetSource};
 use crate::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -87,7 +87,7 @@ pub struct Http {
 }
 
 /// The `discovery.http` component.
-pub type Component = Looking<Http>;
+pub type Component = PollingDiscovery<Http>;
 
 impl TargetSource for Http {
     type Arguments = Arguments;

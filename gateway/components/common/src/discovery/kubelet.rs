@@ -16,12 +16,12 @@ use serde::Deserialize;
 use super::{
     json::{ask, below},
     kubernetes::of_pod,
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 use crate::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    kubernetes::{pod::Pod, pod_object::PodObject, watch::Kept},
+    kubernetes::{pod::Pod, pod_object::PodObject, watch::Cacheable},
 };
 
 /// Arguments of `discovery.kubelet`.
@@ -60,7 +60,7 @@ pub struct Kubelet {
 }
 
 /// The `discovery.kubelet` component.
-pub type Component = Looking<Kubelet>;
+pub type Component = PollingDiscovery<Kubelet>;
 
 #[derive(Deserialize)]
 struct Pods {

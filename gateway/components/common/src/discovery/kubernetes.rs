@@ -37,9 +37,9 @@ use crate::{
     meters::counter,
 };
 pub(super) use role::of_pod;
-pub use role::{Marks, Role};
+pub use role::{LabelLookup, Role};
 pub use search::{Meters, Search};
-pub use world::World;
+pub use world::ClusterObjects;
 
 /// Maximum number of namespaces per component. Each needs one watch per object kind.
 const NAMESPACES_MAX: usize = 1_000;

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::{
     aws::{Account, Aws, Service, Session},
     json::{Labels, joined, list, text},
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 
 /// The header that names the API action.
@@ -41,7 +41,7 @@ pub struct Arguments {
 pub struct Lightsail(Aws);
 
 /// The `discovery.lightsail` component.
-pub type Component = Looking<Lightsail>;
+pub type Component = PollingDiscovery<Lightsail>;
 
 impl TargetSource for Lightsail {
     type Arguments = Arguments;

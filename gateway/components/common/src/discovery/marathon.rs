@@ -17,7 +17,7 @@ use syntax::Secret;
 
 use super::{
     json::{Labels, below, list, read, text},
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 use crate::{
     ArgumentError,
@@ -84,7 +84,7 @@ pub struct Marathon {
 }
 
 /// The `discovery.marathon` component.
-pub type Component = Looking<Marathon>;
+pub type Component = PollingDiscovery<Marathon>;
 
 impl TargetSource for Marathon {
     type Arguments = Arguments;

@@ -21,7 +21,7 @@ pub mod puppetdb;
 pub mod relabel;
 mod source;
 
-pub use finder::Taker;
+pub use finder::TargetSink;
 pub use source::TargetSource;
 
 use engine::discovery::Target;

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::{
     json::{Labels, ask, below, joined, list, text},
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 use crate::{
     ArgumentError,
@@ -66,7 +66,7 @@ pub struct Nomad {
 }
 
 /// The `discovery.nomad` component.
-pub type Component = Looking<Nomad>;
+pub type Component = PollingDiscovery<Nomad>;
 
 impl TargetSource for Nomad {
     type Arguments = Arguments;

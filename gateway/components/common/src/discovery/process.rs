@@ -20,7 +20,7 @@ use std::{
 use engine::discovery::Target;
 use regex::Regex;
 
-use super::source::{Looking, TargetSource};
+use super::source::{PollingDiscovery, TargetSource};
 use crate::ArgumentError;
 
 /// The procfs mount point.
@@ -93,7 +93,7 @@ impl Arguments {
 pub struct Processes(Arguments);
 
 /// The `discovery.process` component.
-pub type Component = Looking<Processes>;
+pub type Component = PollingDiscovery<Processes>;
 
 impl TargetSource for Processes {
     type Arguments = Arguments;

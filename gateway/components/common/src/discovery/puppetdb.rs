@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::{
     json::{Labels, below, joined, list, read, text},
-    source::{Looking, TargetSource},
+    source::{PollingDiscovery, TargetSource},
 };
 use crate::{
     ArgumentError,
@@ -66,7 +66,7 @@ pub struct PuppetDb {
 }
 
 /// The `discovery.puppetdb` component.
-pub type Component = Looking<PuppetDb>;
+pub type Component = PollingDiscovery<PuppetDb>;
 
 impl TargetSource for PuppetDb {
     type Arguments = Arguments;

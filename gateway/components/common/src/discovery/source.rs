@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{DiscoveryState, Taker, every},
+    finder::{DiscoveryState, TargetSink, every},
 };
 use crate::meters::counter;
 
@@ -58,13 +58,13 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
 
 /// A component that polls a [`TargetSource`].
 #[derive(Debug)]
-pub struct Looking<S> {
+pub struct PollingDiscovery<S> {
     source: S,
     finder: DiscoveryState,
     failures: Counter,
 }
 
-impl<S: TargetSource> graph::Component for Looking<S> {
+impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
@@ -86,7 +86,7 @@ impl<S: TargetSource> graph::Component for Looking<S> {
     }
 }
 
-impl<S: TargetSource> Looking<S> {
+impl<S: TargetSource> PollingDiscovery<S> {
     async fn refresh(&self) {
         match self.source.ask().await {
             Ok(targets) => self.finder.take(targets, None),

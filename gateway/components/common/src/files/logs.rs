@@ -12,15 +12,15 @@ use std::{
 };
 
 use engine::{batch::Labels, boxed};
-use tail::{Known, Log, Start, System};
+use tail::{FileRegistry, Start, System, Tailer};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep_until},
 };
 
 use super::{
-    First, Source,
-    places::{Key, Places},
+    Source, StartPosition,
+    places::{FilePositions, Key},
     reader::Tail,
 };
 use crate::clock;
@@ -51,7 +51,7 @@ pub struct Logs<S: Source> {
     /// Files that cannot be read.
     skipped: BTreeSet<Key>,
     /// The files known to the tailers of each rank.
-    known: Vec<Arc<Known>>,
+    known: Vec<Arc<FileRegistry>>,
     /// Recently active files, which are polled most often.
     lively: Vec<Tail<S::Lines>>,
     quiet: Vec<Tail<S::Lines>>,
@@ -166,7 +166,7 @@ impl<S: Source> Logs<S> {
                     continue;
                 }
             };
-            let Some(start) = self.start(&key, &labels, Places::at(&position)) else {
+            let Some(start) = self.start(&key, &labels, FilePositions::at(&position)) else {
                 tracing::error!(
                     path = key.path,
                     "skipping file because its legacy position is invalid"
@@ -177,7 +177,7 @@ impl<S: Source> Logs<S> {
             let rank = key.rank as usize;
             while self.known.len() <= rank {
                 self.known
-                    .push(Arc::new(Known::new(self.source.work().places.all())));
+                    .push(Arc::new(FileRegistry::new(self.source.work().places.all())));
             }
             let lines = self.source.lines(&key.path, &labels, position);
             self.running.insert(key.clone(), labels);
@@ -192,7 +192,7 @@ impl<S: Source> Logs<S> {
         let open = move || {
             let tails = logs.into_iter().map(|(key, known, start, lines)| {
                 let (disk, options) = (Arc::new(System), source.options(&key.path));
-                let log = Log::new(disk, known, options, key.path.as_ref(), start);
+                let log = Tailer::new(disk, known, options, key.path.as_ref(), start);
                 Tail::new(key, log, lines)
             });
             // A rotated file belongs to its original tailer, so create all tailers before opening
@@ -213,18 +213,23 @@ impl<S: Source> Logs<S> {
     }
 
     /// Returns where to start reading a file, or `None` to skip it.
-    fn start(&self, key: &Key, labels: &Labels, place: Option<tail::Place>) -> Option<Start> {
+    fn start(
+        &self,
+        key: &Key,
+        labels: &Labels,
+        place: Option<tail::ReadPosition>,
+    ) -> Option<Start> {
         if let Some(place) = place {
             return Some(Start::At(place));
         }
         match (self.source.first(&key.path, labels), self.last_search) {
-            (First::Never, _) => None,
-            (First::At(Start::End { before }), _) => Some(Start::End {
+            (StartPosition::Never, _) => None,
+            (StartPosition::At(Start::End { before }), _) => Some(Start::End {
                 before: before.max(self.old_before.unwrap_or_default()),
             }),
-            (First::At(start), _) => Some(start),
-            (First::Beginning, None) => Some(Start::Beginning),
-            (First::Beginning, Some(since)) => Some(Start::New {
+            (StartPosition::At(start), _) => Some(start),
+            (StartPosition::Beginning, None) => Some(Start::Beginning),
+            (StartPosition::Beginning, Some(since)) => Some(Start::New {
                 since: since.max(new_since()),
             }),
         }

@@ -10,11 +10,11 @@ mod search;
 
 use std::{future::Future, time::Duration};
 
-use tail::{Line, Place, Start};
+use tail::{Line, ReadPosition, Start};
 use tokio::sync::Semaphore;
 
 pub use logs::Logs;
-pub use places::{Places, numbers};
+pub use places::{FilePositions, numbers};
 pub use search::Search;
 
 use engine::batch::Labels;
@@ -33,13 +33,13 @@ pub trait Source: Send + Sync + 'static {
     type Lines: Lines;
 
     /// The state shared by all its files.
-    fn work(&self) -> &Work;
+    fn work(&self) -> &TailContext;
 
     /// Returns the options for reading a file.
     fn options(&self, path: &str) -> tail::Options;
 
     /// Returns where to start a file that has no saved position.
-    fn first(&self, path: &str, labels: &Labels) -> First;
+    fn first(&self, path: &str, labels: &Labels) -> StartPosition;
 
     /// Creates the sink for a file with the given position.
     fn lines(&self, path: &str, labels: &Labels, position: Position<5>) -> Self::Lines;
@@ -53,7 +53,7 @@ pub trait Source: Send + Sync + 'static {
 
 /// Where to start a file that has no saved position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum First {
+pub enum StartPosition {
     /// Skip the file.
     Never,
     /// At the first line.
@@ -92,20 +92,20 @@ pub trait Lines: Send + 'static {
     fn grown(&mut self, _bytes: u64) {}
 
     /// Reports that everything up to the end of the file has been forwarded.
-    fn reached_end(&mut self, _place: &Place, _bytes: u64) {}
+    fn reached_end(&mut self, _place: &ReadPosition, _bytes: u64) {}
 }
 
 /// The state shared by all files of a component.
-pub struct Work {
-    pub places: Places,
+pub struct TailContext {
+    pub places: FilePositions,
     /// The minimum and maximum polling interval.
     pauses: [Duration; 2],
     turns: Semaphore,
     reads: Semaphore,
 }
 
-impl Work {
-    pub fn new(places: Places, pauses: [Duration; 2]) -> Self {
+impl TailContext {
+    pub fn new(places: FilePositions, pauses: [Duration; 2]) -> Self {
         Self {
             places,
             pauses,

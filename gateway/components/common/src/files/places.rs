@@ -9,7 +9,7 @@ use std::{
 };
 
 use engine::{batch::Labels, boxed};
-use tail::Place;
+use tail::ReadPosition;
 use xxhash_rust::xxh64::xxh64;
 
 use crate::positions::{Position, Positions};
@@ -35,7 +35,7 @@ pub(super) struct Key {
 }
 
 /// The file positions of a component.
-pub struct Places {
+pub struct FilePositions {
     positions: Positions<5>,
     /// The positions that existed at startup.
     before: HashMap<u64, [u64; 5]>,
@@ -54,12 +54,12 @@ impl Key {
 }
 
 /// Encodes a position. The first number is a time, which is used to evict old positions.
-pub fn numbers(place: &Place) -> [u64; 5] {
+pub fn numbers(place: &ReadPosition) -> [u64; 5] {
     [place.time, place.file, place.offset, place.text, place.line]
 }
 
-fn place([time, file, offset, text, line]: [u64; 5]) -> Place {
-    Place {
+fn place([time, file, offset, text, line]: [u64; 5]) -> ReadPosition {
+    ReadPosition {
         file,
         offset,
         text,
@@ -68,9 +68,9 @@ fn place([time, file, offset, text, line]: [u64; 5]) -> Place {
     }
 }
 
-impl Places {
+impl FilePositions {
     #[boxed]
-    pub async fn open(log: &wal::Log, component: &str) -> Result<Self, String> {
+    pub async fn open(log: &wal::Wal, component: &str) -> Result<Self, String> {
         let names = ["time", "file", "offset", "text", "line"];
         let positions = Positions::open(log, component, names).await?;
         let mut before = HashMap::new();
@@ -86,7 +86,7 @@ impl Places {
     }
 
     /// Iterates over all file positions that existed at startup.
-    pub(super) fn all(&self) -> impl Iterator<Item = Place> {
+    pub(super) fn all(&self) -> impl Iterator<Item = ReadPosition> {
         let files = self.before.iter().filter(|(key, _)| **key > LAST_SEARCH);
         files.map(|(_, numbers)| place(*numbers))
     }
@@ -109,12 +109,12 @@ impl Places {
     }
 
     /// Decodes a position. Returns `None` if no file was opened for it.
-    pub fn at(position: &Position<5>) -> Option<Place> {
+    pub fn at(position: &Position<5>) -> Option<ReadPosition> {
         position.get().map(place).filter(|place| place.file != 0)
     }
 
     /// Saves the positions of files that are no longer read.
-    pub(super) fn leave(&self, places: Vec<Place>) {
+    pub(super) fn leave(&self, places: Vec<ReadPosition>) {
         for place in places {
             let key = xxh64(&place.file.to_le_bytes(), FILE).max(LAST_SEARCH + 1);
             match self.positions.of(key) {

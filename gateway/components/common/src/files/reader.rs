@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use tail::{Line, Log, System};
+use tail::{Line, System, Tailer};
 use tokio::time::Instant;
 
 use super::{
-    Lines, Work,
-    places::{Key, Places, numbers},
+    Lines, TailContext,
+    places::{FilePositions, Key, numbers},
 };
 use crate::clock;
 
@@ -18,7 +18,7 @@ const ACTIVE_PERIOD: Duration = Duration::from_secs(10);
 pub(super) struct Tail<L> {
     pub(super) key: Key,
     /// `None` while a blocking read is in progress.
-    log: Option<Log<System>>,
+    log: Option<Tailer<System>>,
     lines: L,
     news: Instant,
     /// Whether the last poll found work to do.
@@ -26,7 +26,7 @@ pub(super) struct Tail<L> {
 }
 
 impl<L: Lines> Tail<L> {
-    pub(super) fn new(key: Key, log: Log<System>, lines: L) -> Self {
+    pub(super) fn new(key: Key, log: Tailer<System>, lines: L) -> Self {
         Self {
             key,
             log: Some(log),
@@ -60,7 +60,7 @@ impl<L: Lines> Tail<L> {
     }
 
     /// Reads and forwards the available lines.
-    pub(super) async fn work(&mut self, work: &Work) {
+    pub(super) async fn work(&mut self, work: &TailContext) {
         self.read_all(work).await;
         self.lines.forward(false).await;
         self.save_position(&work.places);
@@ -72,7 +72,7 @@ impl<L: Lines> Tail<L> {
 
     /// Reads and forwards all remaining data before closing. If `is_over`, an unterminated last
     /// line is included.
-    pub(super) async fn leave(mut self, work: &Work, is_over: bool) {
+    pub(super) async fn leave(mut self, work: &TailContext, is_over: bool) {
         if let Some(log) = &mut self.log {
             log.finish();
         }
@@ -83,7 +83,7 @@ impl<L: Lines> Tail<L> {
         self.save_position(&work.places);
     }
 
-    async fn read_all(&mut self, work: &Work) {
+    async fn read_all(&mut self, work: &TailContext) {
         loop {
             let lines = self.read(work).await;
             if lines.is_empty() {
@@ -97,7 +97,7 @@ impl<L: Lines> Tail<L> {
         }
     }
 
-    async fn read(&mut self, work: &Work) -> Vec<Line> {
+    async fn read(&mut self, work: &TailContext) -> Vec<Line> {
         let (Some(mut log), Ok(_turn)) = (self.log.take(), work.reads.acquire().await) else {
             return Vec::new();
         };
@@ -121,7 +121,7 @@ impl<L: Lines> Tail<L> {
 
     /// Saves positions that no line carries: the start of a new file, the end of skipped content,
     /// and the offsets of rotated files.
-    pub(super) fn save_position(&mut self, places: &Places) {
+    pub(super) fn save_position(&mut self, places: &FilePositions) {
         let Some(log) = self.log.as_mut().filter(|_| self.lines.is_empty()) else {
             return;
         };
@@ -132,7 +132,7 @@ impl<L: Lines> Tail<L> {
     }
 }
 
-fn log_error(log: &mut Log<System>) {
+fn log_error(log: &mut Tailer<System>) {
     for notice in log.take_notices() {
         tracing::warn!("{notice}");
     }

@@ -132,7 +132,7 @@ impl OpenListener for WatchRegistry {
             .collect();
         drop(places);
         told.iter()
-            .for_each(|status_listener| status_listener.is_well(path));
+            .for_each(|status_listener| status_listener.set_healthy(path));
     }
 }
 
@@ -189,8 +189,8 @@ impl StatusListener for Listeners {
         self.notify_listeners(|listener| listener.board.failed(path, message.clone()));
     }
 
-    fn is_well(&self, path: &str) {
+    fn set_healthy(&self, path: &str) {
         lock(&self.0).problem = None;
-        self.notify_listeners(|listener| listener.board.is_well(path));
+        self.notify_listeners(|listener| listener.board.set_healthy(path));
     }
 }

@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     connection::{Connection, Listener, Listeners, lock},
-    store::{Kept, Reflector, Store},
-    watch::{StatusListener, Taker, Watch, Watched},
+    store::{Cacheable, Reflector, Store},
+    watch::{EventHandler, StatusListener, Watch, Watched},
 };
 
 /// A shared watch. It stops when the last reference is dropped.
@@ -50,13 +50,13 @@ struct Subscription<O> {
 }
 
 struct Subscriber<O> {
-    taker: Box<dyn Taker<O>>,
+    taker: Box<dyn EventHandler<O>>,
     /// Whether it joined mid-stream and waits for the next list.
     waits: bool,
 }
 
 /// An object cache shared by all subscribers with the same cached type.
-struct SharedStore<K: Kept> {
+struct SharedStore<K: Cacheable> {
     store: Arc<Store<K>>,
     listeners: Arc<Listeners>,
     _seat: Arc<Subscription<K::Object>>,
@@ -64,7 +64,7 @@ struct SharedStore<K: Kept> {
 }
 
 /// A handle to a shared cache.
-pub(super) struct StoreHandle<K: Kept> {
+pub(super) struct StoreHandle<K: Cacheable> {
     shared: Arc<SharedStore<K>>,
     /// Dropping it stops the notifications.
     _listener: Arc<Listener>,
@@ -112,7 +112,7 @@ impl<O: Watched> Feed<O> {
     }
 
     /// Returns a handle to the cache of `K`. Creating a new cache triggers a relist.
-    pub(super) fn store_handle<K: Kept<Object = O>>(
+    pub(super) fn store_handle<K: Cacheable<Object = O>>(
         self: Arc<Self>,
         listener: Listener,
     ) -> StoreHandle<K> {
@@ -147,14 +147,22 @@ impl<O: Watched> Feed<O> {
     }
 
     /// Delivers events to a handler until the watch ends or the future is dropped.
-    pub(super) async fn subscribe(self: Arc<Self>, taker: impl Taker<O>, listener: Listener) {
+    pub(super) async fn subscribe(
+        self: Arc<Self>,
+        taker: impl EventHandler<O>,
+        listener: Listener,
+    ) {
         let (listeners, listener) = (Arc::<Listeners>::default(), Arc::new(listener));
         listeners.admit(&self.path, &listener);
         let _seat = self.admit(taker, listeners);
         self.ended.cancelled().await;
     }
 
-    fn admit(&self, taker: impl Taker<O>, listeners: Arc<Listeners>) -> Arc<Subscription<O>> {
+    fn admit(
+        &self,
+        taker: impl EventHandler<O>,
+        listeners: Arc<Listeners>,
+    ) -> Arc<Subscription<O>> {
         let mut known = lock(&self.subscribers.known);
         if let Some(problem) = &known.problem {
             listeners.failed(&self.path, problem.clone());
@@ -197,7 +205,7 @@ impl<O> FeedState<O> {
     }
 }
 
-impl<O: Watched> Taker<O> for Arc<Subscribers<O>> {
+impl<O: Watched> EventHandler<O> for Arc<Subscribers<O>> {
     fn take(&mut self, event: Event<O>) {
         let begins = matches!(event, Event::Init);
         let mut known = lock(&self.known);
@@ -241,18 +249,18 @@ impl<O: Watched> StatusListener for Subscribers<O> {
         }
     }
 
-    fn is_well(&self, path: &str) {
+    fn set_healthy(&self, path: &str) {
         let mut known = lock(&self.known);
         known.problem = None;
         let subscribers = known.subscribers();
         drop(known);
         subscribers
             .iter()
-            .for_each(|subscription| subscription.listeners.is_well(path));
+            .for_each(|subscription| subscription.listeners.set_healthy(path));
     }
 }
 
-impl<K: Kept> StoreHandle<K> {
+impl<K: Cacheable> StoreHandle<K> {
     pub(super) fn store(&self) -> &Store<K> {
         &self.shared.store
     }

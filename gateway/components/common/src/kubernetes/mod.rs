@@ -21,7 +21,7 @@ pub mod watch;
 pub use addresses::Service;
 pub use client::{Access, explain, own_namespace};
 pub use connection::Connection;
-pub use refusals::{Refusal, Refusals};
+pub use refusals::{Refusal, RejectionReporter};
 pub use relabeling::Relabeling;
 pub use selector::SelectorBlock;
 pub use server::ServerArguments;

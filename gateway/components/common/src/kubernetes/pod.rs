@@ -5,7 +5,7 @@ use engine::discovery::TextMap;
 use super::{
     labels::{HasMetadata, Labels, name, namespace, text},
     pod_object::{ContainerPort, ContainerSpec, PodObject, PodStatus},
-    watch::Kept,
+    watch::Cacheable,
 };
 
 /// A cached pod.
@@ -46,7 +46,7 @@ pub struct Port {
     pub protocol: Box<str>,
 }
 
-impl Kept for Pod {
+impl Cacheable for Pod {
     type Object = PodObject;
 
     fn keep(pod: PodObject) -> Self {

@@ -120,12 +120,12 @@ impl Refusal {
 }
 
 /// Reports rejections in the background until it is dropped.
-pub struct Refusals {
+pub struct RejectionReporter {
     written_event: watch::Sender<Vec<Refusal>>,
     _task: JoinSet<()>,
 }
 
-impl Refusals {
+impl RejectionReporter {
     /// `component` is the component ID used in log messages.
     pub fn new(client: &Client, component: &str) -> Self {
         let (written_event, all) = watch::channel(Vec::new());
@@ -381,7 +381,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn repeated_rejection_updates_one_event() {
         let server = Server::new(true);
-        let refusals = Refusals::new(&server.client(), "a");
+        let refusals = RejectionReporter::new(&server.client(), "a");
         refusals.are(vec![refusal("no port")]);
         server.wait_for_requests("POST 201", 3).await;
         let event = || {
@@ -405,7 +405,7 @@ mod tests {
         }
         assert_eq!(first["regarding"]["uid"], "u1");
         // A second node reports the same problem, then the first repeats it before it expires.
-        let others = Refusals::new(&server.client(), "b");
+        let others = RejectionReporter::new(&server.client(), "b");
         others.are(vec![refusal("no port")]);
         server.wait_for_requests("PATCH 200", 2).await;
         assert_eq!(event().1["series"]["count"], 2);
@@ -423,7 +423,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn skips_events_without_permission() {
         let server = Server::new(false);
-        let refusals = Refusals::new(&server.client(), "a");
+        let refusals = RejectionReporter::new(&server.client(), "a");
         refusals.are(vec![refusal("no port"), refusal("no path")]);
         server.wait_for_requests("POST 201", 1).await;
         refusals.are(vec![refusal("no name")]);

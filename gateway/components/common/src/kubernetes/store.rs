@@ -18,11 +18,11 @@ use tokio::sync::watch;
 
 use super::{
     connection::Listeners,
-    watch::{Objects, Taker, Watched, is_refused, key},
+    watch::{EventHandler, Objects, Watched, is_refused, key},
 };
 
 /// The cached form of an API object.
-pub trait Kept: Send + Sync + Sized + 'static {
+pub trait Cacheable: Send + Sync + Sized + 'static {
     /// The object as the API server returns it.
     type Object: Watched;
 
@@ -35,7 +35,7 @@ pub trait Kept: Send + Sync + Sized + 'static {
 }
 
 /// Most kinds have few objects, so they are cached almost unchanged.
-impl<K: Watched> Kept for K {
+impl<K: Watched> Cacheable for K {
     type Object = K;
 
     fn keep(mut object: K) -> K {
@@ -52,7 +52,7 @@ impl<K: Watched> Kept for K {
 }
 
 /// Converts an object to its key and cached form.
-pub fn keyed<K: Kept>(object: K::Object) -> (String, Arc<K>) {
+pub fn keyed<K: Cacheable>(object: K::Object) -> (String, Arc<K>) {
     (key(object.meta()), Arc::new(K::keep(object)))
 }
 
@@ -120,7 +120,7 @@ pub(super) struct Reflector<K> {
     listed: HashSet<String>,
 }
 
-impl<K: Kept> Reflector<K> {
+impl<K: Cacheable> Reflector<K> {
     pub(super) fn new(store: &Arc<Store<K>>, listeners: &Arc<Listeners>) -> Self {
         Self {
             store: store.clone(),
@@ -157,7 +157,7 @@ impl<K: Kept> Reflector<K> {
     }
 }
 
-impl<K: Kept> Taker<K::Object> for Reflector<K> {
+impl<K: Cacheable> EventHandler<K::Object> for Reflector<K> {
     fn take(&mut self, event: Event<K::Object>) {
         let has_changed = match event {
             Event::Init => {

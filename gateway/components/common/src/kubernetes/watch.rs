@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::{sync::Notify, task::JoinSet};
 
 use super::store::Store;
-pub use super::store::{Kept, keyed};
+pub use super::store::{Cacheable, keyed};
 use super::{
     client::{OpenListener, explain},
     connection::{Connection, Listener},
@@ -100,7 +100,7 @@ pub trait StatusListener: Send + Sync {
     fn failed(&self, path: &str, message: String);
 
     /// The watch on `path` is healthy or no longer needed.
-    fn is_well(&self, path: &str);
+    fn set_healthy(&self, path: &str);
 }
 
 impl StatusListener for WatchStatus {
@@ -111,7 +111,7 @@ impl StatusListener for WatchStatus {
         self.changed.notify_one();
     }
 
-    fn is_well(&self, path: &str) {
+    fn set_healthy(&self, path: &str) {
         if self.problems().remove(path).is_some() {
             self.changed.notify_one();
         }
@@ -120,7 +120,7 @@ impl StatusListener for WatchStatus {
 
 impl OpenListener for WatchStatus {
     fn opened(&self, path: &str) {
-        self.is_well(path);
+        self.set_healthy(path);
     }
 }
 
@@ -169,7 +169,7 @@ pub struct Watches<'a> {
 }
 
 /// The cached objects of one kind across the watched namespaces.
-pub struct Seen<K: Kept>(Vec<StoreHandle<K>>);
+pub struct WatchedObjects<K: Cacheable>(Vec<StoreHandle<K>>);
 
 impl Watches<'_> {
     /// Watches a kind in `namespaces`, or in all namespaces if the list is empty.
@@ -178,9 +178,9 @@ impl Watches<'_> {
         namespaces: &[String],
         selector: &Selector,
         events: &Events,
-    ) -> Seen<K>
+    ) -> WatchedObjects<K>
     where
-        K: Kept,
+        K: Cacheable,
         K::Object: Resource<Scope = NamespaceResourceScope>,
     {
         if namespaces.is_empty() {
@@ -195,18 +195,22 @@ impl Watches<'_> {
     }
 
     /// Watches a kind in the whole cluster.
-    pub fn everywhere<K: Kept>(&mut self, selector: &Selector, events: &Events) -> Seen<K> {
+    pub fn everywhere<K: Cacheable>(
+        &mut self,
+        selector: &Selector,
+        events: &Events,
+    ) -> WatchedObjects<K> {
         let feed = self.in_cluster::<K::Object>(selector);
         let store_handle = feed.store_handle::<K>(Listener::new(self.board, events));
         self.seen(vec![store_handle])
     }
 
     /// Sends a kind's events in one namespace, or in all, to a handler while the tasks run.
-    pub fn tell_within<O>(
+    pub fn subscribe_within<O>(
         &mut self,
         namespace: Option<&str>,
         selector: &Selector,
-        taker: impl Taker<O>,
+        taker: impl EventHandler<O>,
     ) where
         O: Watched + Resource<Scope = NamespaceResourceScope>,
     {
@@ -218,12 +222,16 @@ impl Watches<'_> {
     }
 
     /// Sends a kind's events in the whole cluster to a handler while the tasks run.
-    pub fn tell_everywhere<O: Watched>(&mut self, selector: &Selector, taker: impl Taker<O>) {
+    pub fn subscribe_everywhere<O: Watched>(
+        &mut self,
+        selector: &Selector,
+        taker: impl EventHandler<O>,
+    ) {
         let feed = self.in_cluster(selector);
         self.subscribe(feed, taker);
     }
 
-    fn subscribe<O: Watched>(&mut self, feed: Arc<Feed<O>>, taker: impl Taker<O>) {
+    fn subscribe<O: Watched>(&mut self, feed: Arc<Feed<O>>, taker: impl EventHandler<O>) {
         let listener = Listener::new(self.board, &Events::default());
         self.tasks.spawn(feed.subscribe(taker, listener));
     }
@@ -245,11 +253,11 @@ impl Watches<'_> {
         self.connection.feed(path, selector, watch)
     }
 
-    fn seen<K: Kept>(&mut self, handles: Vec<StoreHandle<K>>) -> Seen<K> {
+    fn seen<K: Cacheable>(&mut self, handles: Vec<StoreHandle<K>>) -> WatchedObjects<K> {
         for store_handle in &handles {
             self.tasks.spawn(store_handle.ended().cancelled_owned());
         }
-        Seen(handles)
+        WatchedObjects(handles)
     }
 }
 
@@ -264,7 +272,7 @@ impl<K> Watched for K where
 {
 }
 
-impl<K: Kept> Seen<K> {
+impl<K: Cacheable> WatchedObjects<K> {
     fn stores(&self) -> impl Iterator<Item = &Store<K>> {
         self.0.iter().map(StoreHandle::store)
     }
@@ -300,7 +308,7 @@ impl<K: Kept> Seen<K> {
 }
 
 /// Handles the watch events of one kind.
-pub trait Taker<K>: Send + 'static {
+pub trait EventHandler<K>: Send + 'static {
     /// Handles a list or watch event.
     fn take(&mut self, event: Event<K>);
 
@@ -355,7 +363,7 @@ impl<K: Watched> Watch<K> {
     }
 
     /// Lists all objects, then streams changes forever.
-    pub(super) async fn follow(&self, taker: &mut impl Taker<K>) -> Infallible {
+    pub(super) async fn follow(&self, taker: &mut impl EventHandler<K>) -> Infallible {
         // Set while relisting after the resource version expired.
         let mut is_relisting = false;
         loop {
@@ -367,7 +375,7 @@ impl<K: Watched> Watch<K> {
                     Ok(event) => {
                         // `Init` is emitted before the list request is sent, so it proves nothing.
                         if !matches!(event, Event::Init) {
-                            self.status_listener.is_well(&self.path);
+                            self.status_listener.set_healthy(&self.path);
                             backoff = DefaultBackoff::default();
                             is_relisting = false;
                         }

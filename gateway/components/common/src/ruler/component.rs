@@ -23,11 +23,11 @@ use super::{
 use crate::{
     blocks::http_client::HttpClient,
     kubernetes::{
-        Access, Connection, Refusal, Refusals,
-        watch::{Events, Objects, Seen, Selector, WatchStatus, Watches},
+        Access, Connection, Refusal, RejectionReporter,
+        watch::{Events, Objects, Selector, WatchStatus, WatchedObjects, Watches},
     },
     meters::counter,
-    sharding::Share,
+    sharding::Shard,
 };
 
 /// Debounce delay, since resources often change together.
@@ -81,9 +81,9 @@ pub struct Ruler<D: Database> {
 
 /// The watched objects.
 struct Watched {
-    resources: Seen<PrometheusRule>,
+    resources: WatchedObjects<PrometheusRule>,
     /// `None` without a namespace selector, because watching namespaces needs an extra permission.
-    namespaces: Option<Seen<Namespace>>,
+    namespaces: Option<WatchedObjects<Namespace>>,
 }
 
 impl<D: Database> graph::Component for Ruler<D> {
@@ -129,7 +129,7 @@ impl<D: Database> graph::Component for Ruler<D> {
         let access = Access::usual();
         // Two writers would revert each other's changes.
         let elsewhere = "another cluster node is syncing the rules";
-        Share::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
@@ -139,7 +139,7 @@ impl<D: Database> Ruler<D> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = Connection::to(access).await?;
-        let refusals = Refusals::new(connection.client(), self.ctx.id());
+        let refusals = RejectionReporter::new(connection.client(), self.ctx.id());
         let common = D::common(&self.arguments);
         let mut watches = Watches {
             connection: &connection,

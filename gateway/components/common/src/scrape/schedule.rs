@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     clock,
-    sharding::{Clustering, Left, Share},
+    sharding::{Clustering, HandoffOutcome, Shard},
 };
 
 /// A scrape within this distance of its scheduled time uses that time as its timestamp, because
@@ -40,7 +40,7 @@ const SLICE: Duration = Duration::from_secs(1);
 const SLICES_MIN: u32 = 10;
 
 /// The component-specific part of scraping.
-pub trait Work: Send + Sync + 'static {
+pub trait Scraper: Send + Sync + 'static {
     /// Per-target state that is kept between scrapes and across reloads.
     type Memory: Send + 'static;
 
@@ -54,7 +54,7 @@ pub trait Work: Send + Sync + 'static {
 
     /// Scrapes a target. `time` is in Unix milliseconds. The future is dropped when the component
     /// stops.
-    fn ask(
+    fn scrape(
         &self,
         target: &Resolved,
         memory: &mut Self::Memory,
@@ -132,7 +132,7 @@ pub fn report(ctx: &ComponentContext, faults: &[String]) {
 pub type Plan<W> = Vec<(Resolved, Arc<W>)>;
 
 /// Scrapes a fixed set of targets until `stop` is cancelled.
-pub async fn run<W: Work>(
+pub async fn run<W: Scraper>(
     work: Arc<W>,
     ctx: &ComponentContext,
     statuses: Arc<Statuses>,
@@ -148,7 +148,7 @@ pub async fn run<W: Work>(
 
 /// Scrapes the targets of a changing plan until `stop` is cancelled. Loops of unchanged targets
 /// keep running. `common` finalizes and counts targets, which is the same for all scrapers.
-pub async fn follow<W: Work>(
+pub async fn follow<W: Scraper>(
     common: Arc<W>,
     mut plans: watch::Receiver<Plan<W>>,
     ctx: &ComponentContext,
@@ -157,7 +157,7 @@ pub async fn follow<W: Work>(
     clustering: Option<&Clustering>,
     stop: CancellationToken,
 ) {
-    let share = Share::new(ctx, clustering);
+    let share = Shard::new(ctx, clustering);
     let mut loops = ScrapeLoops {
         ctx: ctx.clone(),
         seed: xxh64(&share.seed(), 0),
@@ -200,11 +200,11 @@ pub async fn follow<W: Work>(
 }
 
 /// The scrape loops of the targets that this node owns.
-struct ScrapeLoops<W: Work> {
+struct ScrapeLoops<W: Scraper> {
     ctx: ComponentContext,
     common: Arc<W>,
     workload: Workload,
-    share: Share,
+    share: Shard,
     statuses: Arc<Statuses>,
     pool: Arc<Pool<W::Memory>>,
     stop: CancellationToken,
@@ -238,7 +238,7 @@ impl<W> Running<W> {
     }
 }
 
-impl<W: Work> ScrapeLoops<W> {
+impl<W: Scraper> ScrapeLoops<W> {
     /// Applies a new plan. Returns the state that is no longer needed.
     async fn take(&mut self, plan: Plan<W>) -> Vec<W::Memory> {
         let targets = plan.iter().map(|(target, _)| target.clone());
@@ -306,7 +306,7 @@ impl<W: Work> ScrapeLoops<W> {
         let watched = ScrapeLoop {
             ctx: self.ctx.clone(),
             work: work.clone(),
-            toll: self.workload.toll(target.key(self.ctx.id())),
+            load_meter: self.workload.load_meter(target.key(self.ctx.id())),
             target: target.clone(),
             statuses: self.statuses.clone(),
             hash,
@@ -359,7 +359,7 @@ impl<W: Work> ScrapeLoops<W> {
         let left = self.share.leave(wanted.key, legacy);
         let id = self.ctx.id().clone();
         self.leaving.spawn(async move {
-            if left.await == Left::Lost {
+            if left.await == HandoffOutcome::Lost {
                 tracing::warn!(
                     component = %id,
                     "failed to hand over a target's series to its new owner; series that \
@@ -376,7 +376,7 @@ struct ScrapeLoop<W> {
     ctx: ComponentContext,
     work: Arc<W>,
     /// Measures the target's load.
-    toll: LoadMeter,
+    load_meter: LoadMeter,
     statuses: Arc<Statuses>,
     target: Resolved,
     hash: u64,
@@ -384,7 +384,7 @@ struct ScrapeLoop<W> {
     place: u64,
 }
 
-impl<W: Work> ScrapeLoop<W> {
+impl<W: Scraper> ScrapeLoop<W> {
     /// Scrapes until stopped or until the target is released. On release, a scrape in progress
     /// completes first, because no other node repeats it.
     async fn follow(
@@ -413,7 +413,7 @@ impl<W: Work> ScrapeLoop<W> {
             self.work.inherit(self.hash, &mut memory).await;
             let time = aligned(clock::milliseconds(), base, interval);
             let (at, started) = (SystemTime::now(), Instant::now());
-            let work = self.work.ask(&self.target, &mut memory, time);
+            let work = self.work.scrape(&self.target, &mut memory, time);
             let result = tokio::select! {
                 biased;
                 () = stop.cancelled() => return memory,
@@ -440,7 +440,7 @@ impl<W: Work> ScrapeLoop<W> {
                 }
             }
             let bytes = self.work.forward(&self.target, &mut memory, stop).await;
-            self.toll.add(bytes);
+            self.load_meter.add(bytes);
         }
     }
 

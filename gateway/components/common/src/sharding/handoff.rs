@@ -10,7 +10,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::{
     batch::{Metadata, Refusal, Reservation, Tenant},
-    cluster::{PeerHandler, PeerRequest, TakeFuture, Taken},
+    cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest},
 };
 use protos::Signal;
 use tokio::{
@@ -40,13 +40,13 @@ pub fn parcel(component: &str, signal: Signal, item: u64, text: &[u8]) -> PeerRe
 /// Pending handoffs by item ID.
 #[derive(Debug, Default)]
 pub struct Handoffs {
-    waiting: Mutex<HashMap<u64, Letter>>,
+    waiting: Mutex<HashMap<u64, Handoff>>,
     arrived: Notify,
 }
 
 /// State that another node has handed off.
 #[derive(Debug)]
-pub struct Letter {
+pub struct Handoff {
     pub text: Bytes,
     since: Instant,
     /// Counts the state against the memory budget.
@@ -55,12 +55,12 @@ pub struct Letter {
 
 impl Handoffs {
     /// Removes and returns the handoff for an item.
-    pub fn take(&self, item: u64) -> Option<Letter> {
+    pub fn take(&self, item: u64) -> Option<Handoff> {
         self.lock().remove(&item)
     }
 
     /// Like [`Handoffs::take`], but waits for the handoff until `deadline`.
-    pub async fn wait_for(&self, item: u64, deadline: Instant) -> Option<Letter> {
+    pub async fn wait_for(&self, item: u64, deadline: Instant) -> Option<Handoff> {
         loop {
             let mut arrived = std::pin::pin!(self.arrived.notified());
             arrived.as_mut().enable();
@@ -75,7 +75,7 @@ impl Handoffs {
         let item = body.try_get_u64();
         let item =
             item.map_err(|_| Refusal::unavailable("peer", "handoff request has no item ID"))?;
-        let handoff = Letter {
+        let handoff = Handoff {
             since: Instant::now(),
             text: body,
             _reservation: reservation,
@@ -88,7 +88,7 @@ impl Handoffs {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Letter>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Handoff>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -99,9 +99,9 @@ impl Handoffs {
 pub struct HandoffInbox(pub Arc<Handoffs>);
 
 impl PeerHandler for HandoffInbox {
-    fn take(&self, parcel: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_> {
+    fn take(&self, parcel: PeerRequest, reservation: Option<Arc<Reservation>>) -> PeerFuture<'_> {
         let kept = self.0.keep(parcel.body, reservation);
-        Box::pin(async move { kept.map(|()| Taken::default()) })
+        Box::pin(async move { kept.map(|()| PeerAck::default()) })
     }
 }
 

@@ -9,7 +9,7 @@ use engine::{
     cluster::{Claim, ClusterNode, Owners, PeerRequest, RingKey, Workload},
     graph::{ComponentContext, Health},
 };
-pub use handoff::{HandoffInbox, Handoffs, Letter, parcel};
+pub use handoff::{Handoff, HandoffInbox, Handoffs, parcel};
 pub use router::{ShardFormat, ShardRouter};
 use tokio::{
     sync::watch,
@@ -35,14 +35,14 @@ pub struct Clustering {
 
 /// This node's shard of a component's work. Without clustering it covers everything and never
 /// changes.
-pub struct Share {
+pub struct Shard {
     component: Arc<str>,
     clustered: Option<(ClusterNode, watch::Receiver<Arc<Owners>>)>,
 }
 
 /// The outcome of a handoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Left {
+pub enum HandoffOutcome {
     /// There was no state to hand off, or no other owner.
     Nothing,
     /// The new owner accepted the state.
@@ -51,7 +51,7 @@ pub enum Left {
     Lost,
 }
 
-impl Share {
+impl Shard {
     pub fn new(ctx: &ComponentContext, clustering: Option<&Clustering>) -> Self {
         let (tier, component) = (ctx.services().tier(), ctx.id().clone());
         let is_clustered = clustering.is_some_and(|clustering| clustering.enabled);
@@ -68,7 +68,7 @@ impl Share {
     }
 
     /// Hands an item's state off to its new owner.
-    pub fn leave<L>(&self, key: RingKey, state: L) -> impl Future<Output = Left> + use<L>
+    pub fn leave<L>(&self, key: RingKey, state: L) -> impl Future<Output = HandoffOutcome> + use<L>
     where
         L: Future<Output = Option<PeerRequest>>,
     {
@@ -76,10 +76,10 @@ impl Share {
         let successor = tier.zip(self.other(key));
         async move {
             let Some((tier, successor)) = successor else {
-                return Left::Nothing;
+                return HandoffOutcome::Nothing;
             };
             let Some(parcel) = state.await else {
-                return Left::Nothing;
+                return HandoffOutcome::Nothing;
             };
             let offer = async {
                 while tier.send(&successor, parcel.clone()).await.is_err() {
@@ -87,8 +87,8 @@ impl Share {
                 }
             };
             match timeout(HANDOFF_TIMEOUT, offer).await {
-                Ok(()) => Left::Taken,
-                Err(_) => Left::Lost,
+                Ok(()) => HandoffOutcome::Taken,
+                Err(_) => HandoffOutcome::Lost,
             }
         }
     }
@@ -119,7 +119,7 @@ impl Share {
     }
 
     /// Whether another node owns the item and runs this component.
-    pub fn is_with_others(&self, key: RingKey) -> bool {
+    pub fn is_active_elsewhere(&self, key: RingKey) -> bool {
         let other = self.other(key);
         let works = |other: String| {
             let (tier, _) = self.clustered.as_ref()?;

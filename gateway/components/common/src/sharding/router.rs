@@ -9,7 +9,7 @@ use bytes::Bytes;
 use engine::{
     batch::{Batch, Consumer, Context, Payload, Refusal, Reservation},
     cluster::{
-        ClusterNode, NotTaken, Open, Owners, PeerHandler, PeerRequest, Ring, TakeFuture, Taken,
+        ClusterNode, Open, Owners, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring,
         Workload,
     },
     delivery::{Accepted, Intake},
@@ -109,7 +109,7 @@ impl ShardRouter {
     /// Accepts shards from peers until the returned guard is dropped.
     pub fn register(&self) -> Open {
         let handler = Arc::new(self.clone());
-        self.cluster.open_door(&self.component, handler)
+        self.cluster.register_handler(&self.component, handler)
     }
 
     /// Subscribes to changes of ownership.
@@ -118,7 +118,7 @@ impl ShardRouter {
     }
 
     /// Number of items stored on this node because their owner was unavailable.
-    pub fn taken_for_others(&self) -> u64 {
+    pub fn failover_items(&self) -> u64 {
         self.failovers.get()
     }
 
@@ -126,7 +126,7 @@ impl ShardRouter {
     ///
     /// # Errors
     /// If the member did not confirm that the batch is durable.
-    pub async fn give(&self, member: &str, batch: &Batch) -> Result<(), NotTaken> {
+    pub async fn give(&self, member: &str, batch: &Batch) -> Result<(), PeerError> {
         self.send(member, batch).await.map(drop)
     }
 
@@ -186,7 +186,7 @@ impl ShardRouter {
             Ok(accepted) => return Ok(accepted),
             Err(failure) => failure,
         };
-        let NotTaken::Unreachable(reason) = &failure else {
+        let PeerError::Unreachable(reason) = &failure else {
             return self.handle_failure(owner, shard, failure).await;
         };
         let _ = timeout(RING_CHANGE_WAIT, owners.changed()).await;
@@ -221,11 +221,11 @@ impl ShardRouter {
         &self,
         owner: &str,
         shard: Batch,
-        failure: NotTaken,
+        failure: PeerError,
     ) -> Result<Accepted, Refusal> {
         let refusal = match failure {
-            NotTaken::Refused(refusal) => refusal,
-            NotTaken::Unreachable(reason) => {
+            PeerError::Refused(refusal) => refusal,
+            PeerError::Unreachable(reason) => {
                 let message = format!("cluster node {owner} is unreachable: {reason}");
                 Refusal::unavailable("owner", message)
             }
@@ -245,11 +245,11 @@ impl ShardRouter {
         Err(refusal)
     }
 
-    async fn send(&self, member: &str, batch: &Batch) -> Result<Accepted, NotTaken> {
+    async fn send(&self, member: &str, batch: &Batch) -> Result<Accepted, PeerError> {
         let (signal, body) = self
             .format
             .encode(&batch.payload)
-            .map_err(NotTaken::Refused)?;
+            .map_err(PeerError::Refused)?;
         let request = PeerRequest {
             component: self.component.to_string(),
             signal,
@@ -258,7 +258,7 @@ impl ShardRouter {
             client: batch.context.client,
             body,
         };
-        let Taken { rejected, message } = self.cluster.send(member, request).await?;
+        let PeerAck { rejected, message } = self.cluster.send(member, request).await?;
         self.forwarded.inc_by(batch.items());
         Ok(Accepted { rejected, message })
     }
@@ -268,7 +268,7 @@ impl ShardRouter {
         &self,
         request: PeerRequest,
         reservation: Option<Arc<Reservation>>,
-    ) -> Result<Taken, Refusal> {
+    ) -> Result<PeerAck, Refusal> {
         let signal = request.signal;
         if !self.signals.contains(&signal) {
             let message = format!("this node does not accept {signal}; the configurations differ");
@@ -285,12 +285,12 @@ impl ShardRouter {
             ..Context::default()
         };
         let Accepted { rejected, message } = self.store(Batch { context, payload }).await?;
-        Ok(Taken { rejected, message })
+        Ok(PeerAck { rejected, message })
     }
 }
 
 impl PeerHandler for ShardRouter {
-    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> TakeFuture<'_> {
+    fn take(&self, request: PeerRequest, reservation: Option<Arc<Reservation>>) -> PeerFuture<'_> {
         Box::pin(self.receive(request, reservation))
     }
 }

@@ -135,7 +135,7 @@ impl Worker {
 
     /// Whether every queued record has been read.
     fn is_caught_up(&self) -> bool {
-        self.queue.owed_records() <= self.open
+        self.queue.pending_records() <= self.open
     }
 
     /// Reads the next records. Returns none if a block becomes due first.
@@ -332,7 +332,7 @@ impl Worker {
     }
 
     fn settle(&mut self, position: wal::Position) {
-        self.queue.settle(position, wal::Outcome::Delivered);
+        self.queue.ack(position, wal::Outcome::Delivered);
         self.open -= 1;
     }
 }

@@ -53,7 +53,7 @@ use serde::Deserialize;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, Times, labeler::Labeler};
+use super::{super::LogsReceiver, UniqueTimestamps, labeler::Labeler};
 use crate::{fanout, now};
 
 /// Maximum request size, also after decompression. Firehose sends at most 64 MiB.
@@ -259,7 +259,7 @@ impl Service {
         request: &Request<'_>,
         share: &mut Share,
     ) -> Result<(Vec<Line>, u64), Refusal> {
-        let mut times = Times::default();
+        let mut times = UniqueTimestamps::default();
         match self.keeps_time {
             true => times.last = nanoseconds(request.timestamp),
             false => times.catch_up(),
@@ -310,7 +310,11 @@ impl Service {
 
 /// Converts a subscription's events to entries. `times` supplies timestamps where an event's own is
 /// missing or unused.
-fn events(subscription: Subscription, keeps_time: bool, times: &mut Times) -> Vec<Entry> {
+fn events(
+    subscription: Subscription,
+    keeps_time: bool,
+    times: &mut UniqueTimestamps,
+) -> Vec<Entry> {
     let events = subscription.log_events.into_iter().map(|event| {
         let has_time = keeps_time && event.timestamp > 0;
         let time = match has_time {
@@ -390,7 +394,7 @@ mod tests {
         ]}"#;
         let found = |keeps_time| {
             let subscription = serde_json::from_str(text).unwrap();
-            let mut times = Times { last: 7_000_000 };
+            let mut times = UniqueTimestamps { last: 7_000_000 };
             let entries = events(subscription, keeps_time, &mut times).into_iter();
             entries
                 .map(|entry| entry.timestamp_nanoseconds)

@@ -342,7 +342,7 @@ impl Zone<'_> {
     }
 
     /// Forwards entries in batches, committing the position with the last batch.
-    async fn forward(&self, lines: Vec<Entry>, mut notes: Vec<(wal::Tally, u64)>) {
+    async fn forward(&self, lines: Vec<Entry>, mut notes: Vec<(wal::PersistentCounter, u64)>) {
         let mut rest = lines.into_iter().peekable();
         loop {
             let batch = rest.by_ref().take(BATCH_LINES);

@@ -25,7 +25,7 @@ use common::{
     ArgumentError,
     charset::Charset,
     clock,
-    files::{First, Logs, Places, Search, Source, Work},
+    files::{FilePositions, Logs, Search, Source, StartPosition, TailContext},
     local::file_match::Pattern,
 };
 use encoding_rs::UTF_8;
@@ -271,7 +271,7 @@ async fn next(patterns: Option<&mut Search>) -> Result<Vec<Target>, String> {
 
 /// State shared by the tailers of a component.
 struct Files {
-    work: Work,
+    work: TailContext,
     outlet: Outlet,
     metrics: Metrics,
     charset: Charset,
@@ -284,7 +284,7 @@ struct Files {
 
 impl Files {
     async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, String> {
-        let places = Places::open(ctx.services().log(), ctx.id()).await?;
+        let places = FilePositions::open(ctx.services().log(), ctx.id()).await?;
         let archives = arguments.decompression.as_ref();
         let archives = archives.filter(|block| block.enabled);
         let first_run = places.first_run(clock::nanoseconds())?;
@@ -294,7 +294,7 @@ impl Files {
         ];
         let charset = arguments.charset()?;
         Ok(Self {
-            work: Work::new(places, pauses),
+            work: TailContext::new(places, pauses),
             outlet: Outlet::new(ctx, &arguments.forward_to),
             metrics: Metrics::new(ctx),
             options: tail::Options {
@@ -315,7 +315,7 @@ impl Files {
 impl Source for Files {
     type Lines = FileLines;
 
-    fn work(&self) -> &Work {
+    fn work(&self) -> &TailContext {
         &self.work
     }
 
@@ -323,20 +323,22 @@ impl Source for Files {
         self.options
     }
 
-    fn first(&self, path: &str, labels: &Labels) -> First {
+    fn first(&self, path: &str, labels: &Labels) -> StartPosition {
         let from_end = match self.legacy.of(path, labels) {
             Some(Some(offset)) => {
                 let before = self.legacy.before;
-                return First::At(Start::Offset { offset, before });
+                return StartPosition::At(Start::Offset { offset, before });
             }
             Some(None) => match self.on_legacy_error {
-                OnError::Skip => return First::Never,
+                OnError::Skip => return StartPosition::Never,
                 OnError::RestartFromEnd => Some(u64::MAX),
                 OnError::RestartFromBeginning => None,
             },
             None => self.from_end_before,
         };
-        from_end.map_or(First::Beginning, |before| First::At(Start::End { before }))
+        from_end.map_or(StartPosition::Beginning, |before| {
+            StartPosition::At(Start::End { before })
+        })
     }
 
     fn lines(&self, path: &str, labels: &Labels, position: Position<5>) -> FileLines {

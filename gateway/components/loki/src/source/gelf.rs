@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     super::LogsReceiver,
-    Times,
+    UniqueTimestamps,
     labeler::Labeler,
     outlet::{Attached, Drops, Outlet, Refused},
 };
@@ -155,7 +155,7 @@ impl graph::Component for Component {
 struct Reader {
     labeler: Labeler,
     keeps_time: bool,
-    times: Times,
+    times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, Entry)>,
     drops: Drops,
     entries: Counter,
@@ -169,7 +169,7 @@ impl Reader {
         Self {
             labeler: Labeler::new(job, arguments.relabel_rules.clone()),
             keeps_time: arguments.use_incoming_timestamp,
-            times: Times::default(),
+            times: UniqueTimestamps::default(),
             lines: Vec::new(),
             drops: Drops::new(),
             entries: counter(

@@ -45,7 +45,7 @@ use percent_encoding::percent_decode_str;
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
 
-use super::{super::LogsReceiver, Times, labeler::Labeler};
+use super::{super::LogsReceiver, UniqueTimestamps, labeler::Labeler};
 use crate::{fanout, text};
 
 /// Maximum request size. Heroku sends at most one megabyte.
@@ -202,7 +202,7 @@ impl Service {
     fn lines(&self, query: &str, body: &Bytes) -> Result<Vec<(Arc<Labels>, Entry)>, String> {
         let parameters = parameters(query);
         let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut times, mut rest, mut lines) = (Times::default(), &body[..], Vec::new());
+        let (mut times, mut rest, mut lines) = (UniqueTimestamps::default(), &body[..], Vec::new());
         times.catch_up();
         while let Some(message) = next(&mut rest)? {
             let set = labeler.begin();

@@ -51,7 +51,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     super::LogsReceiver,
-    Times,
+    UniqueTimestamps,
     labeler::Labeler,
     outlet::{Attached, Drops, Outlet, Refused},
     positions::{Position, Positions},
@@ -327,7 +327,7 @@ struct Lines {
 
 struct State {
     labeler: Labeler,
-    times: Times,
+    times: UniqueTimestamps,
     /// This consumer's member ID.
     member: String,
     positions: BTreeMap<Partition, Position<2>>,
@@ -347,7 +347,7 @@ impl Lines {
             positions,
             state: Mutex::new(State {
                 labeler: Labeler::with_job(ctx, labels, rules),
-                times: Times::default(),
+                times: UniqueTimestamps::default(),
                 member: String::new(),
                 positions: BTreeMap::new(),
             }),
@@ -364,7 +364,7 @@ impl Lines {
     }
 
     /// Returns the WAL metadata updates that move a partition's position to `next`.
-    fn notes(&self, partition: &Partition, next: i64) -> Vec<(wal::Tally, u64)> {
+    fn notes(&self, partition: &Partition, next: i64) -> Vec<(wal::PersistentCounter, u64)> {
         let state = self.state();
         let Some(position) = state.positions.get(partition) else {
             return Vec::new();
@@ -461,7 +461,7 @@ impl Reader for Lines {
     async fn take(&self, read: Vec<(Partition, Read)>) {
         let notes = read.iter();
         let notes = notes.flat_map(|(partition, read)| self.notes(partition, read.next));
-        let notes: Vec<(wal::Tally, u64)> = notes.collect();
+        let notes: Vec<(wal::PersistentCounter, u64)> = notes.collect();
         let (loki, drops) = self.gather(read);
         let lines = loki.entries();
         if lines == 0 && drops.is_empty() {

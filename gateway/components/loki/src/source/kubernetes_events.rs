@@ -113,7 +113,7 @@ struct Events {
     arguments: Arguments,
     client: Client,
     outlet: Outlet,
-    wal: wal::Log,
+    wal: wal::Wal,
     /// Value of the `instance` label.
     instance: Arc<str>,
     times: LastEventTimes,

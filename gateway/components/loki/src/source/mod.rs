@@ -28,11 +28,11 @@ use crate::now;
 
 /// Generates strictly increasing timestamps, so that Loki does not deduplicate identical lines.
 #[derive(Clone, Copy, Debug, Default)]
-struct Times {
+struct UniqueTimestamps {
     last: i64,
 }
 
-impl Times {
+impl UniqueTimestamps {
     /// Advances to the current time, without going backwards.
     fn catch_up(&mut self) {
         self.last = self.last.max(now());

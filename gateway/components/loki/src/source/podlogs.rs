@@ -27,7 +27,7 @@ use common::{
     kubernetes::{
         Connection, SelectorBlock, ServerArguments,
         pod::Pod,
-        watch::{self, Events, Seen, WatchStatus, Watches},
+        watch::{self, Events, WatchStatus, WatchedObjects, Watches},
     },
     sharding::Clustering,
 };
@@ -129,9 +129,9 @@ pub struct Component {
 
 /// The watched objects.
 struct Cluster {
-    pod_logs: Seen<PodLogs>,
-    namespaces: Seen<Namespace>,
-    pods: Seen<Pod>,
+    pod_logs: WatchedObjects<PodLogs>,
+    namespaces: WatchedObjects<Namespace>,
+    pods: WatchedObjects<Pod>,
 }
 
 impl Cluster {

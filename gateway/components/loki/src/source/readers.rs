@@ -13,7 +13,9 @@ use std::{
 };
 
 use bytes::Buf;
-use common::sharding::{Clustering, HandoffInbox, Handoffs, Left, Letter, Share, parcel};
+use common::sharding::{
+    Clustering, Handoff, HandoffInbox, HandoffOutcome, Handoffs, Shard, parcel,
+};
 use engine::{
     cluster::{LoadMeter, Open, RingKey},
     graph::ComponentContext,
@@ -122,14 +124,14 @@ pub(super) struct Readers<S: Source<N>, const N: usize> {
     source: Arc<S>,
     kept: Arc<ReaderState<S, N>>,
     positions: Arc<Positions<N>>,
-    share: Share,
+    share: Shard,
     targets: HashMap<u64, (RingKey, S::Target)>,
     /// The targets that this node owns.
     mine: HashSet<u64>,
     running: HashMap<u64, (S::Target, CancellationToken)>,
     tasks: JoinSet<(u64, S::Reader)>,
     /// Handoffs in flight.
-    leaving: JoinSet<(u64, Left)>,
+    leaving: JoinSet<(u64, HandoffOutcome)>,
     _inbox: Option<Open>,
 }
 
@@ -155,13 +157,13 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
         let clustering = clustering.filter(|clustering| clustering.enabled);
         let inbox = clustering.map(|_| {
             let inbox = Arc::new(HandoffInbox(kept.handoffs.clone()));
-            services.tier().open_door(ctx.id(), inbox)
+            services.tier().register_handler(ctx.id(), inbox)
         });
         Ok(Self {
             ctx: ctx.clone(),
             source,
             positions,
-            share: Share::new(ctx, clustering),
+            share: Shard::new(ctx, clustering),
             kept,
             targets: HashMap::new(),
             mine: HashSet::new(),
@@ -269,7 +271,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
             if self.mine.contains(&number) {
                 self.start(number);
-            } else if self.share.is_with_others(self.targets[&number].0) {
+            } else if self.share.is_active_elsewhere(self.targets[&number].0) {
                 lock(&self.kept.seen).insert(number, Ownership::Others);
             }
         }
@@ -287,7 +289,7 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
             }
         };
         let rest = lock(&self.kept.reusable).remove(&number);
-        let load = self.share.workload().toll(key);
+        let load = self.share.workload().load_meter(key);
         let mut reader = self.source.reader(&target, position.clone(), rest, load);
         let may_be_known = match seen {
             Some(Ownership::Mine) => false,
@@ -359,12 +361,12 @@ impl<S: Source<N>, const N: usize> Readers<S, N> {
     }
 
     /// Deletes a position once another node has accepted it.
-    fn left(&self, left: Result<(u64, Left), JoinError>) {
+    fn left(&self, left: Result<(u64, HandoffOutcome), JoinError>) {
         match left {
-            Ok((number, Left::Taken)) if !self.running.contains_key(&number) => {
+            Ok((number, HandoffOutcome::Taken)) if !self.running.contains_key(&number) => {
                 self.positions.retain(|key, _| key != number);
             }
-            Ok((_, Left::Lost)) => {
+            Ok((_, HandoffOutcome::Lost)) => {
                 tracing::warn!(
                     component = %self.ctx.id(),
                     "failed to hand off a position; the new owner starts {ASSUMED_LAG:?} back or at \
@@ -411,7 +413,7 @@ impl<const N: usize> PositionHandoff<N> {
 }
 
 /// Adopts a handed-off position if it is later than the local one.
-fn adopt<const N: usize>(position: &Position<N>, received: Option<Letter>) {
+fn adopt<const N: usize>(position: &Position<N>, received: Option<Handoff>) {
     let Some(mut text) = received.map(|received| received.text) else {
         return;
     };

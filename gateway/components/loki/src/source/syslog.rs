@@ -29,7 +29,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use common::{
     ArgumentError,
     blocks::http_client::TlsConfig,
-    failures::Failures,
+    failures::RateLimitedLog,
     meters::counter,
     senders::{self, Way},
 };
@@ -311,7 +311,7 @@ struct ListenerState {
     way: Way,
     counts: SyslogMetrics,
     component: Arc<str>,
-    failures: Failures,
+    failures: RateLimitedLog,
 }
 
 /// Message counters. The names match Alloy's.
@@ -393,7 +393,7 @@ impl graph::Component for Component {
                 },
                 counts: counts.clone(),
                 component: self.ctx.id().clone(),
-                failures: Failures::default(),
+                failures: RateLimitedLog::default(),
             };
             listeners.push(Arc::new(listener).listen(socket, stop.clone()));
         }

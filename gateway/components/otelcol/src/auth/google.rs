@@ -18,7 +18,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use common::google::{Bank, Wanted};
+use common::google::{TokenKind, TokenSource};
 use engine::{
     batch::Metadata,
     graph::{self, ComponentContext},
@@ -96,10 +96,10 @@ impl Arguments {
         }
     }
 
-    fn wanted(&self) -> Wanted {
+    fn wanted(&self) -> TokenKind {
         match self.token_type {
-            TokenType::Access => Wanted::Access(self.scopes.clone()),
-            TokenType::Id => Wanted::Id(self.audience.clone()),
+            TokenType::Access => TokenKind::Access(self.scopes.clone()),
+            TokenType::Id => TokenKind::Id(self.audience.clone()),
         }
     }
 }
@@ -116,7 +116,7 @@ impl graph::Component for Component {
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        let bank = Bank::new(|name| std::env::var(name).ok())?;
+        let bank = TokenSource::new(|name| std::env::var(name).ok())?;
         let holder = Arc::new(TokenCache::new(arguments, bank));
         let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
@@ -147,13 +147,13 @@ impl graph::Component for Component {
 #[derive(Debug)]
 struct TokenCache {
     arguments: Arguments,
-    bank: Bank,
+    bank: TokenSource,
     held: CachedToken,
     projects: Mutex<HeaderMap>,
 }
 
 impl TokenCache {
-    fn new(arguments: Arguments, bank: Bank) -> Self {
+    fn new(arguments: Arguments, bank: TokenSource) -> Self {
         Self {
             arguments,
             bank,

@@ -136,7 +136,7 @@ struct Worker<A: Aggregate> {
     key: QueueKey,
     queue: wal::Queue,
     /// The last record included in durable metrics.
-    flushed_sequence: wal::Tally,
+    flushed_sequence: wal::PersistentCounter,
     /// `None` only while it is moved to a blocking thread.
     counts: Option<TenantAggregate<A>>,
     /// Position and size of the records that are read but not acknowledged.
@@ -295,7 +295,7 @@ impl<A: Aggregate> Worker<A> {
         let is_counted = |(position, _): &mut (wal::Position, u64)| *position <= counts.flushed;
         while let Some((position, bytes)) = self.unacked.pop_front_if(is_counted) {
             self.unacked_bytes -= bytes;
-            self.queue.settle(position, wal::Outcome::Delivered);
+            self.queue.ack(position, wal::Outcome::Delivered);
         }
         Ok(())
     }
@@ -322,7 +322,7 @@ impl<A: Aggregate> Worker<A> {
 }
 
 impl<A: Aggregate> TenantAggregate<A> {
-    fn new(settings: &Arc<A::Settings>, flushed_sequence: &wal::Tally) -> Self {
+    fn new(settings: &Arc<A::Settings>, flushed_sequence: &wal::PersistentCounter) -> Self {
         let counted = wal::Position::from_sequence(flushed_sequence.get());
         Self {
             settings: settings.clone(),
@@ -346,7 +346,7 @@ impl<A: Aggregate> TenantAggregate<A> {
             Some(metadata) if metadata != context.metadata => metadata.in_common(&context.metadata),
             _ => context.metadata,
         });
-        self.aggregate.take(&body, clock::nanoseconds());
+        self.aggregate.ingest(&body, clock::nanoseconds());
         self.counted = entry.position;
         Ok(())
     }

@@ -17,8 +17,8 @@
 //! ```
 
 use common::ArgumentError;
-use connectors::measured::{Definition, Kind, Settings, Wanted};
-use ottl::{Level, Measure, Wrong};
+use connectors::measured::{AttributeSelector, Definition, Kind, Settings};
+use ottl::{Level, Measure, StatementError};
 use protos::Signal;
 use syntax::{Value, decode::Invalid};
 
@@ -101,13 +101,13 @@ impl Attribute {
             .map_or(Ok(()), |value| default_of(value).map(drop))
     }
 
-    fn build(&self) -> Wanted {
+    fn build(&self) -> AttributeSelector {
         use connectors::measured::Value::{Double, Int, Text};
         let default = self
             .default_value
             .as_ref()
             .and_then(|value| default_of(value).ok());
-        Wanted {
+        AttributeSelector {
             key: self.key.clone(),
             default: default.filter(|value| match value {
                 Text(text) => !text.is_empty(),
@@ -128,7 +128,7 @@ impl<const LEVEL: usize> Count<LEVEL> {
         measure.map_err(|wrong| explain(&wrong, &[("conditions", &self.conditions)]))
     }
 
-    fn measure(&self) -> Result<Measure, Vec<Wrong>> {
+    fn measure(&self) -> Result<Measure, Vec<StatementError>> {
         let values: [&str; 0] = [];
         let signal = signal_with(Self::LEVEL);
         Measure::new(signal, Self::LEVEL, &self.conditions, &values, pattern)
@@ -145,7 +145,7 @@ impl<const LEVEL: usize> Count<LEVEL> {
         }
     }
 
-    fn definition(&self) -> Result<Definition, Vec<Wrong>> {
+    fn definition(&self) -> Result<Definition, Vec<StatementError>> {
         let [name, _] = Self::usual();
         let name = Some(&*self.name)
             .filter(|name| !name.is_empty())
@@ -161,7 +161,7 @@ impl<const LEVEL: usize> Count<LEVEL> {
         })
     }
 
-    fn definitions(counts: &[Self]) -> Result<Vec<Definition>, Vec<Wrong>> {
+    fn definitions(counts: &[Self]) -> Result<Vec<Definition>, Vec<StatementError>> {
         if counts.is_empty() {
             let [_, items] = Self::usual();
             let description = format!("The number of {items} observed.");
@@ -179,7 +179,7 @@ impl<const LEVEL: usize> Count<LEVEL> {
 pub type Component = measured::Component<Arguments>;
 
 impl MeasuredArguments for Arguments {
-    fn settings(&self, signal: Signal, _: &Instance) -> Result<Settings, Vec<Wrong>> {
+    fn settings(&self, signal: Signal, _: &Instance) -> Result<Settings, Vec<StatementError>> {
         let definitions = match signal {
             Signal::Logs => Count::definitions(&self.logs)?,
             Signal::Metrics => {

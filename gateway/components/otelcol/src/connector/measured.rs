@@ -8,14 +8,14 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Staged, offload},
     graph::{self, ComponentContext, Fanout},
 };
-use ottl::{Level, Wrong};
+use ottl::{Level, StatementError};
 use protos::Signal;
 use syntax::{Value, value::Number};
 
 use super::{
     super::{
         ConsumerHandle, Output,
-        failures::Failures,
+        failures::RateLimitedLog,
         statements::{client, note, sentence},
     },
     derived::forward,
@@ -43,7 +43,11 @@ pub trait MeasuredArguments: syntax::Arguments + Clone + PartialEq + Send + Sync
     ///
     /// # Errors
     /// Returns all invalid expressions.
-    fn settings(&self, signal: Signal, instance: &Instance) -> Result<Settings, Vec<Wrong>>;
+    fn settings(
+        &self,
+        signal: Signal,
+        instance: &Instance,
+    ) -> Result<Settings, Vec<StatementError>>;
 
     /// Where to send the metrics.
     fn output(&self) -> &Output;
@@ -72,7 +76,7 @@ pub struct Component<A> {
     /// One per signal, in the order of [`Signal::ALL`].
     settings: Arc<[Settings]>,
     output: Fanout,
-    failures: Arc<Failures>,
+    failures: Arc<RateLimitedLog>,
     arguments: PhantomData<fn(A)>,
 }
 
@@ -84,7 +88,7 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
         let instance = ctx.reload_state::<Instance>();
         let settings = Signal::ALL.iter();
         let settings = settings.map(|signal| arguments.settings(*signal, &instance));
-        let settings: Result<_, Vec<Wrong>> = settings.collect();
+        let settings: Result<_, Vec<StatementError>> = settings.collect();
         Ok(Self {
             settings: settings.map_err(|wrong| sentence(&wrong))?,
             output: arguments.output().outputs(&ctx).of(Signal::Metrics).clone(),
@@ -124,7 +128,7 @@ impl<A: MeasuredArguments> Component<A> {
         let (settings, failures) = (self.settings.clone(), self.failures.clone());
         let (component, client) = (self.ctx.id().clone(), client(&batch.context));
         let made = offload(body.len(), move || {
-            let mut report = |text: &str, failure: &ottl::Failure| {
+            let mut report = |text: &str, failure: &ottl::EvalError| {
                 note(&failures, &component, text, failure);
             };
             let now = clock::nanoseconds();

@@ -27,9 +27,9 @@
 use common::ArgumentError;
 use connectors::{
     Buckets,
-    measured::{Definition, Kind, Settings, Wanted},
+    measured::{AttributeSelector, Definition, Kind, Settings},
 };
-use ottl::{Level, Measure, Wrong};
+use ottl::{Level, Measure, StatementError};
 use protos::Signal;
 use syntax::{Value, decode::Invalid};
 
@@ -169,8 +169,8 @@ impl Attribute {
         }
     }
 
-    fn build(&self) -> Wanted {
-        Wanted {
+    fn build(&self) -> AttributeSelector {
+        AttributeSelector {
             key: self.key.clone(),
             default: self
                 .default_value
@@ -261,7 +261,7 @@ impl<const LEVEL: usize> Metric<LEVEL> {
         Ok(())
     }
 
-    fn measure(&self, specs: &MetricSpec<'_>) -> Result<Measure, Vec<Wrong>> {
+    fn measure(&self, specs: &MetricSpec<'_>) -> Result<Measure, Vec<StatementError>> {
         let signal = signal_with(Self::LEVEL);
         Measure::new(
             signal,
@@ -272,7 +272,7 @@ impl<const LEVEL: usize> Metric<LEVEL> {
         )
     }
 
-    fn definitions(metrics: &[Self]) -> Result<Vec<Definition>, Vec<Wrong>> {
+    fn definitions(metrics: &[Self]) -> Result<Vec<Definition>, Vec<StatementError>> {
         let definitions = metrics.iter().flat_map(|metric| {
             metric.specs().map(|specs| {
                 Ok(Definition {
@@ -309,7 +309,11 @@ impl Arguments {
 pub type Component = measured::Component<Arguments>;
 
 impl MeasuredArguments for Arguments {
-    fn settings(&self, signal: Signal, instance: &Instance) -> Result<Settings, Vec<Wrong>> {
+    fn settings(
+        &self,
+        signal: Signal,
+        instance: &Instance,
+    ) -> Result<Settings, Vec<StatementError>> {
         Ok(Settings {
             definitions: match signal {
                 Signal::Logs => Metric::definitions(&self.logs)?,

@@ -384,7 +384,7 @@ impl Component {
         };
         let failed = |error: wal::Error| error.to_string();
         let mut reader = queue.reader().map_err(failed)?;
-        while queue.owed_records() > 0 {
+        while queue.pending_records() > 0 {
             let Ok(first) = timeout(READ_WAIT, reader.next()).await else {
                 continue;
             };
@@ -397,7 +397,7 @@ impl Component {
             let outcomes =
                 join_all(entries.iter().map(|entry| self.reroute_record(key, entry))).await;
             for (entry, outcome) in entries.iter().zip(outcomes) {
-                queue.settle(entry.position, outcome?);
+                queue.ack(entry.position, outcome?);
             }
         }
         drop(reader);

@@ -33,14 +33,14 @@ use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
     graph::{ComponentContext, Port, Processing, Processor},
 };
-use ottl::{Client, Conditions, Failure, Filter, Level, Wrong};
+use ottl::{Client, Conditions, EvalError, Filter, Level, StatementError};
 use protos::{Signal, count_items};
 use syntax::decode::Invalid;
 
 use super::{
     super::{
         ConsumerHandle, DebugMetrics, Output,
-        failures::Failures,
+        failures::RateLimitedLog,
         statements::{
             ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, note, pattern,
             sentence,
@@ -137,7 +137,7 @@ impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
         compiled.map_err(|wrong| explain(&wrong, &[("conditions", &self.conditions)]))
     }
 
-    fn compile(&self) -> Result<Vec<Conditions>, Vec<Wrong>> {
+    fn compile(&self) -> Result<Vec<Conditions>, Vec<StatementError>> {
         let signal = Signal::ALL[SIGNAL];
         match self.context {
             None => Conditions::infer(signal, &self.conditions, pattern),
@@ -153,7 +153,7 @@ impl<const SIGNAL: usize> ConditionBlock<SIGNAL> {
 /// An argument name, the context that it implies, and its conditions.
 type List<'a> = (&'static str, Level, &'a [String]);
 
-fn compile(signal: Signal, lists: &[List<'_>]) -> Result<Vec<Conditions>, Vec<Wrong>> {
+fn compile(signal: Signal, lists: &[List<'_>]) -> Result<Vec<Conditions>, Vec<StatementError>> {
     let given = lists.iter().filter(|(_, _, list)| !list.is_empty());
     given
         .map(|(_, level, list)| Conditions::new(signal, *level, list, pattern))
@@ -224,10 +224,10 @@ impl Arguments {
     }
 
     /// Compiles the conditions for a signal.
-    fn conditions(&self, signal: Signal) -> Result<Vec<Conditions>, Vec<Wrong>> {
+    fn conditions(&self, signal: Signal) -> Result<Vec<Conditions>, Vec<StatementError>> {
         fn all<const SIGNAL: usize>(
             blocks: &[ConditionBlock<SIGNAL>],
-        ) -> Result<Vec<Conditions>, Vec<Wrong>> {
+        ) -> Result<Vec<Conditions>, Vec<StatementError>> {
             let compiled: Result<Vec<_>, _> = blocks.iter().map(ConditionBlock::compile).collect();
             Ok(compiled?.into_iter().flatten().collect())
         }
@@ -322,11 +322,11 @@ impl Processor for Filterer {
 struct Rules {
     component: String,
     filters: Vec<(Signal, Filter)>,
-    failures: Failures,
+    failures: RateLimitedLog,
 }
 
 impl Rules {
-    fn new(arguments: &Arguments, component: &str) -> Result<Self, Vec<Wrong>> {
+    fn new(arguments: &Arguments, component: &str) -> Result<Self, Vec<StatementError>> {
         let mut filters = Vec::new();
         for signal in Signal::ALL {
             let conditions = arguments.conditions(signal)?;
@@ -338,7 +338,7 @@ impl Rules {
         Ok(Self {
             component: component.to_owned(),
             filters,
-            failures: Failures::default(),
+            failures: RateLimitedLog::default(),
         })
     }
 
@@ -352,11 +352,11 @@ impl Rules {
         signal: Signal,
         body: &[u8],
         client: &Client,
-    ) -> Result<Option<Vec<u8>>, Failure> {
+    ) -> Result<Option<Vec<u8>>, EvalError> {
         let Some((_, filter)) = self.filters.iter().find(|(of, _)| *of == signal) else {
             return Ok(None);
         };
-        let mut note = |text: &str, failure: &Failure| {
+        let mut note = |text: &str, failure: &EvalError| {
             note(&self.failures, &self.component, text, failure);
         };
         filter.remove(body, client, &mut note)

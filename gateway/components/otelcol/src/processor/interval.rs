@@ -323,7 +323,7 @@ impl Worker {
                 None if superseded == 0 => wal::Outcome::Delivered,
                 None => wal::Outcome::Mixed { dropped: &dropped },
             };
-            self.queue.settle(position, outcome);
+            self.queue.ack(position, outcome);
         }
     }
 }

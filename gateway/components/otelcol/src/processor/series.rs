@@ -16,7 +16,7 @@ use engine::{
     batch::{Batch, Consumer, Refusal, Staged, Tenant, offload},
     graph::ComponentContext,
 };
-use protos::{Converted, Remembered, Revocable, Signal, count_items};
+use protos::{Converted, ExpiringState, Signal, UndoableState, count_items};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +35,7 @@ impl<S> Default for TenantStates<S> {
     }
 }
 
-impl<S: Remembered> TenantStates<S> {
+impl<S: ExpiringState> TenantStates<S> {
     pub(super) fn of(&self, tenant: &Tenant) -> Arc<Mutex<S>> {
         let mut tenants = lock(&self.0);
         match tenants.get(tenant) {
@@ -70,13 +70,13 @@ impl<S: Remembered> TenantStates<S> {
 
 /// A request's changes to the series state. They are rolled back on drop unless the request became
 /// durable.
-pub(super) struct PendingChange<S: Revocable> {
+pub(super) struct PendingChange<S: UndoableState> {
     series: Arc<Mutex<S>>,
     parts: S::Parts,
     is_committed: AtomicBool,
 }
 
-impl<S: Revocable> PendingChange<S> {
+impl<S: UndoableState> PendingChange<S> {
     pub(super) fn new(series: Arc<Mutex<S>>, parts: S::Parts) -> Self {
         Self {
             series,
@@ -90,7 +90,7 @@ impl<S: Revocable> PendingChange<S> {
     }
 }
 
-impl<S: Revocable> Drop for PendingChange<S> {
+impl<S: UndoableState> Drop for PendingChange<S> {
     fn drop(&mut self) {
         if !*self.is_committed.get_mut() {
             lock(&self.series).take_back(mem::take(&mut self.parts));

@@ -241,7 +241,7 @@ impl graph::Component for Component {
         self.common.tenants.store(0, Ordering::Relaxed);
         let door = self.common.sharing.clone().map(Arc::new);
         let tier = self.ctx.services().tier();
-        let _open = door.map(|door| tier.open_door(self.ctx.id(), door));
+        let _open = door.map(|door| tier.register_handler(self.ctx.id(), door));
         let work = |key, queue| {
             let (common, stop) = (self.common.clone(), stop.clone());
             async move { Worker::new(common, key, queue, stop).await?.run().await }

@@ -30,14 +30,14 @@ use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
     graph::{ComponentContext, Port, Processing, Processor},
 };
-use ottl::{Client, Failure, Level, Statements, Wrong};
+use ottl::{Client, EvalError, Level, StatementError, Statements};
 use protos::{Signal, count_items};
 use syntax::decode::Invalid;
 
 use super::{
     super::{
         ConsumerHandle, DebugMetrics, Output,
-        failures::Failures,
+        failures::RateLimitedLog,
         statements::{
             ErrorMode, LOGS, METRICS, StatementContext, TRACES, client, explain, note, pattern,
             sentence,
@@ -119,7 +119,7 @@ impl<const SIGNAL: usize> StatementBlock<SIGNAL> {
         compiled.map_err(|wrong| explain(&wrong, &lists))
     }
 
-    fn compile(&self, mode: ErrorMode) -> Result<Statements, Vec<Wrong>> {
+    fn compile(&self, mode: ErrorMode) -> Result<Statements, Vec<StatementError>> {
         Statements::new(
             Signal::ALL[SIGNAL],
             self.context.map(Level::from),
@@ -153,7 +153,7 @@ fn compile_plain(
     signal: Signal,
     statements: &[String],
     mode: ErrorMode,
-) -> Result<Option<Statements>, Vec<Wrong>> {
+) -> Result<Option<Statements>, Vec<StatementError>> {
     if statements.is_empty() {
         return Ok(None);
     }
@@ -233,11 +233,11 @@ impl Processor for Transformer {
 struct Program {
     component: String,
     groups: Vec<(Signal, Statements)>,
-    failures: Failures,
+    failures: RateLimitedLog,
 }
 
 impl Program {
-    fn new(arguments: &Arguments, component: &str) -> Result<Self, Vec<Wrong>> {
+    fn new(arguments: &Arguments, component: &str) -> Result<Self, Vec<StatementError>> {
         let mode = arguments.error_mode;
         let mut groups = Vec::new();
         for block in &arguments.trace_statements {
@@ -257,7 +257,7 @@ impl Program {
         Ok(Self {
             component: component.to_owned(),
             groups,
-            failures: Failures::default(),
+            failures: RateLimitedLog::default(),
         })
     }
 
@@ -272,11 +272,11 @@ impl Program {
         signal: Signal,
         body: &[u8],
         client: &Client,
-    ) -> Result<Option<Vec<u8>>, Failure> {
+    ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut changed: Option<Vec<u8>> = None;
         for statements in self.of(signal) {
             let body = changed.as_deref().unwrap_or(body);
-            let mut note = |text: &str, failure: &Failure| {
+            let mut note = |text: &str, failure: &EvalError| {
                 note(&self.failures, &self.component, text, failure);
             };
             if let Some(body) = statements.apply(body, client, &mut note)? {

@@ -33,7 +33,7 @@ use std::{
 
 use common::{
     clock,
-    files::{First, Logs, Places, Search, Source, Work},
+    files::{FilePositions, Logs, Search, Source, StartPosition, TailContext},
     local::glob::Glob,
     outlet::Outlet,
     positions::Position,
@@ -53,7 +53,9 @@ use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    super::{DebugMetrics, Handler, Output, failures::Failures, storage::known_files::KnownFiles},
+    super::{
+        DebugMetrics, Handler, Output, failures::RateLimitedLog, storage::known_files::KnownFiles,
+    },
     operators::{Multiline, RetryOnFailure, Text, Trimming, pipeline},
 };
 
@@ -372,7 +374,7 @@ impl graph::Component for Component {
 
 /// The files of a component.
 struct Files {
-    work: Work,
+    work: TailContext,
     settings: Arc<Settings>,
     outlet: Outlet,
     compression: Compression,
@@ -381,7 +383,7 @@ struct Files {
     /// Offsets imported from a Collector.
     known: KnownFiles,
     component: Arc<str>,
-    failures: Arc<Failures>,
+    failures: Arc<RateLimitedLog>,
 }
 
 impl Files {
@@ -401,7 +403,7 @@ impl Files {
     }
 
     async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, String> {
-        let places = Places::open(ctx.services().log(), ctx.id()).await?;
+        let places = FilePositions::open(ctx.services().log(), ctx.id()).await?;
         let first_run = places.first_run(clock::nanoseconds())?;
         let outputs = arguments.output.outputs(ctx);
         let pauses = [
@@ -409,7 +411,7 @@ impl Files {
             arguments.poll_interval.max(QUIET_PAUSE),
         ];
         Ok(Self {
-            work: Work::new(places, pauses),
+            work: TailContext::new(places, pauses),
             settings: Arc::new(
                 Settings::new(arguments).map_err(|(name, why)| format!("{name} {why}"))?,
             ),
@@ -432,7 +434,7 @@ impl Files {
 impl Source for Files {
     type Lines = Records;
 
-    fn work(&self) -> &Work {
+    fn work(&self) -> &TailContext {
         &self.work
     }
 
@@ -451,16 +453,16 @@ impl Source for Files {
         }
     }
 
-    fn first(&self, path: &str, _: &Labels) -> First {
+    fn first(&self, path: &str, _: &Labels) -> StartPosition {
         if self.compression == Compression::None
             && let Some(offset) = self.known.offset(path)
         {
             let before = u64::MAX;
-            return First::At(tail::Start::Offset { offset, before });
+            return StartPosition::At(tail::Start::Offset { offset, before });
         }
         let from_end = self.from_end_before;
-        from_end.map_or(First::Beginning, |before| {
-            First::At(tail::Start::End { before })
+        from_end.map_or(StartPosition::Beginning, |before| {
+            StartPosition::At(tail::Start::End { before })
         })
     }
 

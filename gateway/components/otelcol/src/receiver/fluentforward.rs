@@ -40,7 +40,7 @@ use protos::{
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
-use super::super::{ConsumerHandle, DebugMetrics, Output, failures::Failures};
+use super::super::{ConsumerHandle, DebugMetrics, Output, failures::RateLimitedLog};
 
 /// Maximum size of an event, before and after decompression.
 const EVENT_BYTES_MAX: u64 = 64 << 20;
@@ -135,7 +135,7 @@ impl graph::Component for Component {
                 outlet: Outlet::to(ctx, output.outputs(ctx).of(Signal::Logs).clone()),
             },
             component: ctx.id().clone(),
-            failures: Failures::default(),
+            failures: RateLimitedLog::default(),
         });
         let listeners = ctx.services().listeners();
         let socket = listeners.open(&address).await?;
@@ -172,7 +172,7 @@ async fn beat(socket: &UdpSocket) {
 struct Listener {
     way: Way,
     component: Arc<str>,
-    failures: Failures,
+    failures: RateLimitedLog,
 }
 
 impl Service for Listener {

@@ -25,7 +25,7 @@ use stanza::{
 use tokio::time::timeout;
 
 use super::{
-    super::{Output, failures::Failures},
+    super::{Output, failures::RateLimitedLog},
     operators::{Text, log_failures, payload},
 };
 
@@ -59,7 +59,7 @@ pub(super) struct Listener {
     settings: Settings,
     way: Way,
     component: Arc<str>,
-    failures: Failures,
+    failures: RateLimitedLog,
     /// The value of the `net.transport` attribute.
     transport: &'static str,
 }
@@ -81,7 +81,7 @@ impl Listener {
                 outlet: Outlet::to(ctx, outputs.of(Signal::Logs).clone()),
             },
             component: ctx.id().clone(),
-            failures: Failures::default(),
+            failures: RateLimitedLog::default(),
             transport,
         }
     }

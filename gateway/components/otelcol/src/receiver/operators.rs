@@ -14,7 +14,7 @@ use stanza::{Boundary, Entry, Map, Pipeline, Split, State, Value as Json};
 use syntax::{FromValue, Object, Value, value::Number};
 use tokio::time::Instant;
 
-use super::super::failures::Failures;
+use super::super::failures::RateLimitedLog;
 
 /// How multi-line entries are delimited.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -187,7 +187,7 @@ fn json(value: &Value) -> Result<Json, String> {
 }
 
 /// Logs operator failures, rate-limited per operator.
-pub(super) fn log_failures(failures: &Failures, component: &str, state: &mut State) {
+pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &mut State) {
     for failure in state.take_failures() {
         let (operator, why) = (&failure.operator, &failure.why);
         if let Some(times) = failures.count(operator, Instant::now()) {

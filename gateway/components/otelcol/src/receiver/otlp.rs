@@ -93,7 +93,7 @@ impl graph::Component for Component {
         let listeners = self.ctx.services().listeners();
         let sharing = self.sharing(&self.outputs()).map(Arc::new);
         let tier = self.ctx.services().tier();
-        let _open = sharing.map(|sharing| tier.open_door(self.ctx.id(), sharing));
+        let _open = sharing.map(|sharing| tier.register_handler(self.ctx.id(), sharing));
         let grpc = open(listeners, self.grpc()?).await?;
         let http = open(listeners, self.http()?).await?;
         let serve_grpc = async {

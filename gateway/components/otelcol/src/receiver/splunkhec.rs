@@ -35,7 +35,7 @@ use http::{HeaderValue, Method, StatusCode, Uri, header, request::Parts};
 use hyper::body::Incoming;
 use protos::{
     FormatError, Signal, Translated,
-    splunk::{self, Failure, Options},
+    splunk::{self, HecError, Options},
 };
 use serde_json::json;
 
@@ -169,7 +169,7 @@ struct Collector {
 }
 
 /// The parse failure of a request, kept for the error response.
-type ParseFailure = Arc<OnceLock<Failure>>;
+type ParseFailure = Arc<OnceLock<HecError>>;
 
 impl RouteHandler for Collector {
     fn ingest(&self) -> &HttpIngest {
@@ -346,7 +346,7 @@ impl Collector {
 }
 
 /// Records a parse failure for the error response.
-fn record_failure(parse_failure: &ParseFailure, failure: Failure) -> FormatError {
+fn record_failure(parse_failure: &ParseFailure, failure: HecError) -> FormatError {
     let error = failure.clone().into();
     // The translation is repeated with more memory, or refused as too large.
     if !failure.is_memory_limit() {

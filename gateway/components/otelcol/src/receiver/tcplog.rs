@@ -96,7 +96,7 @@ pub(super) fn check_address(address: &str) -> Result<(), String> {
 
 /// Loads the TLS settings.
 pub(super) fn encryption(tls: Option<&ServerTlsBlock>) -> Result<Encryption, String> {
-    let tls = tls.map(|tls| tls.speaking(&[])).transpose()?;
+    let tls = tls.map(|tls| tls.server_with_alpn(&[])).transpose()?;
     Ok(tls.into())
 }
 

@@ -164,7 +164,7 @@ impl Unsent<'_> {
     }
 
     /// Submits a request, retrying until it is in the WAL or is rejected permanently.
-    async fn submit(&self, batch: Batch, notes: Vec<(wal::Tally, u64)>) {
+    async fn submit(&self, batch: Batch, notes: Vec<(wal::PersistentCounter, u64)>) {
         let intake = Intake::behind_backlog(self.ctx);
         loop {
             let taken = intake.submit_noting(self.to, batch.clone(), notes.clone());

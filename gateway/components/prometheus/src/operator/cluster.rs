@@ -9,11 +9,13 @@ use std::{
 };
 
 use common::{
-    discovery::kubernetes::{Role, World},
+    discovery::kubernetes::{ClusterObjects, Role},
     kubernetes::{
         Connection,
         pod::Pod,
-        watch::{self, Events, Kept, Seen, Selector, StatusListener, WatchStatus, Watches},
+        watch::{
+            self, Cacheable, Events, Selector, StatusListener, WatchStatus, WatchedObjects, Watches,
+        },
     },
 };
 use k8s_openapi::{
@@ -44,33 +46,33 @@ pub(super) struct WatchContext {
 }
 
 /// The watches for one kind of object, by namespace.
-pub(super) struct WatchSet<K: Kept> {
+pub(super) struct WatchSet<K: Cacheable> {
     selector: Selector,
     places: BTreeMap<String, NamespaceWatch<K>>,
     /// Whether a cluster-wide watch was forbidden.
     is_confined: bool,
 }
 
-struct NamespaceWatch<K: Kept> {
-    seen: Seen<K>,
+struct NamespaceWatch<K: Cacheable> {
+    seen: WatchedObjects<K>,
     /// Aborted on drop.
     _tasks: JoinSet<()>,
 }
 
-impl<K: Kept> NamespaceWatch<K> {
+impl<K: Cacheable> NamespaceWatch<K> {
     /// Whether the initial listing succeeded.
     fn is_known(&self) -> bool {
         self.seen.is_settled() && !self.seen.is_refused()
     }
 }
 
-impl<K: Kept> Default for WatchSet<K> {
+impl<K: Cacheable> Default for WatchSet<K> {
     fn default() -> Self {
         Self::new(Selector::default())
     }
 }
 
-impl<K: Kept> WatchSet<K> {
+impl<K: Cacheable> WatchSet<K> {
     pub(super) fn new(selector: Selector) -> Self {
         Self {
             selector,
@@ -96,7 +98,7 @@ impl<K: Kept> WatchSet<K> {
     fn start(
         &self,
         watch_context: &WatchContext,
-        watch: impl FnOnce(&mut Watches<'_>) -> Seen<K>,
+        watch: impl FnOnce(&mut Watches<'_>) -> WatchedObjects<K>,
     ) -> NamespaceWatch<K> {
         let mut tasks = JoinSet::new();
         let seen = watch(&mut Watches {
@@ -118,7 +120,7 @@ impl<K: Kept> WatchSet<K> {
                 let namespace = Some(&**namespace).filter(|name| *name != EVERYWHERE);
                 watch_context
                     .board
-                    .is_well(&K::Object::url_path(&(), namespace));
+                    .set_healthy(&K::Object::url_path(&(), namespace));
             }
             stays
         });
@@ -127,7 +129,7 @@ impl<K: Kept> WatchSet<K> {
 
 impl<K> WatchSet<K>
 where
-    K: Kept,
+    K: Cacheable,
     K::Object: Resource<Scope = NamespaceResourceScope>,
 {
     /// Sets the namespaces to watch. Old watches stay until the new ones have synced, because a new
@@ -227,10 +229,10 @@ impl Cluster {
     }
 
     /// A snapshot of all watched objects.
-    pub(super) fn world(&self) -> World {
+    pub(super) fn world(&self) -> ClusterObjects {
         // If nodes cannot be listed, targets are built without node metadata.
         let knows_nodes = self.nodes.places.values().any(NamespaceWatch::is_known);
-        World {
+        ClusterObjects {
             nodes: knows_nodes.then(|| self.nodes.objects()),
             namespaces: None,
             pods: self.pods.objects(),

@@ -10,7 +10,7 @@ use std::{
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     kubernetes::{
-        Connection, Refusals,
+        Connection, RejectionReporter,
         references::References,
         watch::{Selector, WatchStatus},
     },
@@ -18,7 +18,7 @@ use common::{
         schedule::{self, Plan},
         status::Statuses,
     },
-    sharding::{HandoffInbox, Share},
+    sharding::{HandoffInbox, Shard},
 };
 use engine::{
     cluster::RingKey,
@@ -116,7 +116,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
         let _letterbox = clustering.filter(|it| it.enabled).map(|_| {
             let letterbox = Arc::new(HandoffInbox(kept.letters.clone()));
             let tier = self.ctx.services().tier();
-            tier.open_door(self.ctx.id(), letterbox)
+            tier.register_handler(self.ctx.id(), letterbox)
         });
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.
         let client = HttpClient::new(&HttpClientArguments::default())?;
@@ -145,7 +145,7 @@ struct Reconciler<'a, M: Monitor> {
     resources: WatchSet<Custom<M>>,
     cluster: Cluster,
     references: References,
-    refusals: Refusals,
+    refusals: RejectionReporter,
     lists: Lists,
     made: JobCache<M>,
     scrapers: Scrapers,
@@ -160,7 +160,7 @@ impl<'a, M: Monitor> Reconciler<'a, M> {
                 watch_context.connection.client().clone(),
                 watch_context.board.clone(),
             ),
-            refusals: Refusals::new(watch_context.connection.client(), operator.ctx.id()),
+            refusals: RejectionReporter::new(watch_context.connection.client(), operator.ctx.id()),
             lists: Lists::new(watch_context.board.clone()),
             made: JobCache::default(),
             scrapers: Scrapers::default(),
@@ -261,7 +261,7 @@ impl<'a, M: Monitor> Reconciler<'a, M> {
         // All cluster nodes see the same resources, so only a resource's owner on the ring reports
         // events for it.
         let clustering = M::common(&self.operator.arguments).clustering.as_ref();
-        let share = Share::new(ctx, clustering);
+        let share = Shard::new(ctx, clustering);
         let refused = self.made.refusals(&reports).filter(|refusal| {
             let key = RingKey::of(refusal.place().as_bytes());
             share.other(key).is_none()

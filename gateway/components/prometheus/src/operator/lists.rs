@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use common::{
-    discovery::{Taker, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail},
+    discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail},
     kubernetes::watch::{Events, WatchStatus},
 };
 use engine::discovery::Target;
@@ -124,7 +124,7 @@ impl DiscoverySink {
     }
 }
 
-impl Taker for DiscoverySink {
+impl TargetSink for DiscoverySink {
     fn take(&self, mut targets: Vec<Target>, problem: Option<String>) {
         targets.sort();
         self.set(Some(targets), problem);

@@ -7,7 +7,7 @@ use std::{
 
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
-    discovery::kubernetes::World,
+    discovery::kubernetes::ClusterObjects,
     duration,
     scrape::{schedule::Plan, target::Resolved},
 };
@@ -57,7 +57,7 @@ struct CachedScraper {
 pub(super) type JobErrors = BTreeMap<Arc<str>, String>;
 
 /// Returns a job's targets before relabeling.
-pub(super) fn find(world: &mut World, job: &ScrapeJob, lists: &Lists) -> Vec<Target> {
+pub(super) fn find(world: &mut ClusterObjects, job: &ScrapeJob, lists: &Lists) -> Vec<Target> {
     match &job.source {
         Source::Static(targets) => targets.clone(),
         Source::List(list) => lists.last(list).targets.unwrap_or_default(),
@@ -74,7 +74,7 @@ pub(super) fn find(world: &mut World, job: &ScrapeJob, lists: &Lists) -> Vec<Tar
     }
 }
 
-fn look(world: &World, objects: &Objects) -> Vec<Target> {
+fn look(world: &ClusterObjects, objects: &Objects) -> Vec<Target> {
     let names = &objects.namespaces;
     objects.role.chosen(world, &|namespace, labels| {
         let is_there = names.is_empty() || names.iter().any(|name| name == namespace);

@@ -1,7 +1,7 @@
 //! Converts a label selector to relabel rules, which decide, and to a prefilter on object labels,
 //! which avoids building targets that would be dropped.
 
-use common::discovery::kubernetes::Marks;
+use common::discovery::kubernetes::LabelLookup;
 use engine::{
     discovery::sanitize,
     relabel::{Action, Pattern, Settings},
@@ -85,7 +85,7 @@ impl Selection {
     }
 
     /// Whether an object with these labels can be selected.
-    pub(super) fn admits(&self, labels: Marks<'_>) -> bool {
+    pub(super) fn admits(&self, labels: LabelLookup<'_>) -> bool {
         self.0.iter().all(|condition| {
             let fits = |value: &str| {
                 let pattern = condition.value.as_ref();

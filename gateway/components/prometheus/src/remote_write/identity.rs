@@ -151,7 +151,7 @@ impl AzureAd {
         azure::Identity::Environment { tenant }
     }
 
-    fn bank(&self) -> Result<azure::Bank, String> {
+    fn bank(&self) -> Result<azure::TokenSource, String> {
         // Azure Monitor's resource name ends in a slash.
         let (authority, monitor) = match self.cloud {
             Cloud::Public => (azure::AUTHORITY, "https://monitor.azure.com//.default"),
@@ -168,15 +168,15 @@ impl AzureAd {
             "" => monitor,
             scope => scope,
         };
-        azure::Bank::new(self.identity(), authority, &[scope.to_owned()])
+        azure::TokenSource::new(self.identity(), authority, &[scope.to_owned()])
     }
 }
 
 /// The cloud credentials of an endpoint.
 pub(super) enum Identity {
     Aws(Signer),
-    Azure(azure::Bank, CachedHeaders),
-    Google(google::Bank, CachedHeaders),
+    Azure(azure::TokenSource, CachedHeaders),
+    Google(google::TokenSource, CachedHeaders),
 }
 
 /// The cached headers, when to refresh them, and when they expire. Other requests wait during a
@@ -199,7 +199,7 @@ impl Identity {
         let Some(GoogleIam { credentials_file }) = &endpoint.google_iam else {
             return Ok(None);
         };
-        let bank = google::Bank::new(|name| match name {
+        let bank = google::TokenSource::new(|name| match name {
             "GOOGLE_APPLICATION_CREDENTIALS" if !credentials_file.is_empty() => {
                 Some(credentials_file.clone())
             }
@@ -246,7 +246,7 @@ impl Identity {
             }
             Self::Google(bank, _) => {
                 let credentials = bank.find().await?;
-                let wanted = google::Wanted::Access(vec![GOOGLE_SCOPE.to_owned()]);
+                let wanted = google::TokenKind::Access(vec![GOOGLE_SCOPE.to_owned()]);
                 let token = bank.token(&credentials, &wanted).await?;
                 let mut headers = bearer(token.text.expose())?;
                 if let Some(project) = credentials.quota_project()
@@ -293,7 +293,8 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let server = axum::serve(listener, Router::new().fallback(answer));
         tokio::spawn(async move { server.await });
-        let bank = google::Bank::new(|name| (name == "GCE_METADATA_HOST").then(|| address.clone()));
+        let bank =
+            google::TokenSource::new(|name| (name == "GCE_METADATA_HOST").then(|| address.clone()));
         let identity = Identity::Google(bank.unwrap(), CachedHeaders::default());
         let url = Uri::from_static("http://mimir/push");
         for expected in ["Bearer t1", "Bearer t2", "Bearer t2"] {

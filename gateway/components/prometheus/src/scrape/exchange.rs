@@ -43,7 +43,7 @@ impl Exchange {
     ///
     /// # Errors
     /// Fails if the request fails, or the response is invalid or exceeds a limit.
-    pub(super) async fn ask(
+    pub(super) async fn scrape(
         &self,
         target: &Resolved,
         collector: &mut Collector,

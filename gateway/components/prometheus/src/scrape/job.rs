@@ -7,7 +7,7 @@ use common::{
     clock,
     scrape::{
         outlet::Outlet,
-        schedule::{self, Work},
+        schedule::{self, Scraper},
         target::Resolved,
     },
     sharding::Handoffs,
@@ -176,7 +176,7 @@ impl Job {
         let asked = async {
             match self.is_over {
                 true => Err("target_limit exceeded".to_owned().into()),
-                false => self.exchange.ask(target, collector).await,
+                false => self.exchange.scrape(target, collector).await,
             }
         };
         let limit = target.timeout;
@@ -208,7 +208,7 @@ impl Job {
     }
 }
 
-impl Work for Job {
+impl Scraper for Job {
     type Memory = Collector;
 
     fn begin(&self, target: &Resolved, left: Option<Collector>) -> (Collector, Option<Collector>) {
@@ -223,7 +223,7 @@ impl Work for Job {
         }
     }
 
-    async fn ask(
+    async fn scrape(
         &self,
         target: &Resolved,
         collector: &mut Collector,

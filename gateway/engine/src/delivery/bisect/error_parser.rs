@@ -40,9 +40,9 @@ enum Rule<'w> {
 
 impl<'w> RejectionRules<'w> {
     /// Parses an error message.
-    pub(crate) fn read(form: PayloadFormat, words: &'w str) -> Self {
+    pub(crate) fn read(payload_format: PayloadFormat, words: &'w str) -> Self {
         let mut rules = Vec::new();
-        match form.signal() {
+        match payload_format.signal() {
             Signal::Traces => {
                 let known = [
                     ("trace ids must be 128 bit", Rule::TraceId),
@@ -78,7 +78,7 @@ impl<'w> RejectionRules<'w> {
     }
 
     /// The numbers of the items in a request that match a rule.
-    pub(crate) fn of(&self, form: PayloadFormat, body: &Bytes) -> Vec<u64> {
+    pub(crate) fn of(&self, payload_format: PayloadFormat, body: &Bytes) -> Vec<u64> {
         let any = |fits: &dyn Fn(&Rule<'w>) -> bool| self.rules.iter().any(fits);
         let mut items = Vec::new();
         let mut item = 0;
@@ -88,7 +88,7 @@ impl<'w> RejectionRules<'w> {
             }
             item += 1;
         };
-        match form {
+        match payload_format {
             PayloadFormat::Otlp(Signal::Traces) => {
                 let resources = protos::resources(body);
                 let scopes = resources.flat_map(|resource| resource.scopes());
@@ -408,7 +408,7 @@ mod tests {
         let body: Bytes = ExportTraceServiceRequest { resource_spans }
             .encode_to_vec()
             .into();
-        let form = PayloadFormat::Otlp(Signal::Traces);
+        let payload_format = PayloadFormat::Otlp(Signal::Traces);
         for (words, expected) in [
             ("trace ids must be 128 bit, received 64 bits", &[1, 4][..]),
             (
@@ -418,7 +418,7 @@ mod tests {
             ("no", &[]),
         ] {
             assert_eq!(
-                RejectionRules::read(form, words).of(form, &body),
+                RejectionRules::read(payload_format, words).of(payload_format, &body),
                 expected,
                 "{words}"
             );

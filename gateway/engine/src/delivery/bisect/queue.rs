@@ -272,7 +272,7 @@ impl BisectionQueue {
 
 /// Whether a request is resent only to find out which of its samples were rejected.
 fn is_verifying(outgoing: &Outgoing) -> bool {
-    outgoing.request.form.has_series() && outgoing.progress.is_verifying()
+    outgoing.request.payload_format.has_series() && outgoing.progress.is_verifying()
 }
 
 impl Parked {

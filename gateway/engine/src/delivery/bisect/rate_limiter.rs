@@ -54,9 +54,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn allows_200_requests_per_second() {
-        let (pace, began) = (BisectionRateLimiter::default(), Instant::now());
+        let (bisection_limiter, began) = (BisectionRateLimiter::default(), Instant::now());
         let ask = async || {
-            let _turn = pace.turn().await;
+            let _turn = bisection_limiter.turn().await;
             tokio::time::sleep(Duration::from_millis(1)).await;
         };
         futures::future::join_all((0..400).map(|_| ask())).await;

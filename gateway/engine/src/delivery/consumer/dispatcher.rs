@@ -95,7 +95,7 @@ impl<'a> Dispatcher<'a> {
                 }
             }
             let is_sending = this.end.is_none();
-            let must_wait = consumer.post.must_wait();
+            let must_wait = consumer.slot.must_wait();
             let may_read = is_sending && !must_wait && this.has_room();
             let verified_by = this.bisections.wait_deadline(is_sending && this.is_blocked);
             let wake_at = [
@@ -112,7 +112,7 @@ impl<'a> Dispatcher<'a> {
                     let is_due = backlog_checked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
                     if this.end.is_none() && is_due {
                         backlog_checked = Some(Instant::now());
-                        consumer.post.make_way(&consumer.ctx).await;
+                        consumer.slot.make_way(&consumer.ctx).await;
                     }
                 }
                 Some(result) = this.bisections.running.next() => this.bisection_ended(result, state),
@@ -135,7 +135,7 @@ impl<'a> Dispatcher<'a> {
 
     /// Whether the next request waits for the one in flight because the backend is fast.
     fn is_serial(&self) -> bool {
-        self.consumer.context.form.is_ordered()
+        self.consumer.context.payload_format.is_ordered()
             && self.is_fast
             && !self.in_flight.is_empty()
             && self.last_start.elapsed() < FAST_RESPONSE
@@ -146,7 +146,7 @@ impl<'a> Dispatcher<'a> {
         let limit = &self.consumer.context.limit;
         limit.in_use(self.in_flight.len());
         self.ready.is_none()
-            && self.in_flight.len() < self.consumer.post.share(limit.window())
+            && self.in_flight.len() < self.consumer.slot.share(limit.window())
             && self.bisections.has_room()
     }
 
@@ -217,7 +217,7 @@ impl<'a> Dispatcher<'a> {
             state.record_reached(outgoing.request.last());
         }
         let continues = matches!(unfinished, Some(Unfinished::Bisect | Unfinished::Parked(_)));
-        if !continues || !self.consumer.context.form.has_series() {
+        if !continues || !self.consumer.context.payload_format.has_series() {
             outgoing.leave(&mut self.order);
         } else if !outgoing.has_regular_items() {
             self.order.leave(&outgoing.keys);

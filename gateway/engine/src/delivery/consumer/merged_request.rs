@@ -23,7 +23,7 @@ use crate::{
 /// Consecutive records that are sent as one request.
 #[derive(Debug)]
 pub(crate) struct MergedRequest {
-    pub(crate) form: PayloadFormat,
+    pub(crate) payload_format: PayloadFormat,
     pub(crate) entries: Vec<(wal::Position, u64)>,
     records: Vec<Stored>,
     items: u64,
@@ -34,7 +34,7 @@ pub(crate) struct MergedRequest {
 impl MergedRequest {
     /// Starts with one record. More can be added up to `bytes_max` uncompressed bytes.
     pub(crate) fn new(
-        form: PayloadFormat,
+        payload_format: PayloadFormat,
         bytes_max: u64,
         entry: &wal::Entry,
     ) -> Result<Self, String> {
@@ -42,7 +42,7 @@ impl MergedRequest {
         let (items, plain_bytes) = (stored.items, stored.frame.plain_length);
         let entries = vec![(entry.position, items)];
         Ok(Self {
-            form,
+            payload_format,
             entries,
             records: vec![stored],
             items,
@@ -54,7 +54,7 @@ impl MergedRequest {
     /// The series or streams whose order must be kept.
     pub(crate) fn keys(&self) -> OrderKeys {
         let frames = self.records.iter().map(|record| record.frame.clone());
-        OrderKeys::new(self.form, frames.collect())
+        OrderKeys::new(self.payload_format, frames.collect())
     }
 
     /// The number of items in all records.
@@ -136,7 +136,7 @@ impl MergedRequest {
             return only.plain();
         }
         let bodies: Result<Vec<_>, _> = self.records.iter().map(Stored::plain).collect();
-        Ok(self.form.merge(&bodies?))
+        Ok(self.payload_format.merge(&bodies?))
     }
 
     /// The uncompressed body of a range of items.
@@ -159,10 +159,10 @@ impl MergedRequest {
             let is_wanted = |item| own.binary_search(&(span.start + item)).is_ok();
             bodies.push(match own.len() as u64 == record.items {
                 true => plain,
-                false => self.form.select(&plain, is_wanted),
+                false => self.payload_format.select(&plain, is_wanted),
             });
         }
-        Ok(self.form.merge(&bodies))
+        Ok(self.payload_format.merge(&bodies))
     }
 
     /// The compressed body of these items, which must be ascending.
@@ -199,7 +199,7 @@ impl MergedRequest {
     /// Builds the order for bisection. An unreadable record becomes one run with identity 0.
     pub(crate) fn item_order(&self) -> ItemOrder {
         let runs = |record: &Stored| {
-            let runs = record.plain().map(|plain| self.form.runs(&plain));
+            let runs = record.plain().map(|plain| self.payload_format.runs(&plain));
             let is_whole = |runs: &Vec<Run>| {
                 let items: u64 = runs.iter().map(|run| run.items).sum();
                 items == record.items
@@ -212,19 +212,22 @@ impl MergedRequest {
                 }]
             })
         };
-        ItemOrder::new(self.records.iter().map(runs), self.form.has_series())
+        ItemOrder::new(
+            self.records.iter().map(runs),
+            self.payload_format.has_series(),
+        )
     }
 
     /// The items that an error message identifies.
     pub(crate) fn named(&self, words: &str) -> HashSet<u64> {
-        let rules = RejectionRules::read(self.form, words);
+        let rules = RejectionRules::read(self.payload_format, words);
         let mut named = HashSet::new();
         if rules.is_empty() {
             return named;
         }
         for (record, span) in self.spans() {
             let Ok(plain) = record.plain() else { continue };
-            let items = rules.of(self.form, &plain).into_iter();
+            let items = rules.of(self.payload_format, &plain).into_iter();
             named.extend(items.map(|item| span.start + item));
         }
         named
@@ -233,14 +236,14 @@ impl MergedRequest {
     /// The samples of the request by item number. Empty if the format has none, or a record is
     /// unreadable.
     pub(crate) fn samples(&self) -> Vec<Sample> {
-        if !self.form.has_series() {
+        if !self.payload_format.has_series() {
             return Vec::new();
         }
         let bodies: Result<Vec<Bytes>, _> = self.records.iter().map(Stored::plain).collect();
         let bodies = bodies.unwrap_or_default();
         bodies
             .iter()
-            .flat_map(|body| self.form.samples(body))
+            .flat_map(|body| self.payload_format.samples(body))
             .collect()
     }
 
@@ -290,7 +293,7 @@ impl MergedRequest {
         let is_plain = |record: &Stored| record.frame.codec == Codec::Identity;
         let (last, others) = self.records.split_last()?;
         let others = others.iter().map(|record| record.frame.bytes.clone());
-        let may = self.form.is_concatenable() && self.records.iter().all(is_plain);
+        let may = self.payload_format.is_concatenable() && self.records.iter().all(is_plain);
         may.then(|| (others.collect(), last.frame.clone()))
     }
 
@@ -298,7 +301,7 @@ impl MergedRequest {
     fn joined(&self, items: &Range<u64>, codec: Codec) -> Option<Frame> {
         let is_ready = |record: &Stored| record.frame.codec == codec;
         if *items != (0..self.items)
-            || !self.form.is_concatenable()
+            || !self.payload_format.is_concatenable()
             || !self.records.iter().all(is_ready)
         {
             return None;
@@ -318,7 +321,10 @@ impl MergedRequest {
         body: &Bytes,
         bytes_max: NonZeroU64,
     ) -> Vec<u64> {
-        let split_points = self.form.split_points(body, bytes_max).into_iter();
+        let split_points = self
+            .payload_format
+            .split_points(body, bytes_max)
+            .into_iter();
         split_points
             .map(|boundary| items.start + boundary)
             .collect()

@@ -20,7 +20,7 @@ pub(crate) struct OrderKeys(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    form: PayloadFormat,
+    payload_format: PayloadFormat,
     frames: Vec<Frame>,
     /// Sorted.
     numbers: OnceLock<Vec<u64>>,
@@ -51,22 +51,25 @@ impl InFlightOrder {
 
 impl OrderKeys {
     /// The keys of the request that consists of these frames.
-    pub(crate) fn new(form: PayloadFormat, frames: Vec<Frame>) -> Self {
+    pub(crate) fn new(payload_format: PayloadFormat, frames: Vec<Frame>) -> Self {
         let numbers = OnceLock::new();
         Self(Arc::new(Inner {
-            form,
+            payload_format,
             frames,
             numbers,
         }))
     }
 
     /// Keys that are already computed.
-    pub(crate) fn known(form: PayloadFormat, numbers: impl IntoIterator<Item = u64>) -> Self {
+    pub(crate) fn known(
+        payload_format: PayloadFormat,
+        numbers: impl IntoIterator<Item = u64>,
+    ) -> Self {
         let mut numbers: Vec<u64> = numbers.into_iter().collect();
         numbers.sort_unstable();
         numbers.dedup();
         Self(Arc::new(Inner {
-            form,
+            payload_format,
             frames: Vec::new(),
             numbers: numbers.into(),
         }))
@@ -77,7 +80,9 @@ impl OrderKeys {
         self.0.numbers.get_or_init(|| {
             let plain = |frame: &Frame| frame.codec.decompress(&frame.bytes, frame.plain_length);
             let bodies = self.0.frames.iter().filter_map(|frame| plain(frame).ok());
-            let mut numbers: Vec<u64> = bodies.flat_map(|body| self.0.form.order(&body)).collect();
+            let mut numbers: Vec<u64> = bodies
+                .flat_map(|body| self.0.payload_format.order(&body))
+                .collect();
             numbers.sort_unstable();
             numbers
         })
@@ -85,7 +90,7 @@ impl OrderKeys {
 
     /// Whether the two share a key.
     fn intersects(&self, other: &Self) -> bool {
-        if !self.0.form.is_ordered() {
+        if !self.0.payload_format.is_ordered() {
             return false;
         }
         let (mut ours, mut theirs) = (self.numbers(), other.numbers());
@@ -107,7 +112,7 @@ mod tests {
     use super::*;
     use crate::batch::Codec;
 
-    fn keys(form: PayloadFormat, streams: &[&str]) -> OrderKeys {
+    fn keys(payload_format: PayloadFormat, streams: &[&str]) -> OrderKeys {
         let frames = streams.iter().map(|stream| {
             let mut writer = Writer::default();
             writer.entry(1, "line", std::iter::empty());
@@ -119,7 +124,7 @@ mod tests {
                 plain_length: plain.len() as u64,
             }
         });
-        OrderKeys::new(form, frames.collect())
+        OrderKeys::new(payload_format, frames.collect())
     }
 
     fn at(sequence: u64) -> wal::Position {
@@ -145,9 +150,9 @@ mod tests {
 
     #[test]
     fn unordered_formats_never_conflict() {
-        let form = PayloadFormat::Otlp(Signal::Logs);
+        let payload_format = PayloadFormat::Otlp(Signal::Logs);
         let mut order = InFlightOrder::default();
-        order.enter(at(1), &keys(form, &["{a}"]));
-        assert!(order.is_free(&keys(form, &["{a}"])));
+        order.enter(at(1), &keys(payload_format, &["{a}"]));
+        assert!(order.is_free(&keys(payload_format, &["{a}"])));
     }
 }

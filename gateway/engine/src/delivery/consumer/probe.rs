@@ -181,7 +181,7 @@ impl QueueConsumer {
         state: &mut RetryState,
         failure: Option<&RetryableFailure>,
     ) -> Option<()> {
-        let (sender, format) = (&self.context, self.context.form);
+        let (sender, format) = (&self.context, self.context.payload_format);
         // The permit also limits how many queues hold scanned records in memory.
         let _permit = sender.permits.acquire().await;
         prober.last = Some(Instant::now());
@@ -240,7 +240,7 @@ impl QueueConsumer {
     async fn scan(&self, state: &RetryState, bytes_max: u64) -> Option<Scanned> {
         let mut reader = self.queue.reader().ok()?;
         let (mut scanned, mut records, mut bytes) = (Vec::new(), 0, 0);
-        while records < self.queue.owed_records()
+        while records < self.queue.pending_records()
             && bytes < bytes_max
             && let Some(entry) = read_pending(&mut reader).await
         {

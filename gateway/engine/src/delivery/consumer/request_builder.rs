@@ -163,7 +163,8 @@ impl QueueConsumer {
             .settings
             .merge_bytes_max
             .min(self.context.link.merge_bytes());
-        MergedRequest::new(self.context.form, bytes_max, first).map_err(ReadError::NewerVersion)
+        MergedRequest::new(self.context.payload_format, bytes_max, first)
+            .map_err(ReadError::NewerVersion)
     }
 
     /// Rebuilds the request that starts with `first` and has this progress. Returns `None` if it

@@ -63,7 +63,7 @@ pub(super) enum Unfinished {
 pub(crate) struct RequestSender {
     pub(crate) component: Arc<str>,
     pub(crate) key: QueueKey,
-    pub(crate) form: PayloadFormat,
+    pub(crate) payload_format: PayloadFormat,
     pub(crate) destination: Arc<dyn Destination>,
     pub(crate) codec: Codec,
     /// The client headers that the destination forwards.
@@ -74,7 +74,7 @@ pub(crate) struct RequestSender {
     pub(crate) limit: Arc<AdaptiveConcurrency>,
     /// Limits the bytes in flight of this queue.
     pub(crate) link: LinkWindow,
-    pub(crate) pace: Arc<BisectionRateLimiter>,
+    pub(crate) bisection_limiter: Arc<BisectionRateLimiter>,
     pub(crate) suspects: Mutex<RecentlyRejected>,
     pub(crate) health: BackendHealth,
 }
@@ -171,7 +171,7 @@ impl RequestSender {
                 in_flight.push(sub.clone());
                 let options = AttemptOptions::of(progress);
                 attempts.push(async move {
-                    let _turn = self.pace.turn().await;
+                    let _turn = self.bisection_limiter.turn().await;
                     (self.attempt(request, &options, &sub).await, sub)
                 });
             }
@@ -241,7 +241,7 @@ impl RequestSender {
         let first = request.first();
         let preceding_bytes = body.preceding.iter().map(Bytes::len).sum::<usize>();
         let plain_bytes = body.frame.plain_length + preceding_bytes as u64;
-        let metadata = match self.form {
+        let metadata = match self.payload_format {
             PayloadFormat::Otlp(_) => {
                 tenant_header::for_request(&first.metadata, &self.key.tenant, &self.context_keys)
             }
@@ -309,7 +309,8 @@ impl RequestSender {
             return body(Vec::new(), frame, sub.items());
         };
         // A backend accepts a repeat of a series' newest sample and rejects all older ones.
-        let items = if sub.state.is_verifying() && !sub.is_late && self.form.has_series() {
+        let items = if sub.state.is_verifying() && !sub.is_late && self.payload_format.has_series()
+        {
             order.newest(&sub.range)
         } else {
             order.items(&sub.range)

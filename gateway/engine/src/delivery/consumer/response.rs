@@ -211,7 +211,7 @@ impl RequestSender {
             route: sub.route,
             items: sub.items(),
             is_late: sub.is_late,
-            has_series: self.form.has_series(),
+            has_series: self.payload_format.has_series(),
             has_several_origins,
             finest_split: sub.finest_split(),
             is_oversized,
@@ -231,7 +231,7 @@ impl RequestSender {
         mut sub: SubRequest,
     ) {
         let mut order = request.ensure_order(progress, Some(&sub));
-        let split_by_reason = split_by_reason(self.form.signal(), &rejection.said);
+        let split_by_reason = split_by_reason(self.payload_format.signal(), &rejection.said);
         let is_single = split_by_reason.len() == 1;
         let mut has_named = false;
         for (reason, text) in split_by_reason {
@@ -265,7 +265,7 @@ impl RequestSender {
         let has_late = start > sub.range.start && start < sub.range.end;
         let is_verifying = sub.state.is_verifying();
         // That a series was within the limits says nothing about its timestamps.
-        let is_limit = rejection.fault == Fault::Origin && self.form.has_series();
+        let is_limit = rejection.fault == Fault::Origin && self.payload_format.has_series();
         if is_limit && is_verifying && is_first_rejection && !has_late {
             progress.skip_accepted_series(&mut sub, &self.suspects());
         }

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     batch::CodecError,
     delivery::{
-        DeadLetters, Letter,
+        DeadLetter, DeadLetters,
         bisect::{
             progress::{Loss, Progress, UNCONFIRMED},
             queue::Interrupt,
@@ -91,7 +91,7 @@ impl Outgoing {
     pub(crate) fn is_first(&self, order: &InFlightOrder) -> bool {
         let position = self.request.first_position();
         let is_first = |keys: &OrderKeys| order.is_first(position, keys);
-        !self.request.form.has_series()
+        !self.request.payload_format.has_series()
             || (!self.has_regular_items() || is_first(&self.keys))
                 && self.suspect_keys.as_ref().is_none_or(is_first)
     }
@@ -138,7 +138,7 @@ impl Outgoing {
             }
         }
         drop(suspects);
-        let format = sender.form;
+        let format = sender.payload_format;
         let Some(order) = progress.order.as_ref().filter(|_| format.is_ordered()) else {
             (self.keys, self.suspect_keys) = (request.keys(), None);
             return;
@@ -252,7 +252,7 @@ impl QueueConsumer {
                 [] => wal::Outcome::Delivered,
                 dropped => wal::Outcome::Mixed { dropped },
             };
-            self.queue.settle(*position, outcome);
+            self.queue.ack(*position, outcome);
         }
         sender.health.record_completed();
     }
@@ -299,7 +299,7 @@ impl QueueConsumer {
         &self,
         request: &MergedRequest,
         progress: &Progress,
-    ) -> Result<Vec<Letter>, CodecError> {
+    ) -> Result<Vec<DeadLetter>, CodecError> {
         let mut groups: BTreeMap<(&str, &str), Vec<u64>> = BTreeMap::new();
         for loss in progress.losses() {
             if let Some(message) = &loss.message {
@@ -313,7 +313,7 @@ impl QueueConsumer {
             for ((record, span), (position, _)) in request.spans().zip(&request.entries) {
                 let items = within(&lost, &span);
                 let Some(first) = items.first() else { continue };
-                letters.push(Letter {
+                letters.push(DeadLetter {
                     key: self.context.key.clone(),
                     origin: position.sequence(),
                     first: first - span.start,

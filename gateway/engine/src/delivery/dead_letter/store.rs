@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::{
-    Letter,
+    DeadLetter,
     eviction::{self, StoredSize},
 };
 use crate::{
@@ -65,13 +65,13 @@ pub struct Kept {
     /// The destination.
     pub component: String,
     /// The letters, in order of rejection.
-    pub letters: Vec<Letter>,
+    pub letters: Vec<DeadLetter>,
 }
 
 /// The dead letters of a WAL. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
-    log: wal::Log,
+    log: wal::Wal,
 }
 
 /// What to do with the selected letters.
@@ -84,8 +84,8 @@ enum DeadLetterAction {
 impl Selection {
     /// Decodes a record of a selected destination if its letter matches. Letters that a newer
     /// version wrote never do.
-    fn select(&self, entry: &wal::Entry) -> Option<Letter> {
-        let letter = Letter::decode(&entry.record)
+    fn select(&self, entry: &wal::Entry) -> Option<DeadLetter> {
+        let letter = DeadLetter::decode(&entry.record)
             .inspect_err(|reason| tracing::warn!("skipping a dead letter: {reason}"))
             .ok()?;
         let tenant = letter.key.tenant.as_str();
@@ -98,7 +98,7 @@ impl Selection {
 
 impl DeadLetters {
     /// Accesses the dead letters in this WAL.
-    pub fn new(log: wal::Log) -> Self {
+    pub fn new(log: wal::Wal) -> Self {
         Self { log }
     }
 
@@ -109,11 +109,11 @@ impl DeadLetters {
     pub(crate) async fn write_dead_letters(
         &self,
         component: &str,
-        letters: &[Letter],
+        letters: &[DeadLetter],
     ) -> Result<(), wal::CommitError> {
         let queue = self.queue(component).await;
         let queue = queue.map_err(|error| wal::CommitError::Unavailable(error.to_string()))?;
-        let append = |letter: &Letter| wal::Append {
+        let append = |letter: &DeadLetter| wal::Append {
             queues: (&queue).into(),
             record: letter.encode(),
         };
@@ -146,7 +146,7 @@ impl DeadLetters {
         let mut reading = Snapshot::new(queue)?;
         let mut stored = Vec::new();
         while let Some(entry) = reading.next().await? {
-            if let Ok(letter) = Letter::decode(&entry.record) {
+            if let Ok(letter) = DeadLetter::decode(&entry.record) {
                 stored.push(StoredSize {
                     position: entry.position,
                     tenant: letter.key.tenant,
@@ -287,7 +287,7 @@ impl DeadLetters {
                 None => wal::Outcome::Delivered,
                 Some(reason) => wal::Outcome::Dropped { reason },
             };
-            queue.settle(position, outcome);
+            queue.ack(position, outcome);
         }
         moved.letters += plan.moved.letters;
         moved.items += plan.moved.items;
@@ -451,8 +451,8 @@ mod tests {
     use super::*;
     use crate::batch::{Codec, Frame, Metadata, Tenant};
 
-    fn letter(origin: u64) -> Letter {
-        Letter {
+    fn letter(origin: u64) -> DeadLetter {
+        DeadLetter {
             key: QueueKey {
                 signal: Signal::Logs,
                 tenant: Tenant::default(),
@@ -477,7 +477,7 @@ mod tests {
     #[tokio::test]
     async fn oldest_letters_are_evicted_and_counted() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let letters = DeadLetters::new(log.clone());
         let many: Vec<_> = (0..LETTERS_MAX + 3).map(letter).collect();
         for some in many.chunks(500) {
@@ -495,7 +495,7 @@ mod tests {
     async fn one_tenant_does_not_evict_the_letters_of_another() {
         for (bytes, count) in [(4, LETTERS_MAX + 500), (1 << 20, 80)] {
             let directory = tempfile::tempdir().unwrap();
-            let log = wal::Log::open(wal::Options::new(directory.path())).unwrap();
+            let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
             let letters = DeadLetters::new(log.clone());
             let mut quiet = letter(0);
             quiet.key.tenant = Tenant::new("quiet").unwrap();
@@ -523,7 +523,7 @@ mod tests {
     #[tokio::test]
     async fn duplicate_letter_is_replayed_once() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let letters = DeadLetters::new(log.clone());
         letters
             .write_dead_letters("x", &[letter(1), letter(2)])

@@ -53,7 +53,7 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn load(log: &wal::Log, component: &Arc<str>) -> Self {
+    pub(super) fn load(log: &wal::Wal, component: &Arc<str>) -> Self {
         let is_ours = |name: &str| name.split('#').next() == Some(&**component);
         let mut history = Self {
             component: component.clone(),
@@ -110,7 +110,7 @@ impl History {
     /// Records the current list, and the removed endpoints with the positions of their replacements.
     pub(super) fn record(
         &mut self,
-        log: &wal::Log,
+        log: &wal::Wal,
         list: Vec<Listed>,
         replaced: &[(String, usize)],
         default_key: Option<String>,

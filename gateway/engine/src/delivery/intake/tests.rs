@@ -59,7 +59,7 @@ fn life(folder: &std::path::Path, window: Duration) -> (Services, Intake, Keepin
     let mut options = wal::Options::new(folder);
     options.request_age = window;
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    services.open(wal::Log::open(options).unwrap());
+    services.open(wal::Wal::open(options).unwrap());
     let queue = services
         .log()
         .queue("x/logs/", wal::QueueLimits::default())
@@ -136,7 +136,7 @@ async fn full_queue_does_not_block_another_destination() {
     for _ in 0..3 {
         intake.submit(&both, batch("one")).await.unwrap();
     }
-    let owed = [&well, &away].map(wal::Queue::owed_records);
+    let owed = [&well, &away].map(wal::Queue::pending_records);
     assert_eq!(owed, [3, 1]);
     let missed = "component=\"a.b.away\",signal=\"logs\",tenant=\"\",outcome=\"dropped\",\
                   reason=\"queue_full\"} 6\n";

@@ -126,7 +126,7 @@ impl<'a> Supervisor<'a> {
                     place,
                 };
                 let context = sender.context(key, limit, self.permits.for_queue(), &self.bisection);
-                let consumer = sender.lane(context, queue, slot, &self.settings);
+                let consumer = sender.consumer(context, queue, slot, &self.settings);
                 let supervised = supervise(Arc::new(consumer), running.stop.clone());
                 self.tasks.spawn(supervised);
             }

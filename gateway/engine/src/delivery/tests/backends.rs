@@ -470,7 +470,7 @@ impl GatewayRun {
     fn begin(folder: &std::path::Path, backend: &Arc<RuleBackend>, settings: Settings) -> Self {
         let kind = backend.0.kind;
         let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
-        services.open(wal::Log::open(wal::Options::new(folder)).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
         let ctx = ComponentContext::alone("a.b.c", services.clone());
         let name = ctx.id().clone();
         let sender = Sender::of(kind.family(), name, ctx, settings, backend.clone());

@@ -21,7 +21,7 @@ fn singly() -> Context {
 }
 
 /// Queues records that were accepted `age` ago.
-async fn pile_up(log: &wal::Log, queue: &str, numbers: std::ops::Range<u64>, age: Duration) {
+async fn pile_up(log: &wal::Wal, queue: &str, numbers: std::ops::Range<u64>, age: Duration) {
     let found = log.find_queue(queue);
     let queue = found.unwrap_or_else(|| log.queue(queue, wal::QueueLimits::default()).unwrap());
     let append = |number| {

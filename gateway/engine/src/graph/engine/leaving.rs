@@ -68,7 +68,7 @@ pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, Node, Turn)> {
 
 /// The destinations of a component to which the log owes something.
 pub(super) fn owed(services: &Services, component: &str) -> Vec<(String, u64)> {
-    let queues = services.opened_log().map(wal::Log::queues);
+    let queues = services.opened_log().map(wal::Wal::queues);
     let pending = queues.iter().flatten().filter(|queue| queue.items > 0);
     let deliverable = pending.filter_map(|queue| {
         let (owner, _) = QueueKey::parse(&queue.name)?;

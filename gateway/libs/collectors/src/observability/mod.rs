@@ -98,7 +98,7 @@ pub struct Line {
 
 /// Output of an observer.
 #[derive(Debug)]
-pub enum Told {
+pub enum ObserverEvent {
     /// Log lines to forward.
     Lines(Vec<Line>),
     /// The outcome of a collector run.
@@ -119,7 +119,7 @@ pub trait Observer: Debug + Send + Sync + 'static {
     fn identify(&self) -> impl Future<Output = Result<Identity, String>> + Send;
 
     /// Runs the collectors periodically until the receiver is dropped.
-    fn run(&self, identity: &Identity, teller: Teller) -> impl Future<Output = ()> + Send;
+    fn run(&self, identity: &Identity, teller: EventSender) -> impl Future<Output = ()> + Send;
 
     /// Writes the observer's metrics. Connection information is included once the identity is
     /// known.
@@ -132,11 +132,11 @@ pub trait Observer: Debug + Send + Sync + 'static {
 
 /// Sends an observer's output, with backpressure.
 #[derive(Clone, Debug)]
-pub struct Teller(mpsc::Sender<Told>);
+pub struct EventSender(mpsc::Sender<ObserverEvent>);
 
-impl Teller {
+impl EventSender {
     /// Creates a sink and its receiver.
-    pub fn new() -> (Self, mpsc::Receiver<Told>) {
+    pub fn new() -> (Self, mpsc::Receiver<ObserverEvent>) {
         let (sender, receiver) = mpsc::channel(1);
         (Self(sender), receiver)
     }
@@ -144,7 +144,7 @@ impl Teller {
     /// Sends lines. A closed receiver is ignored, because it means the run is ending.
     async fn send_lines(&self, lines: Vec<Line>) {
         if !lines.is_empty() {
-            let _ = self.0.send(Told::Lines(lines)).await;
+            let _ = self.0.send(ObserverEvent::Lines(lines)).await;
         }
     }
 
@@ -168,11 +168,14 @@ trait Collector: Send {
     ///
     /// # Errors
     /// Fails if any part could not be collected.
-    fn collect(&mut self, teller: &Teller) -> impl Future<Output = Result<(), String>> + Send;
+    fn collect(&mut self, teller: &EventSender) -> impl Future<Output = Result<(), String>> + Send;
 }
 
 /// Runs a collector immediately and then at its interval, until the receiver is dropped.
-fn run_periodically<'c, C: Collector + 'c>(mut collector: C, teller: &Teller) -> BoxFuture<'c, ()> {
+fn run_periodically<'c, C: Collector + 'c>(
+    mut collector: C,
+    teller: &EventSender,
+) -> BoxFuture<'c, ()> {
     let teller = teller.clone();
     Box::pin(async move {
         let mut timer = interval(collector.interval().max(Duration::from_millis(1)));
@@ -181,7 +184,7 @@ fn run_periodically<'c, C: Collector + 'c>(mut collector: C, teller: &Teller) ->
             timer.tick().await;
             let error = collector.collect(&teller).await.err();
             let collector = C::NAME;
-            let told = teller.0.send(Told::Looked { collector, error });
+            let told = teller.0.send(ObserverEvent::Looked { collector, error });
             if told.await.is_err() {
                 return;
             }
@@ -235,7 +238,7 @@ impl<C: sql::Connection> Collector for Ping<'_, C> {
         PING_INTERVAL
     }
 
-    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
         let answer = self.server.lease().await.map(drop);
         match &answer {
             Ok(()) => self.presence.misses.store(0, Ordering::Relaxed),
@@ -276,7 +279,7 @@ type CheckResult = Result<(bool, String), String>;
 /// Lists the checks that could not run.
 async fn send_checks<const N: usize>(
     checks: [(&'static str, CheckResult); N],
-    teller: &Teller,
+    teller: &EventSender,
 ) -> Result<(), String> {
     let (mut lines, mut failed) = (Vec::new(), Vec::new());
     for (check, result) in checks {

@@ -64,8 +64,8 @@ fn definition(kind: Kind, conditions: &[&str], values: &[&str]) -> Definition {
     }
 }
 
-fn wanted(key: &str, default: Option<&str>) -> Wanted {
-    Wanted {
+fn wanted(key: &str, default: Option<&str>) -> AttributeSelector {
+    AttributeSelector {
         key: key.to_owned(),
         default: default.map(|text| Value::Text(text.to_owned())),
         is_optional: false,

@@ -59,7 +59,7 @@ fn raw(
 fn counted(settings: Settings, bodies: &[Vec<u8>], seconds: u64) -> BTreeMap<String, Vec<u64>> {
     let mut graph = ServiceGraph::new(Arc::new(settings), 0);
     for body in bodies {
-        graph.take(body, SECOND);
+        graph.ingest(body, SECOND);
     }
     points(&graph.flush((1 + seconds) * SECOND))
 }
@@ -226,7 +226,7 @@ fn each_request_is_counted_once_in_any_order() {
         let mut graph = ServiceGraph::new(Arc::new(settings()), 0);
         // All spans arrive before the first one expires.
         for (number, body) in (0..).zip(&spans) {
-            graph.take(body, SECOND + number * 1_000_000);
+            graph.ingest(body, SECOND + number * 1_000_000);
         }
         let found = points(&graph.flush(10 * SECOND)).into_iter();
         let found = found

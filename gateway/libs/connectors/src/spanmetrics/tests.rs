@@ -46,7 +46,7 @@ fn named(name: &str, default: Option<&str>) -> Dimension {
 fn taken(settings: Settings, bodies: &[Vec<u8>]) -> SpanMetrics {
     let mut metrics = SpanMetrics::new(Arc::new(settings), SECOND);
     for body in bodies {
-        metrics.take(body, 2 * SECOND);
+        metrics.ingest(body, 2 * SECOND);
     }
     metrics
 }
@@ -251,8 +251,8 @@ fn idle_series_expire() {
     ];
     for settings in expiring {
         let mut metrics = SpanMetrics::new(Arc::new(settings), 0);
-        metrics.take(&body("old"), SECOND);
-        metrics.take(&body("new"), 9 * SECOND);
+        metrics.ingest(&body("old"), SECOND);
+        metrics.ingest(&body("new"), 9 * SECOND);
         // Each resource is flushed at least once.
         assert_eq!(decode(&metrics.flush(11 * SECOND)).len(), 2);
         let left = decode(&metrics.flush(12 * SECOND));
@@ -329,7 +329,7 @@ fn each_span_is_counted_once_in_any_order() {
             }
         };
         for (now, body) in (1..).zip(&bodies) {
-            metrics.take(body, now * SECOND);
+            metrics.ingest(body, now * SECOND);
             if chance.random_bool(0.2) {
                 flush(&mut metrics, now * SECOND + 1);
             }

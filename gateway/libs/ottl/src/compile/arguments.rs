@@ -5,7 +5,7 @@ use crate::error::nearest;
 use crate::eval::{Expr, Lambda};
 use crate::functions::{Argument, Function, Glob, Kind, Parameter};
 use crate::tree::{Expression, Node};
-use crate::{CompileError, Failure, Value, coerce};
+use crate::{CompileError, EvalError, Value, coerce};
 
 type CallArgument = (Option<String>, Expression);
 
@@ -220,7 +220,7 @@ fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), CompileError> {
             let Some(value) = literal else {
                 return Ok(());
             };
-            let coerced: Result<(), Failure> = match kind {
+            let coerced: Result<(), EvalError> = match kind {
                 Kind::Text | Kind::Pattern | Kind::Glob => coerce::text(value.borrowed()).map(drop),
                 Kind::Int => coerce::int(value).map(drop),
                 Kind::IntLike => coerce::int_like(value).map(drop),

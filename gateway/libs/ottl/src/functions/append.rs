@@ -4,7 +4,7 @@ use super::editors::{inputs, target};
 use super::{Argument, Function, Kind, editor, optional, required};
 use crate::context::Context;
 use crate::eval::Scope;
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[
     editor(
@@ -35,7 +35,7 @@ pub(super) const TABLE: &[Function] = &[
 ];
 
 /// A target that is not a list becomes the first element of one.
-fn append(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn append(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let target = target(arguments)?;
     let scope = Scope::of(context);
     let mut list = match target.get(scope)? {
@@ -54,7 +54,7 @@ fn append(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failu
     target.set(context, &list)
 }
 
-fn delete_index(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn delete_index(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let target = target(arguments)?;
     let mut list = coerce::list(target.get(Scope::of(context))?.into_owned())?;
     let inputs = inputs(arguments, context);
@@ -73,7 +73,7 @@ fn delete_index(arguments: &[Argument], context: &mut Context<'_>) -> Result<(),
             String::new()
         };
         if !message.is_empty() {
-            return Err(Failure::new(message));
+            return Err(EvalError::new(message));
         }
     }
     list.drain(start as usize..end as usize);

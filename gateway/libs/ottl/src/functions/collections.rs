@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use super::{Function, Inputs, Kind, converter, literal_text, optional, required};
 use crate::tree::Comparison;
 use crate::value::{Map, MapBuilder, compare};
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[
     converter("Keys", &[required("target", Kind::Map)], |inputs| {
@@ -39,7 +39,7 @@ pub(super) const TABLE: &[Function] = &[
             let found = match (inputs.any(0)?, inputs.any(1)?) {
                 (Value::Text(text), Value::Text(part)) => text.find(&*part),
                 (Value::Text(_), _) => {
-                    return Err(Failure::new(
+                    return Err(EvalError::new(
                         "invalid value type for Index function, value must be a string",
                     ));
                 }
@@ -68,7 +68,7 @@ pub(super) const TABLE: &[Function] = &[
                 Value::List(values) => values,
                 other => {
                     let kind = other.type_name();
-                    return Err(Failure::new(format!(
+                    return Err(EvalError::new(format!(
                         "sort with unsupported type: '{kind}'. Target is not a list"
                     )));
                 }
@@ -93,17 +93,17 @@ fn position(values: &[Value<'_>], wanted: &Value<'_>) -> Option<usize> {
         .position(|value| compare(value, Comparison::Equal, wanted))
 }
 
-fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let (keys, values) = (inputs.texts(1)?, inputs.texts(2)?);
     let (has_keys, has_values) = (inputs.has(1), inputs.has(2));
     let mut result = MapBuilder::default();
     for (index, part) in inputs.list(0)?.into_iter().enumerate() {
-        let of = |error: Failure, what: &str| {
+        let of = |error: EvalError, what: &str| {
             error.within(format!("could not extract {what} from element {index}"))
         };
         if !matches!(part, Value::Map(_)) && (has_keys || has_values) {
             let kind = part.type_name();
-            return Err(Failure::new(format!(
+            return Err(EvalError::new(format!(
                 "slice elements must be maps when using `key_path` or `value_path`, but could not cast element of type `{kind}` to a map"
             )));
         }
@@ -112,7 +112,7 @@ fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
                 Value::Text(key) => key,
                 other => {
                     let kind = other.type_name();
-                    return Err(Failure::new(format!(
+                    return Err(EvalError::new(format!(
                         "element {index}: extracted key attribute is not of type string, got {kind}"
                     )));
                 }
@@ -129,9 +129,9 @@ fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
 }
 
 /// Follows a path of keys through nested maps.
-fn walk<'v>(value: &Value<'v>, keys: &[Cow<'_, str>]) -> Result<Value<'v>, Failure> {
+fn walk<'v>(value: &Value<'v>, keys: &[Cow<'_, str>]) -> Result<Value<'v>, EvalError> {
     if keys.is_empty() {
-        return Err(Failure::new("must provide at least one path item"));
+        return Err(EvalError::new("must provide at least one path item"));
     }
     let mut value = value;
     for key in keys {
@@ -141,7 +141,7 @@ fn walk<'v>(value: &Value<'v>, keys: &[Cow<'_, str>]) -> Result<Value<'v>, Failu
         };
         value = inner.ok_or_else(|| {
             let path = keys.join(" ");
-            Failure::new(format!(
+            EvalError::new(format!(
                 "provided object does not contain the path [{path}]"
             ))
         })?;

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use super::text::TARGET;
 use super::{Function, Inputs, Kind, converter, optional, required};
 use crate::path::hex;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 pub(super) const TABLE: &[Function] = &[
     converter("MD5", TARGET, digest::<Md5>),
@@ -52,7 +52,7 @@ pub(super) const TABLE: &[Function] = &[
             let text = inputs.text(0)?;
             let variant = inputs.text_or(1, "base64")?;
             let engine = base64(&variant)
-                .ok_or_else(|| Failure::new(format!("unsupported base64 variant: {variant}")))?;
+                .ok_or_else(|| EvalError::new(format!("unsupported base64 variant: {variant}")))?;
             Ok(engine.encode(&*text).into())
         },
     ),
@@ -73,7 +73,7 @@ pub(super) const TABLE: &[Function] = &[
                 other => {
                     let kind = other.type_name();
                     let message = format!("unsupported type provided to Decode function: {kind}");
-                    return Err(Failure::new(message));
+                    return Err(EvalError::new(message));
                 }
             };
             Ok(text.into())
@@ -95,7 +95,7 @@ pub(super) const TABLE: &[Function] = &[
     }),
 ];
 
-fn digest<D: Digest>(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn digest<D: Digest>(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     Ok(hex(&D::digest(inputs.text(0)?.as_bytes())).into())
 }
 
@@ -133,18 +133,18 @@ fn charset(name: &str) -> Option<&'static encoding_rs::Encoding> {
     }
 }
 
-fn decode(bytes: &[u8], encoding: &str) -> Result<String, Failure> {
+fn decode(bytes: &[u8], encoding: &str) -> Result<String, EvalError> {
     if let Some(engine) = base64(encoding) {
         // Go ignores line breaks in base64.
         let broken = |byte: &u8| matches!(byte, b'\r' | b'\n');
         let bytes: Vec<u8> = bytes.iter().copied().filter(|byte| !broken(byte)).collect();
         let bytes = engine.decode(bytes);
-        let bytes = bytes.map_err(|error| Failure::new(format!("could not decode: {error}")))?;
+        let bytes = bytes.map_err(|error| EvalError::new(format!("could not decode: {error}")))?;
         return Ok(String::from_utf8_lossy(&bytes).into_owned());
     }
     let charset = charset(encoding);
     let charset =
-        charset.ok_or_else(|| Failure::new(format!("unsupported encoding '{encoding}'")))?;
+        charset.ok_or_else(|| EvalError::new(format!("unsupported encoding '{encoding}'")))?;
     Ok(charset.decode_without_bom_handling(bytes).0.into_owned())
 }
 

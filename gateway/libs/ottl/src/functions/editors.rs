@@ -13,7 +13,7 @@ use crate::eval::{Expr, Scope};
 use crate::path::Path;
 use crate::record::Entry;
 use crate::value::Map;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 const TARGET: super::Parameter = required("target", Kind::Path);
 
@@ -142,10 +142,10 @@ pub(super) fn inputs<'v>(arguments: &'v [Argument], context: &'v Context<'_>) ->
 }
 
 /// The target of an editor, which is its first argument.
-pub(super) fn target(arguments: &[Argument]) -> Result<&Path, Failure> {
+pub(super) fn target(arguments: &[Argument]) -> Result<&Path, EvalError> {
     match arguments.first() {
         Some(Argument::Path(path)) => Ok(path),
-        _ => Err(Failure::new("the target is missing")),
+        _ => Err(EvalError::new("the target is missing")),
     }
 }
 
@@ -155,7 +155,7 @@ fn pattern<'a>(
     arguments: &'a [Argument],
     index: usize,
     context: &Context<'_>,
-) -> Result<Cow<'a, Regex>, Failure> {
+) -> Result<Cow<'a, Regex>, EvalError> {
     match arguments.get(index) {
         Some(Argument::Pattern(pattern)) => Ok(Cow::Borrowed(pattern)),
         _ => {
@@ -169,7 +169,7 @@ fn target_key(arguments: &[Argument]) -> Option<&str> {
     target(arguments).ok()?.attribute_key()
 }
 
-fn set(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn set(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     if let Some(entry) = ready(arguments, 1) {
         return target(arguments)?.set_entry(context, entry);
     }
@@ -191,7 +191,7 @@ fn set(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure>
     target(arguments)?.set(context, &value)
 }
 
-fn limit(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn limit(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let limit = usize::try_from(inputs.int(1)?).unwrap_or_default();
     let first = inputs.texts(2)?;
@@ -214,7 +214,7 @@ fn limit(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failur
     })
 }
 
-fn merge_maps(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn merge_maps(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let Map(source) = inputs.map(1)?.into_owned();
     let (adds, replaces) = match &*inputs.text(2)? {
@@ -229,7 +229,7 @@ fn merge_maps(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), F
     )
 }
 
-fn truncate_all(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn truncate_all(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let limit = usize::try_from(inputs.int(1)?).unwrap_or_default();
     let marker = inputs.text_or(3, "")?.into_owned();

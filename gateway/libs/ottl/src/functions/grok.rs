@@ -10,7 +10,7 @@ use regex::Regex;
 use super::text::NO_GROUP;
 use super::{Argument, Compile, Function, Inputs, Kind, converter, optional, required};
 use crate::value::Map;
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[converter(
     "ExtractGrokPatterns",
@@ -72,7 +72,7 @@ fn prepare(arguments: &mut [Argument], compile: Compile) -> Result<(), String> {
     Ok(())
 }
 
-fn extract(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn extract(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let own;
     let grok = match inputs.argument(1) {
         Argument::PatternOf(source, compile) => {
@@ -80,7 +80,7 @@ fn extract(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
             let definitions = inputs.texts(3)?;
             let definitions: Vec<&str> = definitions.iter().map(|text| &**text).collect();
             let grok = Grok::new(&source, inputs.bool_or(2, false)?, &definitions, *compile);
-            own = grok.map_err(Failure::new)?;
+            own = grok.map_err(EvalError::new)?;
             &own
         }
         _ => inputs.ready(1)?,
@@ -118,7 +118,7 @@ impl Type {
         }
     }
 
-    fn read(self, text: &str) -> Result<Value<'static>, Failure> {
+    fn read(self, text: &str) -> Result<Value<'static>, EvalError> {
         let value = Value::from(text.to_owned());
         let read = match self {
             Self::Text => return Ok(value),
@@ -126,7 +126,7 @@ impl Type {
             Self::Double => coerce::double_like(&value)?.map(Value::Double),
             Self::Bool => coerce::boolean_like(&value)?.map(Value::Bool),
         };
-        read.ok_or_else(|| Failure::new(format!("{text:?} is not a number")))
+        read.ok_or_else(|| EvalError::new(format!("{text:?} is not a number")))
     }
 }
 

@@ -8,7 +8,7 @@ use regex::Regex;
 use super::{Argument, Function, Glob, Run, ready, written};
 use crate::eval::{Expr, Lambda, Scope};
 use crate::value::{Map, Time};
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inputs<'v> {
@@ -31,9 +31,9 @@ impl<'v> Inputs<'v> {
     }
 
     /// Returns the value that was precomputed for an argument.
-    pub(crate) fn ready<T: Any>(&self, index: usize) -> Result<&'v T, Failure> {
+    pub(crate) fn ready<T: Any>(&self, index: usize) -> Result<&'v T, EvalError> {
         let ready = ready(self.arguments, index);
-        ready.ok_or_else(|| Failure::new("the argument must be a literal"))
+        ready.ok_or_else(|| EvalError::new("the argument must be a literal"))
     }
 
     /// Returns an argument if it is a literal.
@@ -41,7 +41,7 @@ impl<'v> Inputs<'v> {
         written(self.arguments, index)
     }
 
-    pub(crate) fn any(&self, index: usize) -> Result<Value<'v>, Failure> {
+    pub(crate) fn any(&self, index: usize) -> Result<Value<'v>, EvalError> {
         match self.argument(index) {
             Argument::Value(value) => value.get(self.scope),
             Argument::Path(path) => path.get(self.scope),
@@ -49,7 +49,7 @@ impl<'v> Inputs<'v> {
         }
     }
 
-    pub(crate) fn text(&self, index: usize) -> Result<Cow<'v, str>, Failure> {
+    pub(crate) fn text(&self, index: usize) -> Result<Cow<'v, str>, EvalError> {
         coerce::text(self.any(index)?)
     }
 
@@ -58,56 +58,56 @@ impl<'v> Inputs<'v> {
         &self,
         index: usize,
         default: &'static str,
-    ) -> Result<Cow<'v, str>, Failure> {
+    ) -> Result<Cow<'v, str>, EvalError> {
         match self.has(index) {
             true => self.text(index),
             false => Ok(default.into()),
         }
     }
 
-    pub(crate) fn text_like(&self, index: usize) -> Result<Option<Cow<'v, str>>, Failure> {
+    pub(crate) fn text_like(&self, index: usize) -> Result<Option<Cow<'v, str>>, EvalError> {
         coerce::text_like(self.any(index)?)
     }
 
-    pub(crate) fn int(&self, index: usize) -> Result<i64, Failure> {
+    pub(crate) fn int(&self, index: usize) -> Result<i64, EvalError> {
         coerce::int(&self.any(index)?)
     }
 
-    pub(crate) fn int_or(&self, index: usize, default: i64) -> Result<i64, Failure> {
+    pub(crate) fn int_or(&self, index: usize, default: i64) -> Result<i64, EvalError> {
         match self.has(index) {
             true => self.int(index),
             false => Ok(default),
         }
     }
 
-    pub(crate) fn bool_or(&self, index: usize, default: bool) -> Result<bool, Failure> {
+    pub(crate) fn bool_or(&self, index: usize, default: bool) -> Result<bool, EvalError> {
         match self.has(index) {
             true => coerce::boolean(&self.any(index)?),
             false => Ok(default),
         }
     }
 
-    pub(crate) fn double_like(&self, index: usize) -> Result<Option<f64>, Failure> {
+    pub(crate) fn double_like(&self, index: usize) -> Result<Option<f64>, EvalError> {
         coerce::double_like(&self.any(index)?)
     }
 
-    pub(crate) fn bytes_like(&self, index: usize) -> Result<Cow<'v, [u8]>, Failure> {
+    pub(crate) fn bytes_like(&self, index: usize) -> Result<Cow<'v, [u8]>, EvalError> {
         coerce::bytes_like(self.any(index)?)
     }
 
-    pub(crate) fn time(&self, index: usize) -> Result<Time, Failure> {
+    pub(crate) fn time(&self, index: usize) -> Result<Time, EvalError> {
         coerce::time(self.any(index)?)
     }
 
-    pub(crate) fn duration(&self, index: usize) -> Result<i64, Failure> {
+    pub(crate) fn duration(&self, index: usize) -> Result<i64, EvalError> {
         coerce::duration(&self.any(index)?)
     }
 
-    pub(crate) fn map(&self, index: usize) -> Result<Map<'v>, Failure> {
+    pub(crate) fn map(&self, index: usize) -> Result<Map<'v>, EvalError> {
         coerce::map(self.any(index)?)
     }
 
-    pub(crate) fn list(&self, index: usize) -> Result<Vec<Value<'v>>, Failure> {
+    pub(crate) fn list(&self, index: usize) -> Result<Vec<Value<'v>>, EvalError> {
         coerce::list(self.any(index)?)
     }
 
@@ -120,54 +120,54 @@ impl<'v> Inputs<'v> {
     }
 
     /// Evaluates a list literal of strings.
-    pub(crate) fn texts(&self, index: usize) -> Result<Vec<Cow<'v, str>>, Failure> {
+    pub(crate) fn texts(&self, index: usize) -> Result<Vec<Cow<'v, str>>, EvalError> {
         let parts = self.parts(index).iter();
         parts
             .map(|part| coerce::text(part.get(self.scope)?))
             .collect()
     }
 
-    pub(crate) fn pattern(&self, index: usize) -> Result<Cow<'v, Regex>, Failure> {
+    pub(crate) fn pattern(&self, index: usize) -> Result<Cow<'v, Regex>, EvalError> {
         match self.argument(index) {
             Argument::Pattern(pattern) => Ok(Cow::Borrowed(pattern)),
             Argument::PatternOf(source, compile) => {
                 let source = coerce::text(source.get(self.scope)?)?;
-                compile(&source).map(Cow::Owned).map_err(Failure::new)
+                compile(&source).map(Cow::Owned).map_err(EvalError::new)
             }
-            _ => Err(Failure::new("the pattern is missing")),
+            _ => Err(EvalError::new("the pattern is missing")),
         }
     }
 
-    pub(crate) fn glob(&self, index: usize) -> Result<Cow<'v, Glob>, Failure> {
+    pub(crate) fn glob(&self, index: usize) -> Result<Cow<'v, Glob>, EvalError> {
         match self.argument(index) {
             Argument::Glob(glob) => Ok(Cow::Borrowed(glob)),
             Argument::GlobOf(source) => {
                 let source = coerce::text(source.get(self.scope)?)?;
-                Glob::new(&source).map(Cow::Owned).map_err(Failure::new)
+                Glob::new(&source).map(Cow::Owned).map_err(EvalError::new)
             }
-            _ => Err(Failure::new("the pattern is missing")),
+            _ => Err(EvalError::new("the pattern is missing")),
         }
     }
 
-    pub(crate) fn lambda(&self, index: usize) -> Result<&'v Lambda, Failure> {
+    pub(crate) fn lambda(&self, index: usize) -> Result<&'v Lambda, EvalError> {
         match self.argument(index) {
             Argument::Lambda(lambda) => Ok(lambda),
-            _ => Err(Failure::new("the lambda is missing")),
+            _ => Err(EvalError::new("the lambda is missing")),
         }
     }
 }
 
 impl Function {
     /// Applies a one-argument converter to a string.
-    pub(crate) fn convert(&self, text: &str, scope: Scope<'_>) -> Result<String, Failure> {
+    pub(crate) fn convert(&self, text: &str, scope: Scope<'_>) -> Result<String, EvalError> {
         let Run::Convert(run) = self.run else {
-            return Err(Failure::new("an editor does not return a value"));
+            return Err(EvalError::new("an editor does not return a value"));
         };
         let text = Value::from(text.to_owned());
         let arguments = [Argument::Value(Expr::Literal(text))];
         match run(Inputs::new(&arguments, scope))? {
             Value::Text(text) => Ok(text.into_owned()),
-            _ => Err(Failure::new("the replacement value must be a string")),
+            _ => Err(EvalError::new("the replacement value must be a string")),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Function, Inputs, Kind, converter, required};
 use crate::value::{Id, Map};
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 const ANY: &[super::Parameter] = &[required("target", Kind::Any)];
 
@@ -84,7 +84,7 @@ fn is_empty(value: &Value<'_>) -> bool {
     }
 }
 
-fn length(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn length(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let length = match inputs.any(0)? {
         Value::Text(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
@@ -93,7 +93,7 @@ fn length(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
         Value::Messages(_, messages) => messages.len(),
         other => {
             let kind = other.type_name();
-            return Err(Failure::new(format!(
+            return Err(EvalError::new(format!(
                 "Len: unsupported target type {kind}: expected a string, a list or a map"
             )));
         }
@@ -101,7 +101,7 @@ fn length(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(Value::Int(length as i64))
 }
 
-fn coalesce(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn coalesce(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     for value in inputs.parts(0) {
         let value = value.get(inputs.scope)?;
         if !matches!(value, Value::Nil) {
@@ -112,18 +112,18 @@ fn coalesce(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
 }
 
 /// Parses an ID from raw bytes or hexadecimal digits.
-fn id<const N: usize>(name: &str, inputs: Inputs<'_>) -> Result<[u8; N], Failure> {
+fn id<const N: usize>(name: &str, inputs: Inputs<'_>) -> Result<[u8; N], EvalError> {
     let bytes = inputs.bytes_like(0)?;
     if let Ok(id) = <[u8; N]>::try_from(&*bytes) {
         return Ok(id);
     }
     if bytes.len() != N * 2 {
         let length = bytes.len();
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "{name}: could not decode ID: invalid length: expected {N} or {} bytes, got {length}",
             N * 2
         )));
     }
     let id = crate::lexer::unhex(&bytes).and_then(|id| <[u8; N]>::try_from(id).ok());
-    id.ok_or_else(|| Failure::new(format!("{name}: could not decode ID: invalid hex")))
+    id.ok_or_else(|| EvalError::new(format!("{name}: could not decode ID: invalid hex")))
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{Function, Inputs, Kind, converter, optional, required};
 use crate::value::{Map, MapBuilder};
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 const PREDICATE: &[super::Parameter] = &[
     required("source", Kind::Any),
@@ -71,7 +71,7 @@ pub(super) const TABLE: &[Function] = &[
                 let [key, _] = arguments;
                 Ok((key, value))
             });
-            gather(mapped.collect::<Result<_, Failure>>()?, is_map)
+            gather(mapped.collect::<Result<_, EvalError>>()?, is_map)
         },
     ),
     converter(
@@ -125,7 +125,7 @@ pub(super) const TABLE: &[Function] = &[
 type Parts<'v> = Vec<(Value<'v>, Value<'v>)>;
 
 /// Returns the elements of the first argument with their keys or indexes, and whether it is a map.
-fn parts(inputs: Inputs<'_>) -> Result<(Parts<'_>, bool), Failure> {
+fn parts(inputs: Inputs<'_>) -> Result<(Parts<'_>, bool), EvalError> {
     match inputs.any(0)? {
         Value::Map(Map(entries)) => {
             let entries = entries.into_iter();
@@ -145,20 +145,20 @@ fn parts(inputs: Inputs<'_>) -> Result<(Parts<'_>, bool), Failure> {
                 false,
             ))
         }
-        other => Err(Failure::new(format!(
+        other => Err(EvalError::new(format!(
             "unsupported type provided: {}",
             other.type_name()
         ))),
     }
 }
 
-fn test(inputs: Inputs<'_>, key: &Value<'_>, value: &Value<'_>) -> Result<bool, Failure> {
+fn test(inputs: Inputs<'_>, key: &Value<'_>, value: &Value<'_>) -> Result<bool, EvalError> {
     inputs
         .lambda(1)?
         .test(inputs.scope, &[key.borrowed(), value.borrowed()])
 }
 
-fn gather(parts: Parts<'_>, is_map: bool) -> Result<Value<'_>, Failure> {
+fn gather(parts: Parts<'_>, is_map: bool) -> Result<Value<'_>, EvalError> {
     if !is_map {
         return Ok(Value::List(
             parts.into_iter().map(|(_, value)| value).collect(),
@@ -168,5 +168,5 @@ fn gather(parts: Parts<'_>, is_map: bool) -> Result<Value<'_>, Failure> {
         let key: Cow<'_, str> = coerce::text(key)?;
         Ok((key, value))
     });
-    Ok(Value::Map(Map(entries.collect::<Result<_, Failure>>()?)))
+    Ok(Value::Map(Map(entries.collect::<Result<_, EvalError>>()?)))
 }

@@ -11,7 +11,7 @@ use protos::otlp::common::v1::{AnyValue, KeyValue};
 use protos::otlp::metrics::v1::{Metric, metric::Data};
 
 use super::{Function, Kind, converter, required};
-use crate::Failure;
+use crate::EvalError;
 use crate::context::Context;
 
 /// Functions of the metric context.
@@ -123,10 +123,10 @@ fn attributes_mut(metric: &mut Metric) -> Vec<&mut Vec<KeyValue>> {
 }
 
 /// Adds a metric to the current scope. Statements also run on it.
-fn add(context: &mut Context<'_>, metric: &Metric) -> Result<(), Failure> {
+fn add(context: &mut Context<'_>, metric: &Metric) -> Result<(), EvalError> {
     use protos::otlp::Message;
     context.addable = context.addable.checked_sub(1).ok_or_else(|| {
-        Failure::new("too many metrics were added to one scope; add a condition that the new metric does not match")
+        EvalError::new("too many metrics were added to one scope; add a condition that the new metric does not match")
     })?;
     context.added.push_back(metric.encode_to_vec());
     Ok(())

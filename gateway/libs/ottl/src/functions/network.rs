@@ -6,7 +6,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use sha1::{Digest, Sha1};
 
 use super::{Argument, Function, Inputs, Kind, converter, optional, required};
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
@@ -24,7 +24,7 @@ pub(super) const TABLE: &[Function] = &[
             }
             for network in inputs.parts(1) {
                 let network = coerce::text(network.get(inputs.scope)?)?;
-                let network = Network::new(&network).map_err(Failure::new)?;
+                let network = Network::new(&network).map_err(EvalError::new)?;
                 if network.has(address) {
                     return Ok(true.into());
                 }
@@ -111,31 +111,32 @@ const PROTOCOLS: [(&str, u8); 6] = [
 ];
 
 /// Computes the Community ID of a flow, which is the same in both directions.
-fn community_id(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn community_id(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let end = |index: usize, name: &str| {
         let text = inputs.text(index)?;
         let port = inputs.int(index + 1)?;
         let port = u16::try_from(port).map_err(|_| {
-            Failure::new(format!(
+            EvalError::new(format!(
                 "{name} port must be between 0 and 65535, got {port}"
             ))
         })?;
         let address = address(&text);
-        let address = address.ok_or_else(|| Failure::new(format!("invalid {name} IP: {text}")))?;
+        let address =
+            address.ok_or_else(|| EvalError::new(format!("invalid {name} IP: {text}")))?;
         let bytes = match address {
             IpAddr::V4(address) => address.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
         };
-        Ok::<_, Failure>((bytes.len(), bytes, port))
+        Ok::<_, EvalError>((bytes.len(), bytes, port))
     };
     let mut ends = [end(0, "source")?, end(2, "destination")?];
     let name = inputs.text_or(4, "TCP")?;
     let protocol = PROTOCOLS.iter().find(|(known, _)| *known == name);
     let (_, protocol) =
-        protocol.ok_or_else(|| Failure::new(format!("unsupported protocol: {name}")))?;
+        protocol.ok_or_else(|| EvalError::new(format!("unsupported protocol: {name}")))?;
     let seed = inputs.int_or(5, 0)?;
     let seed = u16::try_from(seed)
-        .map_err(|_| Failure::new(format!("seed must be between 0 and 65535, got {seed}")))?;
+        .map_err(|_| EvalError::new(format!("seed must be between 0 and 65535, got {seed}")))?;
     ends.sort();
     let [(_, source, source_port), (_, destination, destination_port)] = ends;
     let mut flow = seed.to_be_bytes().to_vec();

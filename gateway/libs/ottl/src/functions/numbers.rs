@@ -1,7 +1,7 @@
 //! Numeric functions and number parsing.
 
 use super::{Function, Inputs, Kind, converter, required};
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
@@ -9,10 +9,10 @@ pub(super) const TABLE: &[Function] = &[
         &[required("target", Kind::DoubleLike)],
         |inputs| match inputs.double_like(0)? {
             Some(number) if number > 0.0 => Ok(number.ln().into()),
-            Some(number) => Err(Failure::new(format!(
+            Some(number) => Err(EvalError::new(format!(
                 "invalid input: expected number greater than zero but got {number}"
             ))),
-            None => Err(Failure::new("invalid input: <nil>")),
+            None => Err(EvalError::new("invalid input: <nil>")),
         },
     ),
     converter(
@@ -20,7 +20,7 @@ pub(super) const TABLE: &[Function] = &[
         &[required("target", Kind::TextLike)],
         |inputs| {
             let text = inputs.text_like(0)?;
-            let text = text.ok_or_else(|| Failure::new("invalid input: <nil>"))?;
+            let text = text.ok_or_else(|| EvalError::new("invalid input: <nil>"))?;
             is_luhn(&text).map(Value::Bool)
         },
     ),
@@ -32,10 +32,10 @@ pub(super) const TABLE: &[Function] = &[
 ];
 
 /// Validates a Luhn check digit.
-fn is_luhn(text: &str) -> Result<bool, Failure> {
+fn is_luhn(text: &str) -> Result<bool, EvalError> {
     let digits = text.chars().filter(|letter| *letter != ' ').map(|letter| {
         let digit = letter.to_digit(10);
-        digit.ok_or_else(|| Failure::new(format!("{letter:?} is not a digit")))
+        digit.ok_or_else(|| EvalError::new(format!("{letter:?} is not a digit")))
     });
     let digits: Vec<u32> = digits.collect::<Result<_, _>>()?;
     let doubled = |digit: u32| digit * 2 / 10 + digit * 2 % 10;
@@ -55,20 +55,20 @@ fn is_luhn(text: &str) -> Result<bool, Failure> {
 }
 
 /// Parses an integer in a base up to 36. With base 0, the prefix determines the base.
-fn parse_int(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn parse_int(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     if text.is_empty() {
-        return Err(Failure::new(
+        return Err(EvalError::new(
             "invalid target value for ParseInt function, target cannot be empty",
         ));
     }
     let base = inputs.int(1)?;
     if base < 0 {
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "invalid base value: {base} for ParseInt function, base cannot be negative"
         )));
     }
-    let wrong = |why: &str| Failure::new(format!("parsing {text:?}: {why}"));
+    let wrong = |why: &str| EvalError::new(format!("parsing {text:?}: {why}"));
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => ("-", digits),
         None => ("", text.strip_prefix('+').unwrap_or(&text)),

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use super::{Function, Inputs, Kind, converter, literal_text, optional, required};
 use crate::value::{Map, MapBuilder};
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 const DELIMITERS: [super::Parameter; 2] = [
     optional("delimiter", Kind::WrittenText),
@@ -21,7 +21,7 @@ pub(super) const TABLE: &[Function] = &[
     converter("ParseJSON", &[required("target", Kind::Text)], |inputs| {
         let parsed =
             serde_json::from_str(&protos::lenient::replace_lone_surrogates(&inputs.text(0)?));
-        match parsed.map_err(|error| Failure::new(format!("invalid JSON: {error}")))? {
+        match parsed.map_err(|error| EvalError::new(format!("invalid JSON: {error}")))? {
             json @ (Json::Array(_) | Json::Object(_)) => Ok(from_json(json)),
             other => {
                 let kind = match other {
@@ -32,7 +32,7 @@ pub(super) const TABLE: &[Function] = &[
                 };
                 let message =
                     format!("could not convert parsed value of type {kind} to JSON object");
-                Err(Failure::new(message))
+                Err(EvalError::new(message))
             }
         }
     }),
@@ -113,21 +113,21 @@ const CHECK_DELIMITERS: super::Check = |arguments, _| {
     }
 };
 
-fn parse_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn parse_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     if text.is_empty() {
-        return Err(Failure::new("cannot parse from empty target"));
+        return Err(EvalError::new("cannot parse from empty target"));
     }
     let (delimiter, pair) = (inputs.text_or(1, "=")?, inputs.text_or(2, " ")?);
     let pairs = split_pairs(&text, &pair).ok_or_else(|| {
-        Failure::new(format!(
+        EvalError::new(format!(
             "splitting source {text:?} into pairs failed: never reached the end of a quoted value"
         ))
     })?;
     let mut map = MapBuilder::default();
     for pair in pairs {
         let Some((key, value)) = pair.split_once(&*delimiter) else {
-            return Err(Failure::new(format!(
+            return Err(EvalError::new(format!(
                 "failed to split pairs into key-values: cannot split {pair:?} into 2 items, got 1 item(s)"
             )));
         };
@@ -174,7 +174,7 @@ pub fn split_pairs(text: &str, delimiter: &str) -> Option<Vec<String>> {
     quote.is_none().then_some(parts)
 }
 
-fn to_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn to_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let Map(mut entries) = inputs.map(0)?;
     let (delimiter, pair) = (inputs.text_or(1, "=")?, inputs.text_or(2, " ")?);
     if inputs.bool_or(3, false)? {
@@ -192,7 +192,7 @@ fn to_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
         Ok(format!("{}{delimiter}{}", quoted(key), quoted(&value)))
     });
     Ok(pairs
-        .collect::<Result<Vec<String>, Failure>>()?
+        .collect::<Result<Vec<String>, EvalError>>()?
         .join(&pair)
         .into())
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::context::Context;
 use crate::value::MapBuilder;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 const TARGET: Parameter = required("target", Kind::Path);
 const REPLACEMENT: Parameter = required("replacement", Kind::Text);
@@ -95,14 +95,14 @@ const IS_MODE: Check = |arguments, _| match literal_text(arguments, 1) {
 };
 
 /// Computes the replacement for a whole value.
-fn whole(inputs: Inputs<'_>) -> Result<String, Failure> {
+fn whole(inputs: Inputs<'_>) -> Result<String, EvalError> {
     let replacement = inputs.text(2)?;
     finish(inputs, &replacement, 3)
 }
 
 /// Applies the optional converter at argument index `function`, then the optional format that
 /// follows it.
-fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<String, Failure> {
+fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<String, EvalError> {
     let Argument::Function(converter) = inputs.argument(function) else {
         return Ok(replacement.to_owned());
     };
@@ -112,7 +112,7 @@ fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<Stri
     }
     let format = inputs.text(function + 1)?;
     let wrong = || {
-        Failure::new(
+        EvalError::new(
             "replacementFormat must be format string containing a single %s and no other format specifiers",
         )
     };
@@ -130,7 +130,7 @@ fn replace(
     text: &str,
     replacement: &str,
     function: usize,
-) -> Result<String, Failure> {
+) -> Result<String, EvalError> {
     let mut out = String::with_capacity(text.len());
     let mut end = 0;
     for groups in pattern.captures_iter(text) {
@@ -149,7 +149,7 @@ fn replace(
     Ok(out)
 }
 
-fn replace_pattern(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn replace_pattern(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let target = target(arguments)?;
     let Value::Text(text) = target.get(inputs.scope)? else {
@@ -164,7 +164,10 @@ fn replace_pattern(arguments: &[Argument], context: &mut Context<'_>) -> Result<
     target.set(context, &replaced)
 }
 
-fn replace_all_patterns(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn replace_all_patterns(
+    arguments: &[Argument],
+    context: &mut Context<'_>,
+) -> Result<(), EvalError> {
     let target = target(arguments)?;
     let map = target.map(context)?;
     let inputs = inputs(arguments, context);

@@ -6,12 +6,12 @@ mod elf;
 mod leef;
 
 use super::{Function, Kind, converter, literal_text, optional, required};
-use crate::Failure;
+use crate::EvalError;
 
 pub(super) const TABLE: &[Function] = &[
     converter("ParseCEF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
-        cef::parse(&text).map_err(Failure::new)
+        cef::parse(&text).map_err(EvalError::new)
     }),
     converter(
         "ParseCLF",
@@ -22,7 +22,7 @@ pub(super) const TABLE: &[Function] = &[
         |inputs| {
             let text = inputs.text(0)?;
             let is_combined = &*inputs.text_or(1, "clf")? == "combined";
-            clf::parse(&text, is_combined).map_err(Failure::new)
+            clf::parse(&text, is_combined).map_err(EvalError::new)
         },
     )
     .checked(|arguments, _| match literal_text(arguments, 1) {
@@ -33,10 +33,10 @@ pub(super) const TABLE: &[Function] = &[
     }),
     converter("ParseELF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
-        elf::parse(&text).map_err(Failure::new)
+        elf::parse(&text).map_err(EvalError::new)
     }),
     converter("ParseLEEF", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
-        leef::parse(&text).map_err(Failure::new)
+        leef::parse(&text).map_err(EvalError::new)
     }),
 ];

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{Function, Inputs, Kind, converter, optional, required};
 use crate::value::Map;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 pub(super) const TABLE: &[Function] = &[
     converter(
@@ -160,7 +160,7 @@ pub(super) const TARGET: &[super::Parameter] = &[required("target", Kind::Text)]
 pub(super) const NO_GROUP: &str =
     "at least 1 named capture group must be supplied in the given regex";
 
-fn concat(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn concat(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let between = inputs.text(1)?;
     let mut joined = String::new();
     for (index, part) in inputs.parts(0).iter().enumerate() {
@@ -173,10 +173,10 @@ fn concat(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(joined.into())
 }
 
-fn extract_patterns(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn extract_patterns(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let pattern = inputs.pattern(1)?;
     if pattern.capture_names().flatten().count() == 0 {
-        return Err(Failure::new(NO_GROUP));
+        return Err(EvalError::new(NO_GROUP));
     }
     let text = inputs.text(0)?;
     let mut found = Map::default();
@@ -190,7 +190,7 @@ fn extract_patterns(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     Ok(found.into())
 }
 
-fn split(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn split(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let (text, between) = (inputs.text(0)?, inputs.text(1)?);
     let owned = |part: &str| Value::from(part.to_owned());
     Ok(Value::List(match &*between {
@@ -203,22 +203,22 @@ fn split(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     }))
 }
 
-fn substring(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn substring(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let (start, length) = (inputs.int(1)?, inputs.int(2)?);
     if start < 0 {
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "invalid start for substring function, {start} cannot be negative"
         )));
     }
     if length <= 0 {
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "invalid length for substring function, {length} cannot be negative or zero"
         )));
     }
     let text = inputs.text(0)?;
     let size = text.len() as i64;
     if start > size || length > size - start {
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "invalid range for substring function, start({start})+length({length}) cannot be greater than the length of target string({size})"
         )));
     }

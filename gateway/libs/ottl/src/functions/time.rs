@@ -6,7 +6,7 @@ use super::{Argument, Function, Inputs, Kind, converter, literal_text, optional,
 use crate::clock;
 use crate::strftime::{self, Format, Locale};
 use crate::value::Time;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 const TIME: &[super::Parameter] = &[required("time", Kind::Time)];
 const DURATION: &[super::Parameter] = &[required("duration", Kind::Duration)];
@@ -29,7 +29,7 @@ pub(super) const TABLE: &[Function] = &[
         |inputs| {
             let text = inputs.text(0)?;
             if text.is_empty() {
-                return Err(Failure::new("time cannot be nil"));
+                return Err(EvalError::new("time cannot be nil"));
             }
             let Reading {
                 format,
@@ -37,7 +37,7 @@ pub(super) const TABLE: &[Function] = &[
                 locale,
             } = inputs.ready(1)?;
             let time = format.read_in(&text, zone.clone(), *locale);
-            time.map(Value::Time).map_err(Failure::new)
+            time.map(Value::Time).map_err(EvalError::new)
         },
     )
     .checked(|arguments, _| {
@@ -66,7 +66,7 @@ pub(super) const TABLE: &[Function] = &[
         }
         let text = inputs.text(0)?;
         let duration = parse_duration(&text);
-        let wrong = || Failure::new(format!("time: invalid duration {text:?}"));
+        let wrong = || EvalError::new(format!("time: invalid duration {text:?}"));
         duration.map(Value::Duration).ok_or_else(wrong)
     })
     .checked(|arguments, _| {
@@ -85,7 +85,7 @@ pub(super) const TABLE: &[Function] = &[
         |inputs| {
             let seconds = i128::from(inputs.int(0)?) * 1_000_000_000;
             let time = Time::utc(seconds + i128::from(inputs.int_or(1, 0)?));
-            let time = time.ok_or_else(|| Failure::new("the time is out of range"))?;
+            let time = time.ok_or_else(|| EvalError::new("the time is out of range"))?;
             let zone = TimeZone::system();
             Ok(Value::Time(Time { zone, ..time }))
         },
@@ -212,7 +212,7 @@ fn location(name: &str, format: &str) -> Result<TimeZone, String> {
 }
 
 /// As in Go, truncation is relative to the start of year 1, so weeks start on Monday.
-fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     /// Nanoseconds from year 1 to the Unix epoch.
     const BEFORE: i128 = 62_135_596_800 * 1_000_000_000;
     let (time, step) = (inputs.time(0)?, inputs.duration(1)?);
@@ -221,7 +221,7 @@ fn truncate(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
     }
     let now = time.at.as_nanosecond();
     let moved = Time::utc(now - (now + BEFORE).rem_euclid(step.into()));
-    let moved = moved.ok_or_else(|| Failure::new("the time is out of range"))?;
+    let moved = moved.ok_or_else(|| EvalError::new("the time is out of range"))?;
     let zone = time.zone;
     Ok(Value::Time(Time { zone, ..moved }))
 }

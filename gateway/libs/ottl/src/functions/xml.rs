@@ -7,7 +7,7 @@ mod xpath;
 use super::{
     Argument, Function, Inputs, Kind, Parameter, converter, literal_text, optional, required,
 };
-use crate::Failure;
+use crate::EvalError;
 use document::{Document, Kind as Node, ROOT};
 use xpath::{Match, XPath};
 
@@ -16,10 +16,10 @@ const TARGET: Parameter = required("target", Kind::Text);
 pub(super) const TABLE: &[Function] = &[
     converter("ParseXML", super::text::TARGET, |inputs| {
         let text = inputs.text(0)?;
-        maps::whole(&text).map_err(Failure::new)
+        maps::whole(&text).map_err(EvalError::new)
     }),
     converter("ParseSimplifiedXML", super::text::TARGET, |inputs| {
-        maps::simplified(&document(inputs)?).map_err(Failure::new)
+        maps::simplified(&document(inputs)?).map_err(EvalError::new)
     }),
     converter(
         "GetXML",
@@ -77,7 +77,7 @@ pub(super) const TABLE: &[Function] = &[
                 return Ok("".into());
             }
             let mut document = document(inputs)?;
-            let inserted = Document::new(&inputs.text(2)?).map_err(Failure::new)?;
+            let inserted = Document::new(&inputs.text(2)?).map_err(EvalError::new)?;
             // The inserted nodes can have only one parent, so only the first match receives them.
             let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
             match places.next() {
@@ -85,7 +85,7 @@ pub(super) const TABLE: &[Function] = &[
                     document.graft(node, &inserted);
                     Ok(document.text().into())
                 }
-                Some(_) => Err(Failure::new("InsertXML XPath selected non-element")),
+                Some(_) => Err(EvalError::new("InsertXML XPath selected non-element")),
                 None => Ok(document.text().into()),
             }
         },
@@ -137,9 +137,9 @@ fn read_path(arguments: &mut [Argument], default: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn document(inputs: Inputs<'_>) -> Result<Document, Failure> {
+fn document(inputs: Inputs<'_>) -> Result<Document, EvalError> {
     let document = Document::new(&inputs.text(0)?);
-    document.map_err(|error| Failure::new(format!("parse xml: {error}")))
+    document.map_err(|error| EvalError::new(format!("parse xml: {error}")))
 }
 
 /// Wraps each text node that has siblings in an element.

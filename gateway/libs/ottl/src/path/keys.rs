@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::Key;
 use crate::eval::Scope;
 use crate::value::Map;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 /// An evaluated key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(crate) enum Selection<'v> {
 const LIST_FILLED_MAX: i64 = 10_000;
 
 impl Key {
-    pub(crate) fn selection<'v>(&'v self, scope: Scope<'v>) -> Result<Selection<'v>, Failure> {
+    pub(crate) fn selection<'v>(&'v self, scope: Scope<'v>) -> Result<Selection<'v>, EvalError> {
         Ok(match self {
             Self::Text(text) => Selection::Text(text.into()),
             Self::Index(index) => Selection::Index(*index),
@@ -27,7 +27,7 @@ impl Key {
                 Value::Int(index) => Selection::Index(index),
                 other => {
                     let kind = other.type_name();
-                    return Err(Failure::new(format!(
+                    return Err(EvalError::new(format!(
                         "key expression must evaluate to string or int, got {kind}"
                     )));
                 }
@@ -36,10 +36,10 @@ impl Key {
     }
 
     /// Evaluates the key as a map key.
-    pub(crate) fn name<'v>(&'v self, scope: Scope<'v>) -> Result<Cow<'v, str>, Failure> {
+    pub(crate) fn name<'v>(&'v self, scope: Scope<'v>) -> Result<Cow<'v, str>, EvalError> {
         match self.selection(scope)? {
             Selection::Text(text) => Ok(text),
-            Selection::Index(index) => Err(Failure::new(format!(
+            Selection::Index(index) => Err(EvalError::new(format!(
                 "cannot get map value: key {index} is not a string"
             ))),
         }
@@ -61,9 +61,9 @@ pub(super) fn value_type(value: &Value<'_>) -> &'static str {
     }
 }
 
-fn index_of(index: i64, length: usize) -> Result<usize, Failure> {
+fn index_of(index: i64, length: usize) -> Result<usize, EvalError> {
     let found = usize::try_from(index).ok().filter(|index| *index < length);
-    found.ok_or_else(|| Failure::new(format!("index {index} out of bounds")))
+    found.ok_or_else(|| EvalError::new(format!("index {index} out of bounds")))
 }
 
 /// Indexes a value. A missing map key yields nil, or an error if `is_strict`.
@@ -72,14 +72,14 @@ pub(crate) fn pick<'v>(
     keys: &'v [Key],
     scope: Scope<'v>,
     is_strict: bool,
-) -> Result<Value<'v>, Failure> {
+) -> Result<Value<'v>, EvalError> {
     for key in keys {
         value = match (value, key.selection(scope)?) {
             (Value::Map(Map(entries)), Selection::Text(key)) => {
                 let mut entries = entries.into_iter();
                 match entries.find(|(found, _)| *found == key) {
                     Some((_, value)) => value,
-                    None if is_strict => return Err(Failure::new("key not found in map")),
+                    None if is_strict => return Err(EvalError::new("key not found in map")),
                     None => return Ok(Value::Nil),
                 }
             }
@@ -96,13 +96,13 @@ pub(crate) fn pick<'v>(
     Ok(value)
 }
 
-fn cannot(value: &Value<'_>, key: &Selection<'_>) -> Failure {
+fn cannot(value: &Value<'_>, key: &Selection<'_>) -> EvalError {
     let kind = match key {
         Selection::Text(_) => "string",
         Selection::Index(_) => "int",
     };
     let value = value_type(value);
-    Failure::new(format!("type {value} does not support {kind} indexing"))
+    EvalError::new(format!("type {value} does not support {kind} indexing"))
 }
 
 /// Assigns to a nested element, creating missing maps and lists.
@@ -110,7 +110,7 @@ pub(crate) fn put(
     mut value: &mut Value<'static>,
     keys: &[Selection<'_>],
     new: Value<'static>,
-) -> Result<(), Failure> {
+) -> Result<(), EvalError> {
     for key in keys {
         if matches!(value, Value::Nil) {
             *value = match key {
@@ -119,7 +119,7 @@ pub(crate) fn put(
                     Value::List(vec![Value::Nil; *index as usize + 1])
                 }
                 Selection::Index(index) => {
-                    return Err(Failure::new(format!("index {index} out of bounds")));
+                    return Err(EvalError::new(format!("index {index} out of bounds")));
                 }
             };
         }

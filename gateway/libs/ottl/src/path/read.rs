@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use protos::{AttributeValue, MetricKind, Value as Wire};
 
 use super::{FieldRef, FieldType, Path, PointField, keys::pick, keys::value_type, tracestate};
-use crate::Failure;
+use crate::EvalError;
 use crate::context::Context;
 use crate::eval::Scope;
 use crate::record::Record;
@@ -23,7 +23,7 @@ pub(super) const KINDS: [(&str, &str); 6] = [
 
 impl Path {
     /// Reads the current value.
-    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, Failure> {
+    pub(crate) fn get<'v>(&'v self, scope: Scope<'v>) -> Result<Value<'v>, EvalError> {
         let context = scope.context;
         let record = context.frame(self.place.frame);
         let Some((first, rest)) = self.keys.split_first() else {
@@ -51,7 +51,7 @@ impl Path {
                 other => {
                     let kind = value_type(&other);
                     let message = format!("log bodies of type {kind} cannot be indexed");
-                    Err(Failure::new(message))
+                    Err(EvalError::new(message))
                 }
             },
             _ => pick(self.place.read(context)?, &self.keys, scope, false),
@@ -60,7 +60,7 @@ impl Path {
 }
 
 impl FieldRef {
-    fn read<'v>(&self, context: &'v Context<'v>) -> Result<Value<'v>, Failure> {
+    fn read<'v>(&self, context: &'v Context<'v>) -> Result<Value<'v>, EvalError> {
         let record = context.frame(self.frame);
         let number = self.number;
         Ok(match self.form {
@@ -119,7 +119,7 @@ impl FieldRef {
             },
             FieldType::EventIndex => match context.index {
                 Some(index) => Value::Int(index),
-                None => return Err(Failure::new("no 'event_index' property has been set")),
+                None => return Err(EvalError::new("no 'event_index' property has been set")),
             },
             FieldType::Cache => Value::Map(context.cache.borrowed()),
             FieldType::ClientAddress => {

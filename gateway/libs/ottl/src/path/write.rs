@@ -7,7 +7,7 @@ use protos::{MetricKind, write};
 use super::keys::{Selection, put, value_type};
 use super::read::{KINDS, point_field, points_name};
 use super::{FieldRef, FieldType, Key, Path, PointField, table, tracestate};
-use crate::Failure;
+use crate::EvalError;
 use crate::coerce::{double, int};
 use crate::context::Context;
 use crate::eval::Scope;
@@ -20,7 +20,11 @@ impl Path {
     ///
     /// # Errors
     /// Fails if the value has the wrong type or the path is read-only.
-    pub(crate) fn set(&self, context: &mut Context<'_>, value: &Value<'_>) -> Result<(), Failure> {
+    pub(crate) fn set(
+        &self,
+        context: &mut Context<'_>,
+        value: &Value<'_>,
+    ) -> Result<(), EvalError> {
         let place = &self.place;
         let Some((first, rest)) = self.keys.split_first() else {
             return place.write(context, value);
@@ -75,7 +79,7 @@ impl Path {
                 if !matches!(old, Value::Map(_) | Value::List(_)) {
                     let kind = value_type(&old);
                     let message = format!("log bodies of type {kind} cannot be indexed");
-                    return Err(Failure::new(message));
+                    return Err(EvalError::new(message));
                 }
                 let keys = self.keys.iter().map(|key| key.selection(scope));
                 let keys: Vec<Selection<'_>> = keys.collect::<Result<_, _>>()?;
@@ -137,7 +141,7 @@ impl Path {
         &self,
         context: &mut Context<'_>,
         entry: &Entry,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), EvalError> {
         let number = match self.place.form {
             FieldType::Point(_) => context.kind.ok_or_else(no_point)?.attributes(),
             _ => self.place.number,
@@ -161,7 +165,7 @@ impl Path {
 }
 
 impl FieldRef {
-    fn write(&self, context: &mut Context<'_>, value: &Value<'_>) -> Result<(), Failure> {
+    fn write(&self, context: &mut Context<'_>, value: &Value<'_>) -> Result<(), EvalError> {
         let kind = context.kind;
         let number = self.number;
         let record = context.frame_mut(self.frame);
@@ -173,7 +177,7 @@ impl FieldRef {
             FieldType::Flags => {
                 let flags = int(value)?;
                 let flags = u32::try_from(flags).map_err(|_| {
-                    Failure::new(format!("value {flags} is out of range for uint32"))
+                    EvalError::new(format!("value {flags} is out of range for uint32"))
                 })?;
                 record.set(number, |out| {
                     if flags != 0 {
@@ -217,7 +221,7 @@ impl FieldRef {
                 };
                 let found = KINDS.iter().position(is_meant);
                 let found = found
-                    .ok_or_else(|| Failure::new(format!("unknown span kind string, {text}")))?;
+                    .ok_or_else(|| EvalError::new(format!("unknown span kind string, {text}")))?;
                 record.set_varint(number, found as u64);
             }
             FieldType::Status => match value {
@@ -267,7 +271,7 @@ impl FieldRef {
                 set_either(record, (self.number, 3), number);
             }
             FieldType::EventIndex => {
-                return Err(Failure::new("the 'event_index' path cannot be modified"));
+                return Err(EvalError::new("the 'event_index' path cannot be modified"));
             }
             FieldType::Cache => {
                 context.cache = match value {
@@ -278,31 +282,31 @@ impl FieldRef {
             }
             FieldType::ClientAddress | FieldType::ClientMetadata | FieldType::ClientAuth => {
                 let message = "client information is read-only and cannot be modified";
-                return Err(Failure::new(message));
+                return Err(EvalError::new(message));
             }
         }
         Ok(())
     }
 }
 
-fn expected(wanted: &str, found: &Value<'_>) -> Failure {
+fn expected(wanted: &str, found: &Value<'_>) -> EvalError {
     match found {
-        Value::Nil => Failure::new("setting a value to nil is not supported"),
-        found => Failure::new(format!("expects {wanted} but got {}", found.type_name())),
+        Value::Nil => EvalError::new("setting a value to nil is not supported"),
+        found => EvalError::new(format!("expects {wanted} but got {}", found.type_name())),
     }
 }
 
-fn no_point() -> Failure {
-    Failure::new("the metric has no data points")
+fn no_point() -> EvalError {
+    EvalError::new("the metric has no data points")
 }
 
-fn no_map(found: &Value<'_>) -> Failure {
+fn no_map(found: &Value<'_>) -> EvalError {
     let found = found.type_name();
     let message = format!("unsupported type provided for setting a pcommon.Map: {found}");
-    Failure::new(message)
+    EvalError::new(message)
 }
 
-fn text<'v>(value: &'v Value<'_>) -> Result<&'v str, Failure> {
+fn text<'v>(value: &'v Value<'_>) -> Result<&'v str, EvalError> {
     match value {
         Value::Text(text) => Ok(text),
         other => Err(expected("string", other)),
@@ -315,14 +319,18 @@ fn set_id(record: &mut Record<'_>, number: u32, id: &[u8]) {
     record.set_bytes(number, if is_empty { &[] } else { id });
 }
 
-fn parse_id(value: &Value<'_>, length: usize, kind: &str) -> Result<Vec<u8>, Failure> {
+fn parse_id(value: &Value<'_>, length: usize, kind: &str) -> Result<Vec<u8>, EvalError> {
     let id = unhex(text(value)?.as_bytes()).filter(|id| id.len() == length);
     let digits = length * 2;
-    let wrong = || Failure::new(format!("{kind} ids must be {digits} hex characters"));
+    let wrong = || EvalError::new(format!("{kind} ids must be {digits} hex characters"));
     id.ok_or_else(wrong)
 }
 
-fn set_attributes(record: &mut Record<'_>, number: u32, value: &Value<'_>) -> Result<(), Failure> {
+fn set_attributes(
+    record: &mut Record<'_>,
+    number: u32,
+    value: &Value<'_>,
+) -> Result<(), EvalError> {
     let empty = Map::default();
     let Map(entries) = match value {
         Value::Nil => &empty,
@@ -345,7 +353,7 @@ fn set_messages(
     number: u32,
     name: &'static str,
     value: &Value<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), EvalError> {
     match value {
         Value::Nil => record.set_all(number, &[]),
         Value::Messages(found, messages) if *found == name => record.set_all(number, messages),
@@ -375,11 +383,11 @@ fn write_point(
     kind: MetricKind,
     field: PointField,
     value: &Value<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), EvalError> {
     let number = point_field(kind, field).ok_or_else(|| {
         let kind = points_name(kind).trim_end_matches("Slice");
         let name = table::point_name(field);
-        Failure::new(format!("{name} cannot be set: a {kind} has no such field"))
+        EvalError::new(format!("{name} cannot be set: a {kind} has no such field"))
     })?;
     match field {
         PointField::Attributes => set_attributes(record, number, value)?,
@@ -434,8 +442,8 @@ fn write_point(
 
 fn list<T>(
     value: &Value<'_>,
-    item: impl Fn(&Value<'_>) -> Result<T, Failure>,
-) -> Result<Vec<T>, Failure> {
+    item: impl Fn(&Value<'_>) -> Result<T, EvalError>,
+) -> Result<Vec<T>, EvalError> {
     match value {
         Value::Nil => Ok(Vec::new()),
         Value::List(values) => values.iter().map(item).collect(),

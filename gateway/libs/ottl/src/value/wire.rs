@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use protos::{AttributeValue, write};
 
 use super::{Map, Value};
-use crate::Failure;
+use crate::EvalError;
 
 impl<'v> Value<'v> {
     /// Decodes an `AnyValue`.
@@ -17,7 +17,7 @@ impl<'v> Value<'v> {
     ///
     /// # Errors
     /// Fails if `AnyValue` cannot represent the type.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Failure> {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), EvalError> {
         match self {
             Self::Nil => {}
             Self::Text(text) => write::bytes(out, 1, text.as_bytes()),
@@ -41,7 +41,7 @@ impl<'v> Value<'v> {
             }
             Self::Time(_) | Self::Duration(_) | Self::Id(_) | Self::Messages(..) => {
                 let kind = self.type_name();
-                return Err(Failure::new(format!(
+                return Err(EvalError::new(format!(
                     "a value of type {kind} cannot be stored; convert it first"
                 )));
             }
@@ -50,7 +50,7 @@ impl<'v> Value<'v> {
     }
 
     /// Encodes the value as an `AnyValue`.
-    pub(crate) fn encoded(&self) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn encoded(&self) -> Result<Vec<u8>, EvalError> {
         let mut out = Vec::new();
         self.encode(&mut out)?;
         Ok(out)
@@ -58,7 +58,7 @@ impl<'v> Value<'v> {
 
     /// Formats the value as the Collector formats attributes: lists and maps as JSON, bytes as
     /// base64, and nil as an empty string.
-    pub(crate) fn shown(&self) -> Result<Cow<'_, str>, Failure> {
+    pub(crate) fn shown(&self) -> Result<Cow<'_, str>, EvalError> {
         Ok(match self {
             Self::Text(text) => Cow::Borrowed(text),
             Self::Int(number) => number.to_string().into(),

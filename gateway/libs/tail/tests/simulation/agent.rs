@@ -8,24 +8,24 @@ use std::{
 
 use encoding_rs::UTF_8;
 use rand::{Rng, rngs::StdRng};
-use tail::{Known, Line, Log, Notice, Options, Place, Start};
+use tail::{FileRegistry, Line, Notice, Options, ReadPosition, Start, Tailer};
 
 use super::disk::Memory;
 
 pub(crate) struct Agent {
     disk: Arc<Memory>,
-    known: Arc<Known>,
+    known: Arc<FileRegistry>,
     logs: BTreeMap<PathBuf, TailedLog>,
     /// The persisted state: positions by path, and the positions of finished files.
-    places: BTreeMap<PathBuf, Place>,
-    left: BTreeMap<u64, Place>,
+    places: BTreeMap<PathBuf, ReadPosition>,
+    left: BTreeMap<u64, ReadPosition>,
     /// All delivered lines and their paths.
     pub(crate) taken: Vec<(PathBuf, String)>,
     pub(crate) notices: Vec<Notice>,
 }
 
 struct TailedLog {
-    log: Log<Memory>,
+    log: Tailer<Memory>,
     pending: Vec<Line>,
 }
 
@@ -46,7 +46,7 @@ impl Agent {
     pub(crate) fn restart(&mut self) {
         self.logs.clear();
         let places = self.places.values().chain(self.left.values());
-        self.known = Arc::new(Known::new(places.copied()));
+        self.known = Arc::new(FileRegistry::new(places.copied()));
     }
 
     /// Tails exactly these paths.
@@ -87,7 +87,7 @@ impl Agent {
                 format: None,
                 initial_delay: std::time::Duration::ZERO,
             };
-            let mut log = Log::new(self.disk.clone(), self.known.clone(), options, &path, start);
+            let mut log = Tailer::new(self.disk.clone(), self.known.clone(), options, &path, start);
             log.look(self.disk.now());
             self.places
                 .extend(log.place().map(|place| (path.clone(), place)));

@@ -27,14 +27,14 @@ use bytes::Bytes;
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     kubernetes::{
-        Access, Connection, Refusal, Refusals, SelectorBlock,
+        Access, Connection, Refusal, RejectionReporter, SelectorBlock,
         labels::namespace,
         references::{Reference, References},
         watch::{Events, Selector, WatchStatus, Watches, join},
     },
     meters::counter,
     ruler,
-    sharding::Share,
+    sharding::Shard,
 };
 use k8s_openapi::api::core::v1::Namespace;
 use merge::{AlertmanagerConfig, Merged, Strategy, merge};
@@ -199,7 +199,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let access = Access::usual();
         let elsewhere = "another node of the cluster writes the configuration";
-        Share::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
@@ -210,7 +210,7 @@ impl Component {
         let mut tasks = JoinSet::new();
         let connection = Connection::to(access).await?;
         let references = References::new(connection.client().clone(), board.clone());
-        let refusals = Refusals::new(connection.client(), self.ctx.id());
+        let refusals = RejectionReporter::new(connection.client(), self.ctx.id());
         let mut watches = Watches {
             connection: &connection,
             board: &board,

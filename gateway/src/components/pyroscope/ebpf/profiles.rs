@@ -2,8 +2,8 @@
 
 use std::{borrow::Cow, collections::HashMap, time::Duration};
 
-use profiler::{Demangle, Frame, Origin, Stack, Taken};
-use protos::pprof::{Maker, Mapping, Times};
+use profiler::{Demangle, Frame, Origin, Snapshot, Stack};
+use protos::pprof::{Mapping, ProfileBuilder, Times};
 
 use super::targets::Targets;
 
@@ -32,7 +32,7 @@ pub(super) struct Made {
 
 /// Makes a profile for each target of which something was seen; in `period` lies one sample.
 pub(super) fn make(
-    taken: &Taken,
+    taken: &Snapshot,
     targets: &Targets,
     look: Look,
     mut times: Times,
@@ -61,7 +61,7 @@ pub(super) fn make(
 }
 
 /// Makes one profile of all that was seen.
-pub(super) fn whole(taken: &Taken, look: Look, mut times: Times, period: Duration) -> Vec<u8> {
+pub(super) fn whole(taken: &Snapshot, look: Look, mut times: Times, period: Duration) -> Vec<u8> {
     times.period = period.as_nanos() as u64;
     let mut making = Making::new(&taken.frames, look);
     for profile in &taken.profiles {
@@ -76,7 +76,7 @@ pub(super) fn whole(taken: &Taken, look: Look, mut times: Times, period: Duratio
 struct Making<'t> {
     frames: &'t [Frame],
     look: Look,
-    maker: Maker,
+    maker: ProfileBuilder,
     samples: u64,
     /// Numbers of what was described.
     locations: HashMap<u32, u64>,
@@ -89,7 +89,7 @@ impl<'t> Making<'t> {
         Self {
             frames,
             look,
-            maker: Maker::new("cpu", "nanoseconds"),
+            maker: ProfileBuilder::new("cpu", "nanoseconds"),
             samples: 0,
             locations: HashMap::new(),
             threads: HashMap::new(),
@@ -233,7 +233,7 @@ mod tests {
     };
 
     /// What two processes in one container and another did.
-    fn taken() -> Taken {
+    fn taken() -> Snapshot {
         let binary = Arc::new(Binary {
             path: "/usr/lib/libx.so".into(),
             build_id: "ab".into(),
@@ -256,7 +256,7 @@ mod tests {
             container: Some(container.into()),
             stacks,
         };
-        Taken {
+        Snapshot {
             frames: vec![
                 frame(Some("schedule"), Origin::Kernel),
                 frame(Some("_ZN1a1bEv"), Origin::Binary(binary.clone())),

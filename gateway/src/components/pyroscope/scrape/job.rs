@@ -8,7 +8,7 @@ use common::{
     meters::{counter, gauge},
     scrape::{
         outlet::Outlet,
-        schedule::{self, Work},
+        schedule::{self, Scraper},
         target::Resolved,
     },
 };
@@ -115,7 +115,7 @@ fn new_in(
     Ok(made.map(|made| Codec::Gzip.compress(&made)))
 }
 
-impl Work for Job {
+impl Scraper for Job {
     type Memory = Memory;
 
     fn begin(&self, target: &Resolved, left: Option<Memory>) -> (Memory, Option<Memory>) {
@@ -142,7 +142,12 @@ impl Work for Job {
         (memory, None)
     }
 
-    async fn ask(&self, target: &Resolved, memory: &mut Memory, _time: i64) -> Result<(), String> {
+    async fn scrape(
+        &self,
+        target: &Resolved,
+        memory: &mut Memory,
+        _time: i64,
+    ) -> Result<(), String> {
         memory.made = None;
         let profile = self.fetch(target).await?;
         let (budget, counted) = (self.memory.clone(), memory.counted);

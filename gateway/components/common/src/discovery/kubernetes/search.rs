@@ -11,13 +11,13 @@ use k8s_openapi::api::{
 use prometheus_client::metrics::counter::Counter;
 use tokio::{task::JoinSet, time::Instant};
 
-use super::{Arguments, Role, World, role::Memory};
+use super::{Arguments, ClusterObjects, Role, role::Memory};
 use crate::{
-    discovery::Taker,
+    discovery::TargetSink,
     kubernetes::{
         Access, Connection, own_namespace,
         pod::Pod,
-        watch::{Events, Kept, Objects, Seen, Selector, WatchStatus, Watches},
+        watch::{Cacheable, Events, Objects, Selector, WatchStatus, WatchedObjects, Watches},
     },
 };
 
@@ -51,25 +51,25 @@ type EventCounters<'a> = dyn Fn(Role) -> Events + Send + Sync + 'a;
 /// The watches that the role needs.
 struct Cluster {
     role: Role,
-    nodes: Option<Seen<Node>>,
-    namespaces: Option<Seen<Namespace>>,
-    pods: Option<Seen<Pod>>,
-    services: Option<Seen<Service>>,
-    endpoints: Option<Seen<Endpoints>>,
-    slices: Option<Seen<EndpointSlice>>,
-    ingresses: Option<Seen<Ingress>>,
+    nodes: Option<WatchedObjects<Node>>,
+    namespaces: Option<WatchedObjects<Namespace>>,
+    pods: Option<WatchedObjects<Pod>>,
+    services: Option<WatchedObjects<Service>>,
+    endpoints: Option<WatchedObjects<Endpoints>>,
+    slices: Option<WatchedObjects<EndpointSlice>>,
+    ingresses: Option<WatchedObjects<Ingress>>,
 }
 
 impl Cluster {
     /// Waits for the initial lists and returns a snapshot.
-    async fn world(&self) -> World {
-        async fn of<K: Kept>(seen: &Option<Seen<K>>) -> Option<Objects<K>> {
+    async fn world(&self) -> ClusterObjects {
+        async fn of<K: Cacheable>(seen: &Option<WatchedObjects<K>>) -> Option<Objects<K>> {
             match seen {
                 Some(seen) => Some(seen.objects().await),
                 None => None,
             }
         }
-        World {
+        ClusterObjects {
             nodes: of(&self.nodes).await,
             namespaces: of(&self.namespaces).await,
             pods: of(&self.pods).await.unwrap_or_default(),
@@ -94,7 +94,7 @@ impl Search {
     }
 
     /// Reports all targets after every change. Returns only on a fatal error.
-    pub async fn follow(&self, taker: &impl Taker, meters: Meters<'_>) -> String {
+    pub async fn follow(&self, taker: &impl TargetSink, meters: Meters<'_>) -> String {
         let board = Arc::new(WatchStatus::new(meters.failures));
         let mut tasks = JoinSet::new();
         let cluster = match self.watch(&board, &mut tasks, meters.events).await {
@@ -167,7 +167,7 @@ impl Search {
         &self,
         cluster: &Cluster,
         board: &WatchStatus,
-        taker: &impl Taker,
+        taker: &impl TargetSink,
     ) -> Infallible {
         let mut memory = Memory::default();
         loop {

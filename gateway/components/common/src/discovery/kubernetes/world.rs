@@ -14,7 +14,7 @@ use crate::kubernetes::{
 
 /// The watched objects. Nodes and namespaces are present only if they are attached or are the role.
 #[derive(Debug, Default)]
-pub struct World {
+pub struct ClusterObjects {
     pub nodes: Option<Objects<Node>>,
     pub namespaces: Option<Objects<Namespace>>,
     pub pods: Objects<Pod>,
@@ -24,7 +24,7 @@ pub struct World {
     pub ingresses: Objects<Ingress>,
 }
 
-impl World {
+impl ClusterObjects {
     /// Looks up a node by name.
     pub(super) fn node(&self, name: &str) -> Option<&Node> {
         self.nodes

@@ -30,7 +30,7 @@ use prometheus_client::metrics::counter::Counter;
 use protos::{Signal, prometheus::LabelSet, status::Status};
 
 use super::{
-    super::Times,
+    super::UniqueTimestamps,
     otlp,
     push::{self, Push},
     sharding,
@@ -213,7 +213,7 @@ impl Service {
             (Form::Raw, _) => push::weigh_raw(&plain),
         };
         share.reserve(weight)?;
-        let mut times = Times::default();
+        let mut times = UniqueTimestamps::default();
         times.catch_up();
         let mut push = match (form, is_json) {
             (Form::Raw, _) => return Ok((self.raw(&plain, times), share)),
@@ -234,7 +234,7 @@ impl Service {
     }
 
     /// Adds the configured labels, applies relabeling, and sets timestamps.
-    fn finish(&self, mut push: Push, tenant: &Tenant, mut times: Times) -> Push {
+    fn finish(&self, mut push: Push, tenant: &Tenant, mut times: UniqueTimestamps) -> Push {
         let (mut set, mut scratch) = (LabelSet::new(), Scratch::default());
         let streams = std::mem::take(&mut push.streams);
         for Stream { labels, entries } in streams {
@@ -263,7 +263,7 @@ impl Service {
     }
 
     /// Converts plain text to entries with the time of arrival.
-    fn raw(&self, text: &[u8], mut times: Times) -> Push {
+    fn raw(&self, text: &[u8], mut times: UniqueTimestamps) -> Push {
         let text = String::from_utf8_lossy(text);
         let lines = text.split('\n').map(|line| line.trim_end_matches('\r'));
         let lines = lines.filter(|line| !line.is_empty());
@@ -294,7 +294,7 @@ fn without_internal_labels(labels: &Labels) -> Labels {
 }
 
 /// Gives each entry a distinct timestamp.
-fn stamp(entries: &mut [Entry], times: &mut Times) {
+fn stamp(entries: &mut [Entry], times: &mut UniqueTimestamps) {
     for entry in entries {
         entry.timestamp_nanoseconds = times.next();
     }

@@ -9,7 +9,7 @@ use tail::Line;
 
 use super::{
     super::{
-        Times,
+        UniqueTimestamps,
         pending::{self, Pending},
         positions::Position,
     },
@@ -20,7 +20,7 @@ use super::{
 pub(super) struct FileLines {
     pending: Pending<5>,
     charset: Charset,
-    times: Times,
+    times: UniqueTimestamps,
     metrics: FileMetrics,
 }
 
@@ -29,7 +29,7 @@ impl FileLines {
         Self {
             pending,
             charset,
-            times: Times::default(),
+            times: UniqueTimestamps::default(),
             metrics,
         }
     }

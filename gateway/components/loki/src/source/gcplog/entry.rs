@@ -13,14 +13,14 @@ use engine::{
 };
 use serde::{Deserialize, Deserializer};
 
-use super::super::{Times, labeler::Labeler};
+use super::super::{UniqueTimestamps, labeler::Labeler};
 use crate::text;
 
 pub(super) struct EntryConverter {
     labeler: Labeler,
     keeps_time: bool,
     is_whole: bool,
-    times: Times,
+    times: UniqueTimestamps,
 }
 
 #[derive(Default, Deserialize)]
@@ -66,7 +66,7 @@ impl EntryConverter {
         keeps_time: bool,
         is_whole: bool,
     ) -> Self {
-        let mut times = Times::default();
+        let mut times = UniqueTimestamps::default();
         times.catch_up();
         Self {
             labeler: Labeler::with_job(ctx, labels, rules.clone()),

@@ -230,12 +230,12 @@ impl SelectedContainer {
 
 #[cfg(test)]
 mod tests {
-    use common::kubernetes::watch::{Kept, keyed};
+    use common::kubernetes::watch::{Cacheable, keyed};
     use serde_json::{Value as Json, json};
 
     use super::*;
 
-    fn objects<K: Kept>(objects: Json) -> Objects<K> {
+    fn objects<K: Cacheable>(objects: Json) -> Objects<K> {
         let objects: Vec<K::Object> = serde_json::from_value(objects).unwrap();
         objects.into_iter().map(keyed::<K>).collect()
     }

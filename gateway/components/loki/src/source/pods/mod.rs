@@ -46,7 +46,7 @@ pub(super) struct TailerOptions<'a> {
 pub(super) struct PodLogSource {
     client: Client,
     outlet: Outlet,
-    wal: wal::Log,
+    wal: wal::Wal,
     from_end: bool,
     /// Positions imported from Alloy, as Unix microseconds by container.
     left: HashMap<String, String>,

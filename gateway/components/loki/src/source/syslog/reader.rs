@@ -6,7 +6,7 @@ use engine::batch::{Entry, Labels, Loki, Payload};
 use stanza::syslog::{Frames, Message};
 
 use super::{
-    super::{Times, labeler::Labeler, outlet::Drops},
+    super::{UniqueTimestamps, labeler::Labeler, outlet::Drops},
     Format, ListenerBlock, ListenerState,
 };
 
@@ -22,7 +22,7 @@ pub(super) struct Peer {
 pub(super) struct Reader {
     listener: Arc<ListenerState>,
     labeler: Labeler,
-    times: Times,
+    times: UniqueTimestamps,
     lines: Vec<(Arc<Labels>, Entry)>,
     drops: Drops,
 }
@@ -33,7 +33,7 @@ impl Reader {
         Self {
             labeler: Labeler::new(labels, listener.rules.clone()),
             listener,
-            times: Times::default(),
+            times: UniqueTimestamps::default(),
             lines: Vec::new(),
             drops: Drops::new(),
         }

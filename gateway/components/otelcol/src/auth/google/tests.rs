@@ -154,7 +154,7 @@ async fn all_credential_types_yield_tokens() {
     ] {
         let path = folder.path().join("credentials");
         std::fs::write(&path, file.map(ToString::to_string).unwrap_or_default()).unwrap();
-        let bank = Bank::new(|name| match name {
+        let bank = TokenSource::new(|name| match name {
             "GOOGLE_APPLICATION_CREDENTIALS" => file.map(|_| path.display().to_string()),
             "GCE_METADATA_HOST" => Some(address.clone()),
             _ => None,
@@ -195,7 +195,7 @@ async fn invalid_credentials_are_reported() {
         ),
     ] {
         std::fs::write(&path, content).unwrap();
-        let bank = Bank::new(|name| {
+        let bank = TokenSource::new(|name| {
             (name == "GOOGLE_APPLICATION_CREDENTIALS").then(|| path.display().to_string())
         });
         let holder = TokenCache::new(decode("").unwrap(), bank.unwrap());

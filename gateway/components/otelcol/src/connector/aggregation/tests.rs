@@ -41,7 +41,7 @@ impl Aggregate for Requests {
         Self { name, count: 0 }
     }
 
-    fn take(&mut self, _body: &[u8], _now: u64) {
+    fn ingest(&mut self, _body: &[u8], _now: u64) {
         self.count += 1;
     }
 
@@ -184,7 +184,7 @@ impl Fixture {
 
 fn ctx(folder: &tempfile::TempDir) -> ComponentContext {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
+    services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
     ComponentContext::alone("otelcol.connector.requests.x", services)
 }
 

@@ -136,7 +136,7 @@ impl Journal {
     async fn read(&self) -> Result<(Latest, Vec<wal::Position>), String> {
         let (mut latest, mut records) = (Latest::default(), Vec::new());
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
-        while (records.len() as u64) < self.queue.owed_records() {
+        while (records.len() as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, reader.next()).await else {
                 continue;
             };
@@ -149,8 +149,8 @@ impl Journal {
     }
 
     /// Compacts all records into one, dropping data points older than `before`.
-    async fn merge(&self, log: &wal::Log, before: u64) -> Result<(), String> {
-        if self.queue.owed_records() < 2 {
+    async fn merge(&self, log: &wal::Wal, before: u64) -> Result<(), String> {
+        if self.queue.pending_records() < 2 {
             return Ok(());
         }
         let (mut latest, records) = self.read().await?;
@@ -165,7 +165,7 @@ impl Journal {
             committed.map_err(|error| error.to_string())?;
         }
         for position in records {
-            self.queue.settle(position, wal::Outcome::Delivered);
+            self.queue.ack(position, wal::Outcome::Delivered);
         }
         Ok(())
     }
@@ -204,7 +204,7 @@ mod tests {
     async fn compaction_keeps_last_value_per_series() {
         let folder = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx =
             ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
         let (log, tenant) = (services.log(), Tenant::default());

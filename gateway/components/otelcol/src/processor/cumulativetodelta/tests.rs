@@ -30,7 +30,7 @@ impl Fixture {
 
     fn over(folder: tempfile::TempDir, arguments: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx = ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services);
         let output = Arc::<Output>::default();
         Self {

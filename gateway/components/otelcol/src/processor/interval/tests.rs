@@ -59,7 +59,7 @@ impl Fixture {
 
 fn services(folder: &tempfile::TempDir) -> Services {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    let log = wal::Log::open(wal::Options::new(folder.path()));
+    let log = wal::Wal::open(wal::Options::new(folder.path()));
     services.open(log.unwrap());
     services
 }

@@ -12,7 +12,7 @@ use std::{
 use common::kubernetes::{
     Connection,
     pod_object::PodObject,
-    watch::{self, Selector, Taker, WatchStatus, Watched, is_refused},
+    watch::{self, EventHandler, Selector, WatchStatus, Watched, is_refused},
 };
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -184,7 +184,7 @@ impl Watches<'_> {
         Metadata<K>: Watched,
     {
         let reflector = self.reflector::<Metadata<K>>(kind, put_object);
-        self.watches.tell_everywhere(selector, reflector);
+        self.watches.subscribe_everywhere(selector, reflector);
     }
 
     fn owners<K>(&mut self, kind: Kind)
@@ -200,7 +200,7 @@ impl Watches<'_> {
     {
         let reflector = self.reflector(kind, put);
         self.watches
-            .tell_within(self.namespace, selector, reflector);
+            .subscribe_within(self.namespace, selector, reflector);
     }
 
     fn reflector<K>(&self, kind: Kind, put: Put<K>) -> Reflector<K> {
@@ -240,7 +240,7 @@ struct Reflector<K> {
     listed: HashSet<String>,
 }
 
-impl<K: Watched> Taker<K> for Reflector<K> {
+impl<K: Watched> EventHandler<K> for Reflector<K> {
     fn take(&mut self, event: Event<K>) {
         let uid = |object: &K| object.uid().unwrap_or_default();
         match event {

@@ -10,7 +10,7 @@ use syntax::decode::Invalid;
 
 use super::{
     super::super::{
-        failures::Failures,
+        failures::RateLimitedLog,
         statements::{ErrorMode, explain, pattern, sentence},
     },
     conditions::{Condition, Conditions, OttlConditions, StringMatcher},
@@ -436,7 +436,7 @@ impl OttlCondition {
         filter.map_err(|wrong| explain(&wrong, &lists))
     }
 
-    fn filter(&self) -> Result<Filter, Vec<ottl::Wrong>> {
+    fn filter(&self) -> Result<Filter, Vec<ottl::StatementError>> {
         let mode = match self.error_mode {
             ErrorMode::Silent => ottl::ErrorMode::Silent,
             ErrorMode::Ignore | ErrorMode::Propagate => ottl::ErrorMode::Ignore,
@@ -455,7 +455,7 @@ impl OttlCondition {
         let conditions = OttlConditions {
             policy: policy.to_owned(),
             filter: self.filter().map_err(|wrong| sentence(&wrong))?,
-            failures: Failures::default(),
+            failures: RateLimitedLog::default(),
         };
         Ok(Condition::Ottl(Arc::new(conditions)))
     }

@@ -3,11 +3,11 @@
 
 use std::{borrow::Cow, collections::HashSet, sync::Arc};
 
-use ottl::{Client, Failure, Filter};
+use ottl::{Client, EvalError, Filter};
 use protos::{AttributeValue, Resource, Span};
 use regex::Regex;
 
-use super::super::super::{failures::Failures, statements::note};
+use super::super::super::{failures::RateLimitedLog, statements::note};
 
 /// A condition that holds for a trace if any of its spans or resources meets it.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub(super) enum Condition {
 pub(super) struct OttlConditions {
     pub(super) policy: String,
     pub(super) filter: Filter,
-    pub(super) failures: Failures,
+    pub(super) failures: RateLimitedLog,
 }
 
 /// The OTTL results for a request: each condition's index, and a result per span.
@@ -77,7 +77,7 @@ const TRACE_STATE_MEMBERS_MAX: usize = 32;
 
 impl OttlConditions {
     fn find(&self, body: &[u8]) -> Vec<bool> {
-        let mut report = |text: &str, failure: &Failure| {
+        let mut report = |text: &str, failure: &EvalError| {
             note(&self.failures, &self.policy, text, failure);
         };
         let found = self.filter.find(body, &Client::default(), &mut report);

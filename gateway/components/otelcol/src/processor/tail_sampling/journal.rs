@@ -30,13 +30,13 @@ const DECISION_BYTES: usize = size_of::<TraceId>() + 1;
 
 #[derive(Debug)]
 pub(super) struct Journal {
-    log: wal::Log,
+    log: wal::Wal,
     queue: wal::Queue,
     /// Distinguishes this journal's pages from those of an adopted WAL, whose positions are
     /// meaningless here.
     mark: u64,
     /// Where to persist the mark. `None` once the first page is written.
-    unmarked: Option<wal::Tally>,
+    unmarked: Option<wal::PersistentCounter>,
     /// Whether the last page is from an earlier run.
     is_resumed: bool,
     /// Provides the positions of written pages.
@@ -63,7 +63,7 @@ impl Journal {
     /// # Errors
     /// Fails if the WAL cannot be read.
     pub(super) async fn open(
-        log: &wal::Log,
+        log: &wal::Wal,
         name: String,
         keep: usize,
     ) -> Result<(Self, RecoveredDecisions), String> {
@@ -86,7 +86,7 @@ impl Journal {
                 None => mark.get(),
             },
             unmarked,
-            is_resumed: queue.owed_records() > 0,
+            is_resumed: queue.pending_records() > 0,
             queue,
             reader,
             pages: VecDeque::new(),
@@ -99,7 +99,7 @@ impl Journal {
 
     async fn read(&mut self) -> Result<RecoveredDecisions, String> {
         let (mut recovered, mut last) = (RecoveredDecisions::default(), wal::Position::default());
-        while (self.pages.len() as u64) < self.queue.owed_records() {
+        while (self.pages.len() as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, self.reader.next()).await else {
                 continue;
             };
@@ -170,7 +170,7 @@ impl Journal {
             if is_needed || (is_wanted && self.pages.len() <= PAGES_MAX) {
                 return;
             }
-            self.queue.settle(first.position, wal::Outcome::Delivered);
+            self.queue.ack(first.position, wal::Outcome::Delivered);
             self.decisions -= first.decisions;
             self.pages.pop_front();
         }
@@ -217,7 +217,7 @@ mod tests {
     async fn recovery_separates_completed_from_pending_decisions() {
         let folder = tempfile::tempdir().unwrap();
         for (run_number, expected) in [(0, 0), (1, 3), (2, 3)] {
-            let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+            let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
             let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             assert_eq!(recovered.decisions.len(), expected, "run {run_number}");
@@ -239,7 +239,7 @@ mod tests {
     #[tokio::test]
     async fn page_after_restart_does_not_complete_the_previous_page() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let open = async || {
             Journal::open(&log, "journal/x:".to_owned(), 2)
                 .await
@@ -264,7 +264,7 @@ mod tests {
     async fn adopted_pages_contribute_only_decisions() {
         let folder = tempfile::tempdir().unwrap();
         for run_number in 0..2 {
-            let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+            let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
             let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             if run_number == 0 {
@@ -285,7 +285,7 @@ mod tests {
     #[tokio::test]
     async fn trim_keeps_needed_pages_and_enough_decisions() {
         let folder = tempfile::tempdir().unwrap();
-        let log = wal::Log::open(wal::Options::new(folder.path())).unwrap();
+        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
         let opened = Journal::open(&log, "journal/x:".to_owned(), 2).await;
         let (mut journal, _) = opened.unwrap();
         for number in 1..=6 {
@@ -296,7 +296,7 @@ mod tests {
         }
         for (first_unsettled, left) in [(Some(5), 6), (Some(20), 5), (Some(21), 4), (None, 2)] {
             journal.trim(first_unsettled.map(at));
-            let owed = journal.queue.owed_records();
+            let owed = journal.queue.pending_records();
             assert_eq!(
                 (journal.pages.len(), owed),
                 (left, left as u64),

@@ -108,7 +108,7 @@ struct Rebalance {
     /// The end of the current handoff period.
     until: Option<Instant>,
     /// The number of spans accepted on behalf of other nodes, as of the last check.
-    taken_for_others: u64,
+    failover_items: u64,
     /// Whether this node has been a ring member yet. Traces recovered at startup may soon be its
     /// own again.
     was_member: bool,
@@ -172,7 +172,7 @@ impl Worker {
                 sharing,
                 owners,
                 until: None,
-                taken_for_others: 0,
+                failover_items: 0,
                 was_member: false,
             }
         });
@@ -527,7 +527,7 @@ impl Worker {
             [] => wal::Outcome::Delivered,
             dropped => wal::Outcome::Mixed { dropped },
         };
-        self.queue.settle(record.position, outcome);
+        self.queue.ack(record.position, outcome);
     }
 
     /// Updates the count of undecided traces across all tenants.
@@ -564,8 +564,8 @@ impl Rebalance {
     /// Returns the current ownership if this node may hold other nodes' traces.
     fn active_owners(&mut self) -> Option<Arc<Owners>> {
         let now = Instant::now();
-        let taken = self.sharing.taken_for_others();
-        let were_taken = std::mem::replace(&mut self.taken_for_others, taken) != taken;
+        let taken = self.sharing.failover_items();
+        let were_taken = std::mem::replace(&mut self.failover_items, taken) != taken;
         if were_taken || self.owners.has_changed().unwrap_or_default() {
             self.until = Some(now + REBALANCE_WINDOW);
         }

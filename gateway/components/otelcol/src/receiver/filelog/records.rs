@@ -4,17 +4,17 @@ use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 
 use common::{
     clock,
-    files::{Lines, Places, numbers},
+    files::{FilePositions, Lines, numbers},
     outlet::{Attached, Outlet, Refused},
     positions::Position,
 };
 use stanza::{Entry, Map, Piece, Splitter, State, Value};
-use tail::{Disk, Known, Line, Log, Place, Start, System};
+use tail::{Disk, FileRegistry, Line, ReadPosition, Start, System, Tailer};
 use tokio::time::Instant;
 
 use super::{Files, Settings};
 use crate::{
-    failures::Failures,
+    failures::RateLimitedLog,
     receiver::operators::{log_failures, payload},
 };
 
@@ -30,7 +30,7 @@ pub(super) struct Records {
     outlet: Outlet,
     position: Position<5>,
     component: Arc<str>,
-    failures: Arc<Failures>,
+    failures: Arc<RateLimitedLog>,
     path: Arc<str>,
     options: tail::Options,
     /// The attributes of all records of the file.
@@ -76,7 +76,7 @@ impl Records {
 
     /// Re-reads the file up to the stored offset, to restore the header attributes and the record
     /// number.
-    fn catch_up(&mut self, place: Place) {
+    fn catch_up(&mut self, place: ReadPosition) {
         let counts = self.settings.about.include_file_record_number;
         if place.offset == 0 || !(counts || self.is_header) {
             return;
@@ -84,8 +84,8 @@ impl Records {
         let Some(path) = path_of(&self.path, place.file) else {
             return;
         };
-        let known = Arc::new(Known::default());
-        let mut log = Log::new(
+        let known = Arc::new(FileRegistry::default());
+        let mut log = Tailer::new(
             Arc::new(System),
             known,
             self.options,
@@ -173,7 +173,7 @@ impl Records {
             let mut entry = Entry::new(text, observed, lines);
             entry.is_raw = self.settings.text.is_bytes;
             entry.path = Some(self.path.clone());
-            if let Err(why) = self.settings.attributes.give(&mut entry)
+            if let Err(why) = self.settings.attributes.apply(&mut entry)
                 && let Some(times) = self.failures.count("attributes", Instant::now())
             {
                 tracing::warn!(
@@ -229,7 +229,7 @@ impl Lines for Records {
 
     fn prepare(&mut self) {
         self.attributes = self.settings.about.of(&self.path);
-        if let Some(place) = Places::at(&self.position) {
+        if let Some(place) = FilePositions::at(&self.position) {
             self.catch_up(place);
         }
     }
@@ -278,7 +278,7 @@ impl Lines for Records {
         self.offer().await;
     }
 
-    fn reached_end(&mut self, place: &Place, bytes: u64) {
+    fn reached_end(&mut self, place: &ReadPosition, bytes: u64) {
         if !self.settings.deletes || place.offset < bytes || bytes == 0 {
             return;
         }

@@ -71,7 +71,7 @@ fn unpack(packed: &[u8]) -> Vec<u8> {
 
 fn ctx(folder: &Path) -> ComponentContext {
     let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-    services.open(wal::Log::open(wal::Options::new(folder)).unwrap());
+    services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
     ComponentContext::alone("otelcol.exporter.otlp.default", services)
 }
 

@@ -79,7 +79,7 @@ impl Totals {
 
 fn open(options: &wal::Options) -> Services {
     let services = Services::new(MemoryBudget::new(1 << 30), Logs::start());
-    services.open(wal::Log::open(options.clone()).unwrap());
+    services.open(wal::Wal::open(options.clone()).unwrap());
     services
 }
 

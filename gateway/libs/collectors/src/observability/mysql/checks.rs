@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{CheckResult, Collector, Teller, send_checks},
+    super::{CheckResult, Collector, EventSender, send_checks},
     Server,
 };
 
@@ -44,7 +44,7 @@ impl Collector for Checks<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let checks = [
             (
                 "AlloyVersion",

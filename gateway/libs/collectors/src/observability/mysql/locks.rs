@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{Collector, Fields, Line, Teller, text::Text},
+    super::{Collector, EventSender, Fields, Line, text::Text},
     Server, milliseconds,
 };
 
@@ -36,7 +36,7 @@ impl Collector for Locks<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let threshold = self.threshold.as_nanos() * 1000;
         let query = format!("{WAITS} WHERE w.lock_time > {threshold}");
         let rows = self.server.run_query(|_| query).await?;

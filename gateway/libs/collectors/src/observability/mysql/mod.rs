@@ -19,7 +19,9 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use protos::prometheus::exposition::Exposition;
 
-use super::{CONNECTIONS, Fields, Identity, Observer, Provider, Teller, list, run_periodically};
+use super::{
+    CONNECTIONS, EventSender, Fields, Identity, Observer, Provider, list, run_periodically,
+};
 use crate::{
     mysql::{Connection, Login, MARIADB, Mysql, Source},
     page::Page,
@@ -104,7 +106,7 @@ struct MetricState {
 
 /// Observes a MySQL server.
 #[derive(Debug)]
-pub struct Watched {
+pub struct ObservedServer {
     options: Options,
     server: Server,
     presence: super::Reachability,
@@ -113,7 +115,7 @@ pub struct Watched {
     exporter: Option<Mysql>,
 }
 
-impl Watched {
+impl ObservedServer {
     /// Creates the observer. It connects when it runs.
     pub fn new(options: Options, exporter: Option<Mysql>) -> Self {
         Self {
@@ -144,7 +146,7 @@ impl Watched {
     }
 }
 
-impl Observer for Watched {
+impl Observer for ObservedServer {
     async fn identify(&self) -> Result<Identity, String> {
         let asked = self.server.run_query(|connection| {
             let id = match is_mariadb(connection) {
@@ -164,7 +166,7 @@ impl Observer for Watched {
         Ok(Identity::of(&format!("{id}:{host}"), version))
     }
 
-    async fn run(&self, identity: &Identity, teller: Teller) {
+    async fn run(&self, identity: &Identity, teller: EventSender) {
         let (options, server) = (&self.options, &self.server);
         let own = OWN.into_iter();
         let excluded = own.chain(options.excluded_schemas.iter().map(String::as_str));

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{
     super::{
-        Collector, Fields, Teller, Throttle,
+        Collector, EventSender, Fields, Throttle,
         lexer::Dialect,
         plan::{About, Outcome},
         statement::{is_cut, is_reading},
@@ -139,7 +139,7 @@ impl Collector for Digests<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let lease = self.server.lease().await?;
         let has_samples = !is_mariadb(lease.connection()) && lease.connection().version[0] >= 8;
         drop(lease);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{Collector, Fields, Line, Teller, statement::traceparent, text::Text},
+    super::{Collector, EventSender, Fields, Line, statement::traceparent, text::Text},
     MetricState, Samples, Server, is_mariadb, milliseconds,
 };
 use crate::{
@@ -158,7 +158,7 @@ impl Collector for History<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let rows = self.server.run_query(|connection: &Connection| {
             let schema = match is_mariadb(connection) {
                 true => "information_schema",
@@ -345,7 +345,7 @@ fn sorted(event: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{mysql::Source, observability::mysql::Watched, sql::Pool};
+    use crate::{mysql::Source, observability::mysql::ObservedServer, sql::Pool};
 
     #[test]
     fn handles_timer_wraparound_and_restart() {
@@ -380,7 +380,7 @@ mod tests {
             sets_up: None,
         };
         let seen = MetricState::default();
-        let login = Watched::login(Source::default());
+        let login = ObservedServer::login(Source::default());
         let server = Pool::new(login, 1);
         let history = History::new(&options, &server, "('mysql')", &seen);
         let statement = [

@@ -10,7 +10,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 
 use super::{
     super::{
-        Collector, Fields, Line, Teller, Throttle, list,
+        Collector, EventSender, Fields, Line, Throttle, list,
         table::{Column, ForeignKey, Index, Table, encoded},
         text::Text,
     },
@@ -50,7 +50,7 @@ impl Collector for Schema<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let mut lease = self.server.lease().await?;
         let query = format!(
             "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema NOT IN {} ORDER BY 1, 2",

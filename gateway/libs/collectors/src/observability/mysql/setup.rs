@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    super::{Collector, Fields, Teller},
+    super::{Collector, EventSender, Fields},
     MetricState, Server, lock, text,
 };
 
@@ -21,7 +21,7 @@ impl Collector for Consumers<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
         let query = "SELECT name, enabled FROM performance_schema.setup_consumers";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let consumers = rows.rows.iter().map(|row| {
@@ -46,7 +46,7 @@ impl Collector for ConsumerEnabler<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
         // The statement consumers are enabled by default in MySQL, but not in MariaDB.
         let query = "UPDATE performance_schema.setup_consumers SET enabled = 'YES' \
                      WHERE name IN ('events_statements_cpu', 'events_statements_current', \
@@ -71,7 +71,7 @@ impl Collector for Actors<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, _: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
         let query = "SELECT substring_index(current_user(), '@', 1)";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let user = text(

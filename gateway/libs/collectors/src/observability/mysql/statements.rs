@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     super::{
-        Collector, Fields, Line, Teller,
+        Collector, EventSender, Fields, Line,
         lexer::Dialect,
         statement::{is_cut, tables},
         text::Text,
@@ -28,7 +28,7 @@ impl Collector for Statements<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let rows = self.server.run_query(|connection| {
             // Fetch the unredacted sample only if the digest text is truncated and may lack table
             // names.

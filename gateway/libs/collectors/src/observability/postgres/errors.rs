@@ -51,7 +51,7 @@ pub struct Kind {
 
 /// A parsed log line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ParsedLogLine {
     /// An error to count.
     Error(Failure),
     /// A probable error with an unexpected prefix.
@@ -121,13 +121,15 @@ impl Errors {
     }
 
     /// Parses a log line. Returns `None` if it is irrelevant.
-    pub fn read(&self, line: &str) -> Option<Seen> {
+    pub fn read(&self, line: &str) -> Option<ParsedLogLine> {
         let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
         // Continuation lines are indented with a tab.
         if let Some(text) = line.strip_prefix('\t') {
-            return self.emits_entries.then(|| Seen::More(text.to_owned()));
+            return self
+                .emits_entries
+                .then(|| ParsedLogLine::More(text.to_owned()));
         }
-        let other = self.emits_entries.then_some(Seen::Other);
+        let other = self.emits_entries.then_some(ParsedLogLine::Other);
         let is_error = has(&["ERROR:", "FATAL:", "PANIC:"]);
         let is_statement = self.emits_entries && has(&["STATEMENT:"]);
         if !is_error && !is_statement {
@@ -135,7 +137,7 @@ impl Errors {
         }
         let Some(parts) = PREFIX.captures(line) else {
             return if is_error {
-                Some(Seen::Unreadable)
+                Some(ParsedLogLine::Unreadable)
             } else {
                 other
             };
@@ -148,7 +150,7 @@ impl Errors {
             "ERROR" | "FATAL" | "PANIC" => {}
             "STATEMENT" if self.emits_entries => {
                 let (process, text) = (process.to_owned(), text.to_owned());
-                return Some(Seen::Statement { process, text });
+                return Some(ParsedLogLine::Statement { process, text });
             }
             _ => return other,
         }
@@ -163,7 +165,7 @@ impl Errors {
         if is_excluded || time.is_some_and(|time| time <= self.begun) {
             return other;
         }
-        Some(Seen::Error(Failure {
+        Some(ParsedLogLine::Error(Failure {
             kind: Kind {
                 severity: label.to_owned(),
                 code: code.to_owned(),
@@ -176,15 +178,15 @@ impl Errors {
     }
 
     /// Counts errors and associates them with their statements.
-    pub fn count(&self, seen: &[Seen]) {
+    pub fn count(&self, seen: &[ParsedLogLine]) {
         let mut counts = lock(&self.counts);
         let mut failures = lock(&self.failures);
         for seen in seen {
             match seen {
-                Seen::Unreadable => {
+                ParsedLogLine::Unreadable => {
                     self.unreadable.fetch_add(1, Ordering::Relaxed);
                 }
-                Seen::Error(failure) => {
+                ParsedLogLine::Error(failure) => {
                     if counts.len() < KINDS || counts.contains_key(&failure.kind) {
                         *counts.entry(failure.kind.clone()).or_default() += 1;
                     }
@@ -192,9 +194,9 @@ impl Errors {
                         failures.begin(failure.clone());
                     }
                 }
-                Seen::Statement { process, text } => failures.statement(process, text),
-                Seen::More(text) => failures.more(text),
-                Seen::Other => failures.end(),
+                ParsedLogLine::Statement { process, text } => failures.statement(process, text),
+                ParsedLogLine::More(text) => failures.more(text),
+                ParsedLogLine::Other => failures.end(),
             }
         }
     }
@@ -306,7 +308,7 @@ mod tests {
             "2026-12-20 10:30:00.123 UTC [77] ERROR:  another prefix".to_owned(),
             "LOG:  checkpoint".to_owned(),
         ];
-        let seen: Vec<Seen> = seen.iter().filter_map(|line| errors.read(line)).collect();
+        let seen: Vec<ParsedLogLine> = seen.iter().filter_map(|line| errors.read(line)).collect();
         errors.count(&seen);
         let mut page = Exposition::new();
         errors.write(&mut Page::new(&mut page));
@@ -324,7 +326,8 @@ mod tests {
     fn error_is_reported_with_its_statement() {
         let errors = Errors::new(Vec::new(), vec!["me".to_owned()], true);
         let read = |lines: &[String]| {
-            let seen: Vec<Seen> = lines.iter().filter_map(|line| errors.read(line)).collect();
+            let seen: Vec<ParsedLogLine> =
+                lines.iter().filter_map(|line| errors.read(line)).collect();
             errors.count(&seen);
         };
         let told = || {

@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use super::{
-    super::{Collector, Line, Teller, fingerprint::fingerprint, text::Text},
+    super::{Collector, EventSender, Line, fingerprint::fingerprint, text::Text},
     errors::{Errors, Kind},
     lock,
 };
@@ -125,7 +125,7 @@ impl Collector for ErrorLogCollector {
         INTERVAL
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let lines = lock(&self.0.failures).take();
         teller.send_lines(lines).await;
         Ok(())

@@ -19,7 +19,9 @@ use std::{
 use futures::future::{BoxFuture, join_all};
 use protos::prometheus::exposition::Exposition;
 
-use super::{CONNECTIONS, Fields, Identity, Observer, Provider, Teller, list, run_periodically};
+use super::{
+    CONNECTIONS, EventSender, Fields, Identity, Observer, Provider, list, run_periodically,
+};
 use crate::{
     page::Page,
     postgres::{Connection, Postgres, Source},
@@ -76,7 +78,7 @@ type Tables = Arc<Mutex<BTreeMap<String, BTreeSet<(String, String)>>>>;
 
 /// Observes a PostgreSQL server.
 #[derive(Debug)]
-pub struct Watched {
+pub struct ObservedServer {
     options: Options,
     server: Server,
     tables: Tables,
@@ -86,7 +88,7 @@ pub struct Watched {
     exporter: Option<Postgres>,
 }
 
-impl Watched {
+impl ObservedServer {
     /// Creates the observer. It connects when it runs.
     pub fn new(options: Options, exporter: Option<Postgres>) -> Self {
         Self {
@@ -136,7 +138,7 @@ impl Watched {
     }
 }
 
-impl Observer for Watched {
+impl Observer for ObservedServer {
     async fn identify(&self) -> Result<Identity, String> {
         let asked = self.server.run_query(|_| {
             "SELECT (pg_control_system()).system_identifier, inet_server_addr(), inet_server_port(), \
@@ -153,7 +155,7 @@ impl Observer for Watched {
         Ok(Identity::of(&format!("{system}:{address}:{port}"), version))
     }
 
-    async fn run(&self, identity: &Identity, teller: Teller) {
+    async fn run(&self, identity: &Identity, teller: EventSender) {
         let users = match self.excluded_users().await {
             Ok(users) => users,
             // The server is down, and the caller reconnects.

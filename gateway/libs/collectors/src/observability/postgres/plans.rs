@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{
     super::{
-        Collector, Fields, Teller, Throttle,
+        Collector, EventSender, Fields, Throttle,
         lexer::{Dialect, Kind, tokens},
         plan::{About, Details, Step},
         statement::{is_cut, is_reading, redacted},
@@ -119,7 +119,7 @@ impl<'o> Plans<'o> {
         &mut self,
         database: &str,
         statements: Vec<(String, String)>,
-        teller: &Teller,
+        teller: &EventSender,
     ) -> Result<(), String> {
         let source = self.server.source().database(database);
         let mut lease = None;
@@ -178,7 +178,7 @@ impl Collector for Plans<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         if self.waiting.is_empty() {
             self.find().await?;
         }

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     super::{
-        Collector, Fields, Line, Teller,
+        Collector, EventSender, Fields, Line,
         statement::traceparent,
         text::{Text, duration},
     },
@@ -163,7 +163,7 @@ impl Collector for Sessions<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let query = self.query();
         let mut lease = self.server.lease().await?;
         if lease.connection().version[0] < SINCE {

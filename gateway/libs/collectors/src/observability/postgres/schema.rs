@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{
     super::{
-        Collector, Fields, Line, Teller, Throttle, list,
+        Collector, EventSender, Fields, Line, Throttle, list,
         table::{Column, ForeignKey, Index, Table, encoded},
         text::Text,
     },
@@ -56,7 +56,11 @@ impl<'o> Schema<'o> {
         }
     }
 
-    async fn collect_database(&mut self, database: &str, teller: &Teller) -> Result<(), String> {
+    async fn collect_database(
+        &mut self,
+        database: &str,
+        teller: &EventSender,
+    ) -> Result<(), String> {
         let source = self.server.source().database(database);
         let mut lease = self.server.visit(&source).await?;
         let query = format!(
@@ -104,7 +108,7 @@ impl Collector for Schema<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let query = format!(
             "SELECT d.datname FROM pg_database d WHERE NOT d.datistemplate AND d.datallowconn \
              AND has_database_privilege(d.datname, 'CONNECT') AND {} ORDER BY 1",

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     super::{
-        Collector, Fields, Line, Teller,
+        Collector, EventSender, Fields, Line,
         fingerprint::fingerprint,
         lexer::Dialect,
         statement::{Name, bare, tables},
@@ -33,7 +33,7 @@ impl Collector for Statements<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &Teller) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let query = format!(
             "SELECT s.queryid, d.datname, s.query \
              FROM pg_stat_statements s JOIN pg_database d ON d.oid = s.dbid \

@@ -12,7 +12,7 @@ use protos::otlp::metrics::v1::{
 use protos::otlp::{Message, common::v1::KeyValueList};
 
 use super::{DELTA, attributes_mut, text_attribute};
-use crate::Failure;
+use crate::EvalError;
 use crate::context::Context;
 use crate::functions::editors::inputs;
 use crate::functions::{Argument, Check, Function, Kind, editor, literal_text, optional, required};
@@ -37,7 +37,7 @@ pub(super) const TABLE: &[Function] = &[
         |arguments, context| {
             let mut metric = context.metric()?;
             if matches!(metric.data, Some(Data::Summary(_))) {
-                return Err(Failure::new(
+                return Err(EvalError::new(
                     "aggregate_on_attributes does not support aggregating Summary metrics",
                 ));
             }
@@ -86,7 +86,7 @@ fn aggregate(
     arguments: &[Argument],
     context: &mut Context<'_>,
     mut metric: Metric,
-) -> Result<(), Failure> {
+) -> Result<(), EvalError> {
     let function = inputs(arguments, context).text(0)?.into_owned();
     match &mut metric.data {
         Some(Data::Gauge(data)) => {

@@ -10,7 +10,7 @@ use crate::functions::{
     Argument, Function, Kind, editor, literal_text, optional, required, written,
 };
 use crate::record::Record;
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 pub(super) const METRIC: &[Function] = &[editor(
     "convert_exponential_histogram_to_histogram",
@@ -52,7 +52,7 @@ pub(super) const DATA_POINT: &[Function] = &[editor(
 })];
 
 /// Converts an exponential histogram to one with explicit bounds.
-fn convert(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn convert(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let mut metric = context.metric()?;
     let Some(Data::ExponentialHistogram(source)) = metric.data else {
         return Ok(());
@@ -63,7 +63,7 @@ fn convert(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Fail
         let bound = coerce::double_like(&bound.get(inputs.scope)?)?;
         Ok(bound.unwrap_or_default())
     });
-    let bounds: Vec<f64> = bounds.collect::<Result<_, Failure>>()?;
+    let bounds: Vec<f64> = bounds.collect::<Result<_, EvalError>>()?;
     let points = source
         .data_points
         .into_iter()
@@ -134,11 +134,11 @@ fn distribute(point: &ExponentialHistogramDataPoint, bounds: &[f64], spread: &st
 }
 
 /// Parses a bucket limit.
-fn limit_of(value: &Value<'_>) -> Result<usize, Failure> {
+fn limit_of(value: &Value<'_>) -> Result<usize, EvalError> {
     let number = coerce::double_like(value)?.unwrap_or_default();
     match number >= 1.0 && number.fract() == 0.0 {
         true => Ok(number as usize),
-        false => Err(Failure::new(format!(
+        false => Err(EvalError::new(format!(
             "target_value must be a positive integer when method is \"limit_buckets\", got {number}"
         ))),
     }
@@ -148,7 +148,7 @@ fn limit_of(value: &Value<'_>) -> Result<usize, Failure> {
 const COUNTS: u32 = 6;
 const BOUNDS: u32 = 7;
 
-fn merge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn merge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     if context.kind != Some(protos::MetricKind::Histogram) {
         return Ok(());
     }
@@ -184,7 +184,7 @@ fn merge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failur
         /// Tolerance when matching a bound.
         const NEAR: f64 = 1e-12;
         let target = coerce::double_like(&target)?;
-        let target = target.ok_or_else(|| Failure::new("target_value must not be nil"))?;
+        let target = target.ok_or_else(|| EvalError::new("target_value must not be nil"))?;
         let at = bounds
             .iter()
             .position(|bound| (bound - target).abs() < NEAR);

@@ -8,7 +8,7 @@ use protos::otlp::metrics::v1::{
 };
 
 use super::{CHECK_TEMPORALITY, add, temporality, text_attribute};
-use crate::Failure;
+use crate::EvalError;
 use crate::context::Context;
 use crate::functions::editors::inputs;
 use crate::functions::{Argument, Function, Kind, Parameter, editor, optional, required};
@@ -101,7 +101,7 @@ fn sum_of(
     arguments: &[Argument],
     context: &Context<'_>,
     data_points: Vec<NumberDataPoint>,
-) -> Result<Sum, Failure> {
+) -> Result<Sum, EvalError> {
     let inputs = inputs(arguments, context);
     Ok(Sum {
         data_points,
@@ -126,7 +126,7 @@ fn summary_to_sum(
     context: &mut Context<'_>,
     suffix: &'static str,
     value: impl Fn(&SummaryDataPoint) -> Number,
-) -> Result<(), Failure> {
+) -> Result<(), EvalError> {
     let metric = context.metric()?;
     let Some(Data::Summary(summary)) = &metric.data else {
         return Ok(());
@@ -143,7 +143,7 @@ fn summary_to_sum(
     add(context, &sibling(&metric, &suffix, Data::Sum(sum)))
 }
 
-fn quantiles_to_gauge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn quantiles_to_gauge(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let metric = context.metric()?;
     let Some(Data::Summary(summary)) = &metric.data else {
         return Ok(());
@@ -172,7 +172,7 @@ fn quantiles_to_gauge(arguments: &[Argument], context: &mut Context<'_>) -> Resu
     )
 }
 
-fn scale(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn scale(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let mut metric = context.metric()?;
     let inputs = inputs(arguments, context);
     let factor = inputs.double_like(0)?.unwrap_or(1.0);
@@ -222,11 +222,11 @@ fn scale(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failur
             }
         }
         Some(Data::ExponentialHistogram(_)) => {
-            return Err(Failure::new(
+            return Err(EvalError::new(
                 "exponential histograms are not supported by the 'scale_metric' function",
             ));
         }
-        None => return Err(Failure::new("unsupported metric type: 'Empty'")),
+        None => return Err(EvalError::new("unsupported metric type: 'Empty'")),
     }
     context.set_metric(&metric);
     Ok(())

@@ -6,7 +6,7 @@ use protos::otlp::metrics::v1::{NumberDataPoint, Sum, metric::Data};
 
 use super::convert::sibling;
 use super::{CUMULATIVE, add, kind_name};
-use crate::Failure;
+use crate::EvalError;
 use crate::context::Context;
 use crate::functions::editors::inputs;
 use crate::functions::{Argument, Function, Kind, Parameter, editor, optional, required};
@@ -38,7 +38,7 @@ fn extract(
     context: &mut Context<'_>,
     name: &str,
     suffix: &'static str,
-) -> Result<(), Failure> {
+) -> Result<(), EvalError> {
     let metric = context.metric()?;
     macro_rules! points {
         ($data:expr, $sum:expr) => {
@@ -67,7 +67,7 @@ fn extract(
         _ => (0, Vec::new()),
     };
     if temporality == 0 {
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "{name} requires an input metric of type Histogram, ExponentialHistogram or Summary, got {}",
             kind_name(&metric)
         )));

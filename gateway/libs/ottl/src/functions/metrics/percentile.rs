@@ -11,7 +11,7 @@ use super::convert::sibling;
 use crate::context::Context;
 use crate::functions::editors::inputs;
 use crate::functions::{Argument, Function, Kind, editor, optional, required, written};
-use crate::{Failure, Value, coerce};
+use crate::{EvalError, Value, coerce};
 
 pub(super) const TABLE: &[Function] = &[editor(
     "extract_percentile_metric",
@@ -29,7 +29,7 @@ pub(super) const TABLE: &[Function] = &[editor(
     }
 })];
 
-fn extract(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), Failure> {
+fn extract(arguments: &[Argument], context: &mut Context<'_>) -> Result<(), EvalError> {
     let metric = context.metric()?;
     let inputs = inputs(arguments, context);
     let percentile = inputs.double_like(0)?.unwrap_or_default();
@@ -79,19 +79,19 @@ fn between(lower: f64, upper: f64, share: f64) -> f64 {
     lower + share * (upper - lower)
 }
 
-fn malformed(rank: u64, count: u64) -> Failure {
-    Failure::new(format!(
+fn malformed(rank: u64, count: u64) -> EvalError {
+    EvalError::new(format!(
         "calculating histogram percentile: malformed data: cumulative count doesn't reach target count corresponding to percentile. targetCount={rank}, total count={count}"
     ))
 }
 
-fn of_histogram(point: &HistogramDataPoint, percentile: f64) -> Result<Option<f64>, Failure> {
+fn of_histogram(point: &HistogramDataPoint, percentile: f64) -> Result<Option<f64>, EvalError> {
     let (counts, bounds) = (&point.bucket_counts, &point.explicit_bounds);
     if point.count == 0 || counts.is_empty() {
         return Ok(None);
     }
     if counts.len() != bounds.len() + 1 {
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "calculating histogram percentile: malformed data: bucketCounts length ({}) != explicitBounds length ({}) + 1",
             counts.len(),
             bounds.len()
@@ -130,7 +130,7 @@ fn of_histogram(point: &HistogramDataPoint, percentile: f64) -> Result<Option<f6
 fn of_exponential(
     point: &ExponentialHistogramDataPoint,
     percentile: f64,
-) -> Result<Option<f64>, Failure> {
+) -> Result<Option<f64>, EvalError> {
     let counts = |buckets: &Option<Buckets>| match buckets {
         Some(buckets) => (buckets.offset, buckets.bucket_counts.clone()),
         None => (0, Vec::new()),

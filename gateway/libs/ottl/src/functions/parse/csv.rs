@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::functions::{Argument, Check, Inputs, literal_text};
 use crate::value::Map;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 pub(super) const CHECK: Check = |arguments, _| {
     for (index, name) in [(2, "delimiter"), (3, "header_delimiter")] {
@@ -30,13 +30,13 @@ pub(super) const CHECK: Check = |arguments, _| {
 const DELIMITER: &str = ",";
 
 /// The column names.
-fn names<'v>(inputs: Inputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, Failure> {
+fn names<'v>(inputs: Inputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, EvalError> {
     if let Ok(names) = inputs.ready::<Vec<String>>(1) {
         return Ok(names.iter().map(Cow::from).collect());
     }
     let header = inputs.text(1)?;
     if header.is_empty() {
-        return Err(Failure::new("headers must not be an empty string"));
+        return Err(EvalError::new("headers must not be an empty string"));
     }
     let delimiter = match inputs.has(3) {
         true => &inputs.text(3)?,
@@ -46,7 +46,7 @@ fn names<'v>(inputs: Inputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, F
     Ok(names.map(|name| name.to_owned().into()).collect())
 }
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     let delimiter = inputs.text_or(2, DELIMITER)?;
     let names = names(inputs, &delimiter)?;
@@ -55,11 +55,11 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
         "ignoreQuotes" => text.split(&*delimiter).map(str::to_owned).collect(),
         mode => {
             let delimiter = delimiter.chars().next().unwrap_or(',');
-            split(&text, delimiter, mode == "lazyQuotes").map_err(Failure::new)?
+            split(&text, delimiter, mode == "lazyQuotes").map_err(EvalError::new)?
         }
     };
     if names.len() != fields.len() {
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "map csv headers: wrong number of fields: expected {}, found {}",
             names.len(),
             fields.len()

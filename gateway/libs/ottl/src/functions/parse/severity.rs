@@ -2,7 +2,7 @@
 
 use crate::functions::{Check, Inputs, written};
 use crate::value::Map;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 /// Named ranges of HTTP status codes.
 const RANGES: [(&str, i64); 4] = [("2xx", 200), ("3xx", 300), ("4xx", 400), ("5xx", 500)];
@@ -55,16 +55,16 @@ fn range(range: &Value<'_>) -> Option<(i64, i64)> {
     }
 }
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let value = inputs.any(0)?;
     if !matches!(value, Value::Text(_) | Value::Int(_)) {
         let kind = value.type_name();
-        return Err(Failure::new(format!(
+        return Err(EvalError::new(format!(
             "could not map log level: unsupported value type: {kind}"
         )));
     }
     let Some(Value::Map(Map(mapping))) = inputs.written(1) else {
-        return Err(Failure::new("severity mapping must be a literal PMap"));
+        return Err(EvalError::new("severity mapping must be a literal PMap"));
     };
     let fits = |criterion: &Value<'_>| {
         let Value::Map(criterion) = criterion else {
@@ -92,7 +92,7 @@ pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
             let value = value.shown()?;
             let message =
                 format!("could not map log level: no matching log level found for value '{value}'");
-            Err(Failure::new(message))
+            Err(EvalError::new(message))
         }
     }
 }

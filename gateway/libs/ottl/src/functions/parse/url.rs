@@ -2,14 +2,14 @@
 
 use crate::functions::Inputs;
 use crate::value::Map;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     if text.is_empty() {
-        return Err(Failure::new("url cannot be empty"));
+        return Err(EvalError::new("url cannot be empty"));
     }
-    let wrong = |why: &str| Failure::new(format!("parse {text:?}: {why}"));
+    let wrong = |why: &str| EvalError::new(format!("parse {text:?}: {why}"));
     if text.contains(|letter: char| letter.is_ascii_control()) {
         return Err(wrong("invalid control character in URL"));
     }

@@ -5,7 +5,7 @@
 
 use crate::functions::Inputs;
 use crate::value::Map;
-use crate::{Failure, Value};
+use crate::{EvalError, Value};
 
 const UNKNOWN: &str = "Other";
 
@@ -137,7 +137,7 @@ const WINDOWS: &[(&str, &str)] = &[
     ("5.1", "XP"),
 ];
 
-pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, Failure> {
+pub(super) fn parse(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     let agent = inputs.text(0)?;
     let (name, version) = client_of(&agent);
     let (system, system_version) = system_of(&agent);

@@ -3,17 +3,17 @@
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints, Service};
 
-use super::{super::world::World, ports::Pods, service::labels};
+use super::{super::world::ClusterObjects, ports::Pods, service::labels};
 use crate::kubernetes::labels::{Labels, name, namespace, text};
 
 /// Returns the service with the same name as the endpoints.
-pub(super) fn service<'w>(world: &'w World, endpoints: &Endpoints) -> Option<&'w Service> {
+pub(super) fn service<'w>(world: &'w ClusterObjects, endpoints: &Endpoints) -> Option<&'w Service> {
     let metadata = &endpoints.metadata;
     world.service(namespace(metadata), name(metadata))
 }
 
 /// Adds the targets of an Endpoints object.
-pub(super) fn add(world: &World, endpoints: &Endpoints, targets: &mut Vec<Target>) {
+pub(super) fn add(world: &ClusterObjects, endpoints: &Endpoints, targets: &mut Vec<Target>) {
     let namespace = namespace(&endpoints.metadata);
     let mut common = Labels::default();
     common.set("namespace", namespace);
@@ -45,7 +45,7 @@ pub(super) fn add(world: &World, endpoints: &Endpoints, targets: &mut Vec<Target
 }
 
 fn of_address(
-    world: &World,
+    world: &ClusterObjects,
     address: &EndpointAddress,
     port: &EndpointPort,
     ready: &str,

@@ -7,20 +7,20 @@ use k8s_openapi::api::{
     discovery::v1::{Endpoint, EndpointPort, EndpointSlice},
 };
 
-use super::{super::world::World, ports::Pods, service::labels};
+use super::{super::world::ClusterObjects, ports::Pods, service::labels};
 use crate::kubernetes::labels::{Labels, namespace, text};
 
 /// The label that names the service of a slice.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 /// Returns the service of a slice.
-pub(super) fn service<'w>(world: &'w World, slice: &EndpointSlice) -> Option<&'w Service> {
+pub(super) fn service<'w>(world: &'w ClusterObjects, slice: &EndpointSlice) -> Option<&'w Service> {
     let marks = slice.metadata.labels.as_ref()?;
     world.service(namespace(&slice.metadata), marks.get(SERVICE_NAME)?)
 }
 
 /// Adds the targets of a slice.
-pub(super) fn add(world: &World, slice: &EndpointSlice, targets: &mut Vec<Target>) {
+pub(super) fn add(world: &ClusterObjects, slice: &EndpointSlice, targets: &mut Vec<Target>) {
     let namespace = namespace(&slice.metadata);
     let mut common = Labels::default();
     common.set("namespace", namespace);
@@ -62,7 +62,12 @@ fn is_secondary(service: &Service, slice: &EndpointSlice) -> bool {
     has_two && first.is_some_and(|first| *first != slice.address_type)
 }
 
-fn of_address(world: &World, address: &str, endpoint: &Endpoint, port: &EndpointPort) -> Labels {
+fn of_address(
+    world: &ClusterObjects,
+    address: &str,
+    endpoint: &Endpoint,
+    port: &EndpointPort,
+) -> Labels {
     let mut labels = Labels::default();
     match port.port {
         Some(number) => labels.set_address(join_host_port(address, number)),

@@ -3,11 +3,11 @@
 use engine::discovery::Target;
 use k8s_openapi::api::networking::v1::{Ingress, IngressRule, IngressSpec};
 
-use super::super::world::World;
+use super::super::world::ClusterObjects;
 use crate::kubernetes::labels::{Labels, namespace, text};
 
 /// Adds a target for each path.
-pub(super) fn add(world: &World, ingress: &Ingress, targets: &mut Vec<Target>) {
+pub(super) fn add(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<Target>) {
     let Some(spec) = &ingress.spec else {
         return;
     };

@@ -11,15 +11,15 @@ mod service;
 use engine::discovery::Target;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::world::World;
+use super::world::ClusterObjects;
 use crate::kubernetes::{labels::namespace, pod::Pod};
 pub(super) use pod::Memory;
 
 /// Selects objects by namespace and labels. Endpoints are selected by their service's labels.
-type Choice<'a> = &'a dyn Fn(&str, Marks<'_>) -> bool;
+type Choice<'a> = &'a dyn Fn(&str, LabelLookup<'_>) -> bool;
 
 /// Looks up a label by name.
-pub type Marks<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
+pub type LabelLookup<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
 
 /// The type of object to discover.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -63,12 +63,12 @@ impl Role {
     }
 
     /// Returns all targets.
-    pub(super) fn targets(self, world: &World) -> Vec<Target> {
+    pub(super) fn targets(self, world: &ClusterObjects) -> Vec<Target> {
         self.chosen(world, &|_, _| true)
     }
 
     /// Returns the targets of the selected objects.
-    pub fn chosen(self, world: &World, is_chosen: Choice<'_>) -> Vec<Target> {
+    pub fn chosen(self, world: &ClusterObjects, is_chosen: Choice<'_>) -> Vec<Target> {
         let fits = |metadata: &ObjectMeta, marked: Option<&ObjectMeta>| {
             let labels = marked.and_then(|marked| marked.labels.as_ref());
             let value = |name: &str| labels?.get(name).map(String::as_str);
@@ -125,7 +125,7 @@ impl Role {
 /// Returns a pod's targets without node or namespace metadata.
 pub(in crate::discovery) fn of_pod(pod: &Pod) -> Vec<Target> {
     let mut targets = Vec::new();
-    pod::add(&World::default(), pod, &mut targets);
+    pod::add(&ClusterObjects::default(), pod, &mut targets);
     targets
 }
 

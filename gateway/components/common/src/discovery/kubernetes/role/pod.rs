@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::{Namespace, Node};
 
-use super::super::world::World;
+use super::super::world::ClusterObjects;
 use crate::kubernetes::{
     pod::{Pod, labels},
     watch::{Objects, join},
@@ -25,7 +25,7 @@ struct CachedTargets {
 
 impl Memory {
     /// Returns the targets of all pods.
-    pub(in super::super) fn targets(&mut self, world: &World) -> Vec<Target> {
+    pub(in super::super) fn targets(&mut self, world: &ClusterObjects) -> Vec<Target> {
         self.0.retain(|key, _| world.pods.contains_key(key));
         let mut targets = Vec::new();
         for (key, pod) in &world.pods {
@@ -70,7 +70,7 @@ fn is_same<T>(one: &Option<Arc<T>>, other: &Option<Arc<T>>) -> bool {
 }
 
 /// Adds the targets of a pod.
-pub(super) fn add(world: &World, pod: &Pod, targets: &mut Vec<Target>) {
+pub(super) fn add(world: &ClusterObjects, pod: &Pod, targets: &mut Vec<Target>) {
     // With a node selector, skip pods on other nodes.
     let is_elsewhere = world.nodes.is_some() && world.node(&pod.node).is_none();
     if pod.ip.is_empty() || is_elsewhere {

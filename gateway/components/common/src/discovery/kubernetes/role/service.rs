@@ -3,7 +3,7 @@
 use engine::discovery::{Target, join_host_port};
 use k8s_openapi::api::core::v1::Service;
 
-use super::super::world::World;
+use super::super::world::ClusterObjects;
 use crate::kubernetes::labels::{Labels, name, namespace, text};
 
 /// Returns the labels shared by all targets of a service.
@@ -15,7 +15,7 @@ pub(super) fn labels(service: &Service) -> Labels {
 }
 
 /// Adds a target for each port.
-pub(super) fn add(world: &World, service: &Service, targets: &mut Vec<Target>) {
+pub(super) fn add(world: &ClusterObjects, service: &Service, targets: &mut Vec<Target>) {
     let Some(spec) = &service.spec else {
         return;
     };

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::kubernetes::watch::{Kept, Objects, keyed};
+use crate::kubernetes::watch::{Cacheable, Objects, keyed};
 
-fn objects<K: Kept>(objects: Value) -> Objects<K> {
+fn objects<K: Cacheable>(objects: Value) -> Objects<K> {
     let objects: Vec<K::Object> = serde_json::from_value(objects).unwrap();
     objects.into_iter().map(keyed::<K>).collect()
 }
@@ -76,16 +76,16 @@ fn namespace() -> Value {
     json!({ "metadata": { "name": "shop", "labels": { "team": "red" } } })
 }
 
-fn world() -> World {
-    World {
+fn world() -> ClusterObjects {
+    ClusterObjects {
         pods: objects(json!([pod()])),
         services: objects(json!([service()])),
-        ..World::default()
+        ..ClusterObjects::default()
     }
 }
 
-fn with_metadata(world: World) -> World {
-    World {
+fn with_metadata(world: ClusterObjects) -> ClusterObjects {
+    ClusterObjects {
         nodes: Some(objects(json!([node()]))),
         namespaces: Some(objects(json!([namespace()]))),
         ..world
@@ -95,7 +95,7 @@ fn with_metadata(world: World) -> World {
 type LabelMap = BTreeMap<String, String>;
 
 /// Returns the targets sorted by address, without the `__meta_kubernetes_` prefix.
-fn targets(role: Role, world: &World) -> Vec<LabelMap> {
+fn targets(role: Role, world: &ClusterObjects) -> Vec<LabelMap> {
     let mut targets = role.targets(world);
     targets.sort();
     let shown = |target: &Target| -> LabelMap {
@@ -156,9 +156,9 @@ fn node_target_uses_preferred_address() {
     ]);
     assert_eq!(found, [expected]);
     let nowhere = json!([{ "metadata": { "name": "n2" }, "status": {} }]);
-    let world = World {
+    let world = ClusterObjects {
         nodes: Some(objects(nowhere)),
-        ..World::default()
+        ..ClusterObjects::default()
     };
     assert!(targets(Role::Node, &world).is_empty());
 }
@@ -186,9 +186,9 @@ fn service_has_one_target_per_port() {
     let mut external = service();
     external["spec"]["type"] = "ExternalName".into();
     external["spec"]["externalName"] = "web.example.com".into();
-    let world = World {
+    let world = ClusterObjects {
         services: objects(json!([external])),
-        ..World::default()
+        ..ClusterObjects::default()
     };
     let found = targets(Role::Service, &world).remove(0);
     assert_eq!(found["service_external_name"], "web.example.com");
@@ -232,16 +232,16 @@ fn pod_has_one_target_per_container_port() {
     assert_eq!(attached[0]["node_name"], "n1");
     assert_eq!(attached[0]["namespace_label_team"], "red");
     // The node selector excludes the pod's node.
-    let elsewhere = World {
+    let elsewhere = ClusterObjects {
         nodes: Some(Objects::new()),
         ..world()
     };
     assert!(targets(Role::Pod, &elsewhere).is_empty());
     let mut starting = pod();
     starting["status"]["podIP"] = Value::Null;
-    let starting = World {
+    let starting = ClusterObjects {
         pods: objects(json!([starting])),
-        ..World::default()
+        ..ClusterObjects::default()
     };
     assert!(targets(Role::Pod, &starting).is_empty());
 }
@@ -258,7 +258,7 @@ fn endpoints_include_other_pod_ports() {
                 "targetRef": { "kind": "Node", "name": "n1" } }],
         }],
     }]);
-    let world = World {
+    let world = ClusterObjects {
         endpoints: objects(endpoints),
         ..world()
     };
@@ -327,12 +327,12 @@ fn secondary_ip_family_slices_are_skipped() {
     dual["spec"]["ipFamilyPolicy"] = "PreferDualStack".into();
     dual["spec"]["ipFamilies"] = json!(["IPv4", "IPv6"]);
     let slices = json!([slice("IPv4", "10.1.0.1"), slice("IPv6", "fd00::1")]);
-    let single = World {
+    let single = ClusterObjects {
         slices: objects(slices.clone()),
         ..world()
     };
     assert_eq!(targets(Role::EndpointSlice, &single).len(), 4);
-    let world = World {
+    let world = ClusterObjects {
         slices: objects(slices),
         services: objects(json!([dual])),
         ..world()
@@ -397,9 +397,9 @@ fn ingress_has_one_target_per_path() {
             ],
         },
     }]);
-    let world = World {
+    let world = ClusterObjects {
         ingresses: objects(ingress),
-        ..World::default()
+        ..ClusterObjects::default()
     };
     let target = |host, scheme, path| {
         shown(&[

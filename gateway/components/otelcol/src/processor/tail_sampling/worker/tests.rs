@@ -70,7 +70,7 @@ struct Fixture {
 impl Fixture {
     fn new(folder: &tempfile::TempDir, blocks: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
-        services.open(wal::Log::open(wal::Options::new(folder.path())).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
         let ctx = ComponentContext::alone("otelcol.processor.tail_sampling.x", services.clone());
         let output = Arc::new(Output::default());
         let arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();
