@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 
 /// Selects the node to connect to.
 #[derive(Debug, Args)]

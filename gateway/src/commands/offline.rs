@@ -16,11 +16,9 @@ use wal::{
 
 use super::{fail, progress, write_out};
 use crate::{
-    batch::QueueKey,
     batch::{QueueKey, Signal},
     cli::{AdoptOptions, ExportOptions, Output, WalLocation},
-    delivery,
-    delivery::exporter_type,
+    delivery::{self, exporter_type},
 };
 
 /// Exit code for corruption. Code 1 means that the WAL could not be inspected, and 2 is a usage

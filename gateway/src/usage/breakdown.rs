@@ -278,8 +278,13 @@ mod tests {
         let text = json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [metric] }] }] })
             .to_string();
         let budget = protos::Budget::for_bodies(text.len() as u64);
-        let body = protos::json::to_protobuf(Signal::Metrics, text.as_bytes(), &budget).unwrap();
-        let sum = sums(Payload::Otlp(Otlp::plain(Signal::Metrics, 3, body.into())));
+        let body =
+            protos::json::to_protobuf(protos::Signal::Metrics, text.as_bytes(), &budget).unwrap();
+        let sum = sums(Payload::Otlp(Otlp::plain(
+            protos::Signal::Metrics,
+            3,
+            body.into(),
+        )));
         assert_eq!(sum(Kind::Metric, "m").2, 2);
     }
 

@@ -312,7 +312,7 @@ mod tests {
             ping_timeout: Duration::from_secs(1),
             cookies: false,
         });
-        let request = http::Request::slot(format!("http://{address}/"));
+        let request = http::Request::post(format!("http://{address}/"));
         let request = request.body(http_body_util::Full::default()).unwrap();
         let fault = client.send(request, Duration::from_secs(5)).await;
         let verdict = Verdict::no_answer(fault.unwrap_err().to_string());

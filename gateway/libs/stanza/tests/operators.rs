@@ -15,7 +15,7 @@ fn pipeline(operators: Value) -> Result<Pipeline, stanza::ConfigError> {
 
 /// Runs one operator on an entry. Returns the output and whether it failed.
 fn run(operator: Value, entry: Entry) -> (Option<Entry>, bool) {
-    let pipeline = pipeline(json!([operator])).unwrap_or_else(|(_, why)| panic!("{why}"));
+    let pipeline = pipeline(json!([operator])).unwrap_or_else(|error| panic!("{}", error.message));
     let mut state = State::default();
     pipeline.take(entry, &mut state);
     pipeline.finish(&mut state);

@@ -6,7 +6,7 @@ use axum::{
 };
 use ui::{ManageQueue, PlannedChange};
 
-use super::Visit;
+use super::PageRequest;
 use crate::{
     admin::queue_operations::{QueueApiError, QueueQuery},
     delivery::{QueueAdmin, QueueContents, exporter_type},
@@ -14,7 +14,7 @@ use crate::{
 
 /// Shows a queue with the forms that change it.
 pub(super) async fn page(
-    visit: Visit,
+    visit: PageRequest,
     Query(query): Query<QueueQuery>,
 ) -> Result<Response, QueueApiError> {
     let page = forms(&visit, &query)?;
@@ -23,7 +23,7 @@ pub(super) async fn page(
 
 /// Shows the data that an operation would affect. It never applies the operation.
 pub(super) async fn plan(
-    visit: Visit,
+    visit: PageRequest,
     Path(operation): Path<String>,
     Query(mut query): Query<QueueQuery>,
     RawQuery(raw): RawQuery,
@@ -47,7 +47,7 @@ pub(super) async fn plan(
 
 /// Applies an operation and returns to the list of queues.
 pub(super) async fn apply(
-    visit: Visit,
+    visit: PageRequest,
     Path(operation): Path<String>,
     Query(query): Query<QueueQuery>,
 ) -> Result<Redirect, QueueApiError> {
@@ -55,7 +55,7 @@ pub(super) async fn apply(
     Ok(Redirect::to(&format!("{}/queues", visit.frame.prefix)))
 }
 
-fn forms(visit: &Visit, query: &QueueQuery) -> Result<ManageQueue, QueueApiError> {
+fn forms(visit: &PageRequest, query: &QueueQuery) -> Result<ManageQueue, QueueApiError> {
     let services = visit.app.services();
     let (items, bytes) = totals(&QueueAdmin::new(services).list(&query.selector()?));
     let destination = query.component.clone().unwrap_or_default();

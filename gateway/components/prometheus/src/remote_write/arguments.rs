@@ -21,7 +21,7 @@ use syntax::OptionalSecret;
 use super::{
     super::receive_http::Message,
     identity::{AzureAd, GoogleIam},
-    meters::Sizes,
+    metrics::Sizes,
 };
 
 /// The arguments of `prometheus.remote_write`.
