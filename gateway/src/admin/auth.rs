@@ -26,8 +26,9 @@ const CHALLENGE: (HeaderName, HeaderValue) = (
 /// When to retry while the first configuration is loading, in seconds.
 const LOADED_AFTER: (HeaderName, HeaderValue) = (RETRY_AFTER, HeaderValue::from_static("1"));
 
-/// State-changing routes that deployments already call without a login, on any address. Do not add to this list: all
-/// other such routes need a login or a loopback address. A path that ends in a slash is a prefix.
+/// State-changing routes that deployments already call without a login, on any address. Do not add
+/// to this list: all other such routes need a login or a loopback address. A path that ends in a
+/// slash is a prefix.
 const OPEN_ROUTES: [(Method, &str); 11] = [
     (Method::POST, "/-/reload"),
     (Method::DELETE, "/api/v0/dead-letters"),
@@ -46,7 +47,8 @@ const OPEN_ROUTES: [(Method, &str); 11] = [
 #[derive(Debug)]
 pub(super) struct AccessPolicy {
     pub(super) gate: AdminAuth,
-    /// The listen address. The client's address is not used, because a sidecar proxy makes every client look local.
+    /// The listen address. The client's address is not used, because a sidecar proxy makes every
+    /// client look local.
     pub(super) listen: SocketAddr,
     /// The path prefix of the web UI.
     pub(super) prefix: String,
@@ -92,7 +94,8 @@ impl AccessPolicy {
     }
 }
 
-/// Returns the refusal for a request that asks for telemetry payloads, unless it has a login or live debugging is on.
+/// Returns the refusal for a request that asks for telemetry payloads, unless it has a login or
+/// live debugging is on.
 pub(super) fn refuse_payloads(app: &App, headers: &HeaderMap) -> Option<Response> {
     let services = app.services();
     let is_allowed =

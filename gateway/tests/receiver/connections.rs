@@ -284,7 +284,8 @@ async fn other_protocols_do_not_disturb_the_server() {
     assert!(sends(&gateway).await);
 }
 
-/// Sends a request for an unknown path, and returns the response. It is empty if the connection is closed.
+/// Sends a request for an unknown path, and returns the response. It is empty if the connection is
+/// closed.
 async fn probe(stream: &mut TcpStream) -> String {
     let _ = stream.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await;
     let mut response = Vec::new();

@@ -1,4 +1,5 @@
-//! Authenticates a request and derives its tenant. Every receiver that serves HTTP or gRPC uses this module.
+//! Authenticates a request and derives its tenant. Every receiver that serves HTTP or gRPC uses
+//! this module.
 //!
 //! The tenant comes from the first of these sources that applies:
 //!
@@ -6,8 +7,8 @@
 //! 2. The login, if the receiver's `auth` identifies users.
 //! 3. The tenant header, if the receiver trusts it.
 //!
-//! A header that names a tenant for which the login may not write is refused, not ignored, so that data never ends up
-//! under a tenant that the client did not intend.
+//! A header that names a tenant for which the login may not write is refused, not ignored, so that
+//! data never ends up under a tenant that the client did not intend.
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
@@ -45,8 +46,8 @@ pub struct Sender {
 }
 
 impl Identification {
-    /// Clients may name a tenant in `tenant_header`. If that is `None` and `include_metadata` is set, they may name
-    /// it in `X-Scope-OrgID`.
+    /// Clients may name a tenant in `tenant_header`. If that is `None` and `include_metadata` is
+    /// set, they may name it in `X-Scope-OrgID`.
     ///
     /// # Errors
     /// If `auth` does not support server authentication.
@@ -78,7 +79,8 @@ impl Identification {
     /// Identifies the sender of a request with these headers.
     ///
     /// # Errors
-    /// If the credentials or the tenant name are invalid, or if the login may not write as that tenant.
+    /// If the credentials or the tenant name are invalid, or if the login may not write as that
+    /// tenant.
     pub async fn identify_headers(&self, headers: &HeaderMap) -> Result<Sender, Refusal> {
         let mut pairs = match &self.auth {
             Some(auth) => auth.authenticate(headers).await?,

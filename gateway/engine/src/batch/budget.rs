@@ -1,8 +1,8 @@
 //! The process's memory budget. Memory is reserved before it is allocated, and released on drop.
 //!
-//! Reservations made for a tenant are also limited to a fair share, which shrinks as the budget fills up
-//! (dynamic thresholds, as in the shared buffer of a network switch). One tenant therefore cannot use up the
-//! budget with concurrent requests, and the shares need no configuration.
+//! Reservations made for a tenant are also limited to a fair share, which shrinks as the budget
+//! fills up (dynamic thresholds, as in the shared buffer of a network switch). One tenant therefore
+//! cannot use up the budget with concurrent requests, and the shares need no configuration.
 
 use std::{
     collections::HashMap,
@@ -14,7 +14,8 @@ use std::{
 
 use super::Tenant;
 
-/// A tenant may hold this multiple of the memory that is still free: three quarters of the budget if it is alone.
+/// A tenant may hold this multiple of the memory that is still free: three quarters of the budget
+/// if it is alone.
 const SHARE_OF_FREE: u64 = 3;
 
 /// The number of bytes that all data in flight may use. Cheap to clone.
@@ -54,7 +55,8 @@ impl MemoryBudget {
         Ok(reservation)
     }
 
-    /// Returns an empty reservation. If it has a tenant, it can only grow within that tenant's fair share.
+    /// Returns an empty reservation. If it has a tenant, it can only grow within that tenant's fair
+    /// share.
     pub fn empty_reservation(&self, tenant: Option<Tenant>) -> Reservation {
         Reservation {
             budget: self.clone(),
@@ -95,7 +97,8 @@ impl MemoryBudget {
     fn charge_tenant(&self, tenant: &Tenant, own: u64, bytes: u64) -> Result<(), Exhausted> {
         let mut tenants = self.tenants();
         let held = tenants.get(tenant).copied().unwrap_or_default();
-        // A tenant's only request is exempt, so that every request that fits the budget can succeed.
+        // A tenant's only request is exempt, so that every request that fits the budget can
+        // succeed.
         if held > own {
             let free = self.limit().saturating_sub(self.used());
             // The largest n for which held + n <= SHARE_OF_FREE * (free - n).

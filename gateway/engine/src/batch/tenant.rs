@@ -33,8 +33,9 @@ impl Tenant {
         Ok(Self(Some(name.into())))
     }
 
-    /// Derives a tenant from a name that cannot be refused, such as a login. A valid name is used as it is. In any
-    /// other name the invalid characters become `_`, and a hash is appended to keep different names apart.
+    /// Derives a tenant from a name that cannot be refused, such as a login. A valid name is used
+    /// as it is. In any other name the invalid characters become `_`, and a hash is appended to
+    /// keep different names apart.
     pub fn sanitize(name: &str) -> Self {
         Self::new(name).unwrap_or_else(|_| {
             let hash = format!("-{:016x}", xxhash_rust::xxh3::xxh3_64(name.as_bytes()));

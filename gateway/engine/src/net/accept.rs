@@ -19,14 +19,15 @@ use super::{
 /// Backoff after `accept` fails because the process is out of file descriptors or memory.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long a connection must be idle before it can be evicted. Without it, busy clients would evict each other
-/// between two requests.
+/// How long a connection must be idle before it can be evicted. Without it, busy clients would
+/// evict each other between two requests.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 
-/// Serves connections until `stop` is cancelled, then cancels their tokens and waits for them to close.
+/// Serves connections until `stop` is cancelled, then cancels their tokens and waits for them to
+/// close.
 ///
-/// Connections above `connections_max` are refused. Idle ones are not evicted, because a protocol without responses
-/// can lose data when the server closes a connection.
+/// Connections above `connections_max` are refused. Idle ones are not evicted, because a protocol
+/// without responses can lose data when the server closes a connection.
 pub async fn accept<F>(
     listener: Listener,
     connections_max: usize,
@@ -39,8 +40,8 @@ pub async fn accept<F>(
     accept_evicting(listener, connections_max, stop, serve).await;
 }
 
-/// Like [`accept`], but at the limit a new connection evicts the one that has been idle the longest, among those for
-/// which `serve` returned an [`Activity`].
+/// Like [`accept`], but at the limit a new connection evicts the one that has been idle the
+/// longest, among those for which `serve` returned an [`Activity`].
 pub(super) async fn accept_evicting<F>(
     listener: Listener,
     connections_max: usize,
@@ -128,7 +129,8 @@ impl Connections {
         })
     }
 
-    /// Returns whether another connection may be served, and evicts an idle one if that is necessary.
+    /// Returns whether another connection may be served, and evicts an idle one if that is
+    /// necessary.
     fn make_space(&self) -> bool {
         let mut table = self.table();
         if table.serving.len() < self.limit {

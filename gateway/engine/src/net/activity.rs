@@ -81,8 +81,9 @@ impl Activity {
         self.greeted.store(true, Ordering::Relaxed);
     }
 
-    /// Ends an HTTP/1 connection with its next response, and returns false for other versions. HTTP/1 has no GOAWAY,
-    /// so closing between two requests would fail a request that the client has just sent.
+    /// Ends an HTTP/1 connection with its next response, and returns false for other versions.
+    /// HTTP/1 has no GOAWAY, so closing between two requests would fail a request that the client
+    /// has just sent.
     pub(super) fn expire_http1(&self) -> bool {
         let is_http1 = self.is_http1.load(Ordering::Relaxed);
         self.is_expired.store(is_http1, Ordering::Relaxed);

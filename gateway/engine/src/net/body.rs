@@ -234,8 +234,9 @@ pub async fn read<B: Body<Data = Bytes> + Unpin>(
     Ok(whole.freeze())
 }
 
-/// A buffer that reserves memory before it grows. It grows with the bytes received, and not with the length that the
-/// client declares, so that slow uploads cannot hold memory that they do not use.
+/// A buffer that reserves memory before it grows. It grows with the bytes received, and not with
+/// the length that the client declares, so that slow uploads cannot hold memory that they do not
+/// use.
 #[derive(Debug, Default)]
 pub(super) struct BodyBuffer(Vec<u8>);
 
@@ -250,7 +251,8 @@ impl BodyBuffer {
         let (length, capacity) = (self.0.len() + data.len(), self.0.capacity());
         if length > capacity {
             let grown = match expected {
-                // Larger steps mean fewer copies, and cannot overshoot when the final length is known.
+                // Larger steps mean fewer copies, and cannot overshoot when the final length is
+                // known.
                 Some(expected) => (4 * length).max(CAPACITY_MIN).min(expected),
                 None => (2 * capacity).max(CAPACITY_MIN),
             };

@@ -98,7 +98,8 @@ impl AdminAuth {
         self.shared.lock.load().is_some()
     }
 
-    /// Whether the headers contain the configured user's credentials, even if the path does not require them.
+    /// Whether the headers contain the configured user's credentials, even if the path does not
+    /// require them.
     pub fn is_logged_in(&self, headers: &HeaderMap) -> bool {
         let lock = self.shared.lock.load();
         lock.as_ref().is_some_and(|lock| lock.opens_for(headers))

@@ -376,7 +376,8 @@ async fn bind<S>(
         Some(Ok(port)) => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
         _ => tokio::net::lookup_host(endpoint).await?.collect(),
     };
-    // As in Go, every wildcard address accepts both IPv4 and IPv6. A host without IPv6 falls back to IPv4.
+    // As in Go, every wildcard address accepts both IPv4 and IPv6. A host without IPv6 falls back
+    // to IPv4.
     if let [only] = candidates[..]
         && only.ip().is_unspecified()
     {

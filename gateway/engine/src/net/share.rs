@@ -14,8 +14,9 @@ use crate::batch::{
 /// The smallest amount of memory that a translator is given.
 const TRANSLATION_MIN: u64 = 64 << 10;
 
-/// Up to this amount a translator is given eight times its input, which is enough for ordinary data. Larger inputs
-/// start with four times their size, so that they are not refused for memory that they may not need.
+/// Up to this amount a translator is given eight times its input, which is enough for ordinary
+/// data. Larger inputs start with four times their size, so that they are not refused for memory
+/// that they may not need.
 const TRANSLATION_GENEROUS_MAX: u64 = 16 << 20;
 
 /// One request's reservation in the memory budget. It grows before each allocation.
@@ -47,7 +48,8 @@ impl Share {
     /// Reserves `bytes` more.
     ///
     /// # Errors
-    /// If not enough memory is available. The numbers in the error include what the request already holds.
+    /// If not enough memory is available. The numbers in the error include what the request already
+    /// holds.
     pub fn take(&mut self, bytes: u64) -> Result<(), Exhausted> {
         let held = self.bytes();
         self.reservation.grow(bytes).map_err(|exhausted| Exhausted {
@@ -91,9 +93,9 @@ impl Share {
 
     /// Runs a translator on an input of `input_bytes`, with its memory reserved in advance.
     ///
-    /// How much a translator needs is only known afterwards. It is run again with twice the memory each time it
-    /// reaches the limit in its [`Budget`], so it must be safe to repeat. The memory of the last attempt stays
-    /// reserved.
+    /// How much a translator needs is only known afterwards. It is run again with twice the memory
+    /// each time it reaches the limit in its [`Budget`], so it must be safe to repeat. The memory
+    /// of the last attempt stays reserved.
     ///
     /// # Errors
     /// If the input is invalid, or if not enough memory is available.
@@ -138,7 +140,8 @@ impl Share {
         self.keep()
     }
 
-    /// The refusal for a failed reservation. It is retryable unless the request exceeds the whole budget.
+    /// The refusal for a failed reservation. It is retryable unless the request exceeds the whole
+    /// budget.
     pub fn no_memory(&self, exhausted: Exhausted) -> Refusal {
         let (Exhausted { wanted, free }, limit) = (exhausted, self.memory.limit());
         if wanted > limit {
@@ -154,12 +157,14 @@ impl Share {
         Refusal::unavailable("memory", message)
     }
 
-    /// Lowers a size limit to the size of the budget, so that a body that can never fit is refused before it is read.
+    /// Lowers a size limit to the size of the budget, so that a body that can never fit is refused
+    /// before it is read.
     pub(super) fn cap(&self, limit: u64) -> u64 {
         limit.min(self.memory.limit())
     }
 
-    /// Like [`Share::unread`], for a body read with a capped limit. `limit` is the size limit before [`Share::cap`].
+    /// Like [`Share::unread`], for a body read with a capped limit. `limit` is the size limit
+    /// before [`Share::cap`].
     pub(super) fn read_failed(&self, error: body::Error, limit: u64) -> Refusal {
         match error {
             body::Error::TooLarge { limit: capped } if capped < limit => {
@@ -207,7 +212,8 @@ mod tests {
 
     use super::*;
 
-    /// Translates a Fluent Forward event of 4 KB in which each of `records` empty records gets a copy of a long tag.
+    /// Translates a Fluent Forward event of 4 KB in which each of `records` empty records gets a
+    /// copy of a long tag.
     fn translate(memory: &MemoryBudget, records: u16) -> Result<u64, Refusal> {
         let event = [
             &b"\x92\xda\x10\x00"[..],

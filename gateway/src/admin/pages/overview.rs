@@ -26,8 +26,8 @@ const RECENT_ROWS: usize = 120;
 /// interval.
 const RATE_ROWS_MIN: usize = 24;
 
-/// Number of rows over which refusals and drops are averaged. It is shorter, so that they clear soon
-/// after an incident.
+/// Number of rows over which refusals and drops are averaged. It is shorter, so that they clear
+/// soon after an incident.
 const FAILURE_RATE_ROWS: usize = 12;
 
 #[derive(Deserialize)]

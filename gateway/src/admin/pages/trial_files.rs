@@ -15,7 +15,8 @@ struct FileAttribute {
     value: String,
 }
 
-/// Checks that the changed block `after` names no files other than those in the running block `before`.
+/// Checks that the changed block `after` names no files other than those in the running block
+/// `before`.
 ///
 /// # Errors
 /// The line of the first new file, and a message.

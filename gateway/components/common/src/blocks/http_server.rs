@@ -37,8 +37,8 @@ pub struct HttpServer {
     /// The handler of an `otelcol.auth` component that authenticates clients. Specific to Corten.
     #[attr]
     pub auth: Option<Handler>,
-    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces the one that has been
-    /// idle the longest.
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
+    /// the one that has been idle the longest.
     #[attr(default = 0)]
     pub conn_limit: u64,
     /// Address to listen on. If empty, the server listens on all interfaces.
@@ -47,8 +47,8 @@ pub struct HttpServer {
     /// Port to listen on. 0 picks a free port.
     #[attr(default = 8080)]
     pub listen_port: u16,
-    /// Age after which a client is asked to reconnect, with 10% jitter, so that a load balancer can move it to another
-    /// node. Zero means no limit. Specific to Corten.
+    /// Age after which a client is asked to reconnect, with 10% jitter, so that a load balancer can
+    /// move it to another node. Zero means no limit. Specific to Corten.
     #[attr(default = "0s")]
     pub max_connection_age: Duration,
     /// How long an idle connection stays open. 0 disables the timeout.

@@ -81,7 +81,8 @@ pub struct Arguments {
     /// Configures the gRPC server.
     #[block(unused = "no API is served over gRPC")]
     grpc: Option<GrpcServer>,
-    /// The header that names the tenant. Without this block it is `X-Scope-OrgID`. Specific to Corten.
+    /// The header that names the tenant. Without this block it is `X-Scope-OrgID`. Specific to
+    /// Corten.
     #[block]
     tenant: Option<Tenant>,
 }

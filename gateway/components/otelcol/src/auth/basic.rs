@@ -51,9 +51,10 @@ const HTPASSWD_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Users that may name any tenant in the tenant header, such as edge nodes. A trailing `*` matches any suffix. Other
-    /// users are refused with 403 if they name a tenant other than their own. If this is not set, every user may name a
-    /// tenant that is not the name of another user. Specific to Corten.
+    /// Users that may name any tenant in the tenant header, such as edge nodes. A trailing `*`
+    /// matches any suffix. Other users are refused with 403 if they name a tenant other than their
+    /// own. If this is not set, every user may name a tenant that is not the name of another user.
+    /// Specific to Corten.
     #[attr]
     delegates: Option<Vec<String>>,
     /// Deprecated: the password of `username`.
@@ -63,8 +64,8 @@ pub struct Arguments {
     /// instead.
     #[attr]
     username: Option<String>,
-    /// Whether the user name is the tenant of the data that a client sends. If false, a login only grants access, and
-    /// the tenant comes from the tenant header alone. Specific to Corten.
+    /// Whether the user name is the tenant of the data that a client sends. If false, a login only
+    /// grants access, and the tenant comes from the tenant header alone. Specific to Corten.
     #[attr(default = true)]
     users_are_tenants: bool,
     /// The credentials that exporters send.
@@ -238,7 +239,8 @@ impl Component {
             let content = tokio::task::spawn_blocking(move || read_file(&path))
                 .await
                 .ok();
-            // A file that is being rewritten can lack users, so a change must be seen twice before it applies.
+            // A file that is being rewritten can lack users, so a change must be seen twice before
+            // it applies.
             if content == previous && content != applied {
                 applied.clone_from(&content);
                 content.iter().for_each(|content| self.apply(content));
@@ -269,7 +271,8 @@ impl Arguments {
         path.filter(|path| !path.is_empty())
     }
 
-    /// Returns all names and passwords, given the content of the htpasswd file. Later entries take precedence.
+    /// Returns all names and passwords, given the content of the htpasswd file. Later entries take
+    /// precedence.
     fn users<'a>(&'a self, file: &'a str) -> Result<Vec<(&'a str, &'a str)>, String> {
         let path = self.htpasswd_file().unwrap_or_default();
         let mut entries =

@@ -26,7 +26,8 @@ const MD5_ORDER: [[usize; 3]; 5] = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 1
 /// The number of wrong passwords that are cached for each user.
 const WRONG_MAX: usize = 64;
 
-/// Limits hashing to half of the CPUs, so that wrong passwords cannot starve requests that are already authenticated.
+/// Limits hashing to half of the CPUs, so that wrong passwords cannot starve requests that are
+/// already authenticated.
 static HASHING: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new(available_parallelism().map_or(1, |cpus| cpus.get().div_ceil(2)))
 });
@@ -35,11 +36,11 @@ static HASHING: LazyLock<Semaphore> = LazyLock::new(|| {
 #[derive(Debug)]
 pub(super) struct Password {
     written: Secret,
-    /// Password hashes are slow by design and clients send their password with every request, so both outcomes are
-    /// cached.
+    /// Password hashes are slow by design and clients send their password with every request, so
+    /// both outcomes are cached.
     outcomes: Mutex<Outcomes>,
-    /// Held during a check. Concurrent requests with the same password then share one check, and one user's attempts
-    /// take a single place in the queue for [`HASHING`].
+    /// Held during a check. Concurrent requests with the same password then share one check, and
+    /// one user's attempts take a single place in the queue for [`HASHING`].
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -84,7 +85,8 @@ impl Password {
         }
         let (permit, sent) = (HASHING.acquire().await, Secret::new(sent));
         let checked = spawn_blocking(move || {
-            // The check continues if the client disconnects, so the limits must be held until it ends.
+            // The check continues if the client disconnects, so the limits must be held until it
+            // ends.
             let _limits = (turn, permit);
             let is_right = check(self.written.expose(), sent.expose().as_bytes());
             self.cache(digest, is_right);

@@ -1,4 +1,5 @@
-//! The server side of `otelcol.auth.basic`: the users, their passwords and the tenants that they may write as.
+//! The server side of `otelcol.auth.basic`: the users, their passwords and the tenants that they
+//! may write as.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -22,7 +23,8 @@ use super::{
 #[derive(Debug)]
 pub(super) struct TenantRules {
     pub(super) users_are_tenants: bool,
-    /// The users that may write as any tenant. If `None`, every user may write as a tenant that is not a user.
+    /// The users that may write as any tenant. If `None`, every user may write as a tenant that is
+    /// not a user.
     pub(super) delegates: Option<Vec<String>>,
 }
 
@@ -67,7 +69,8 @@ impl Users {
         }
     }
 
-    /// Replaces all users. The last entry for a name wins, and unchanged entries keep their cached checks.
+    /// Replaces all users. The last entry for a name wins, and unchanged entries keep their cached
+    /// checks.
     pub(super) fn replace(&self, entries: &[(&str, &str)]) {
         let mut new = Table::default();
         for &(name, written) in entries {
@@ -125,7 +128,8 @@ impl ServerAuth for Users {
                     None => user == pattern,
                 });
         }
-        // Many tenants behind one shared login is a common setup, and refusing it would drop all of their data.
+        // Many tenants behind one shared login is a common setup, and refusing it would drop all of
+        // their data.
         let is_allowed = !self.table().tenants.contains(tenant);
         if is_allowed && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(

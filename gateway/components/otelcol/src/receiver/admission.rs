@@ -116,7 +116,8 @@ impl Admission {
         self.admit_to(self.outputs.of(arrival.signal), arrival)
     }
 
-    /// Like [`Admission::admit`], but data that stays on this node goes to `consumer` instead of the outputs.
+    /// Like [`Admission::admit`], but data that stays on this node goes to `consumer` instead of
+    /// the outputs.
     pub(super) async fn admit_to(
         &self,
         consumer: &dyn Consumer,

@@ -48,8 +48,9 @@ const EVENT_BYTES_MAX: u64 = 64 << 20;
 /// The size up to which an incomplete event is not charged to the memory budget.
 const FREE_BYTES: usize = 1 << 20;
 
-/// An event of up to `FREE_BYTES` may use this multiple of its size without a reservation. Most senders do not wait
-/// for an acknowledgement, so closing their connection when memory is short would lose data.
+/// An event of up to `FREE_BYTES` may use this multiple of its size without a reservation. Most
+/// senders do not wait for an acknowledgement, so closing their connection when memory is short
+/// would lose data.
 const FREE_GROWTH: usize = 16;
 
 /// How long a connection may be idle.
@@ -208,7 +209,8 @@ struct Connection {
     buffer: Vec<u8>,
     /// The memory of a large, incomplete event.
     buffered: Share,
-    /// The memory of `body`, as far as it exceeds `FREE_GROWTH`. It is released once the records are durable.
+    /// The memory of `body`, as far as it exceeds `FREE_GROWTH`. It is released once the records
+    /// are durable.
     translated: Share,
     /// The number of invalid records that were skipped and have not been counted yet.
     dropped: u64,
@@ -258,7 +260,8 @@ impl Connection {
     }
 }
 
-/// Translates one event. Unless the event is small and expands little, its output is charged to `share`.
+/// Translates one event. Unless the event is small and expands little, its output is charged to
+/// `share`.
 fn translate(event: &[u8], memory: &MemoryBudget, share: &mut Share) -> Result<Event, String> {
     let run = |budget: &Budget| {
         let mut inflated = Share::new(memory.clone());

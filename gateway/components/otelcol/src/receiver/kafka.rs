@@ -134,8 +134,8 @@ pub struct Arguments {
     /// How long the group waits for a heartbeat before it removes this member.
     #[attr(default = "10s")]
     session_timeout: Duration,
-    /// The record header that names the tenant. Each tenant has its own queues. If empty, records have no tenant.
-    /// Specific to Corten.
+    /// The record header that names the tenant. Each tenant has its own queues. If empty, records
+    /// have no tenant. Specific to Corten.
     #[attr(default = "X-Scope-OrgID")]
     tenant_header: String,
     /// The topic for signals whose own block sets none.
@@ -530,8 +530,8 @@ impl Records {
         })
     }
 
-    /// Translates a record to a valid OTLP request, and returns it with its number of items. Waits for memory if
-    /// necessary.
+    /// Translates a record to a valid OTLP request, and returns it with its number of items. Waits
+    /// for memory if necessary.
     async fn translate(
         &self,
         tenant: &Tenant,
@@ -561,7 +561,8 @@ impl Records {
         ))
     }
 
-    /// Returns the request for a record and its number of items, or `None` if the record is invalid or empty.
+    /// Returns the request for a record and its number of items, or `None` if the record is invalid
+    /// or empty.
     async fn request(
         &self,
         tenant: &Tenant,

@@ -39,8 +39,8 @@ pub struct GrpcSettings {
     /// Maximum number of concurrent calls per connection; 0 means 256.
     #[attr(default = 0)]
     pub max_concurrent_streams: u32,
-    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces the one that has been
-    /// idle the longest. Specific to Corten.
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
+    /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
     /// Maximum size of a message on the wire. After decompression, the limit is 64 MiB or this
@@ -127,12 +127,12 @@ pub struct HttpSettings {
     /// Whether a connection can be reused for further requests.
     #[attr(default = true)]
     pub keep_alives_enabled: bool,
-    /// Age after which a client is asked to reconnect, with 10% jitter, so that a load balancer can move it to another
-    /// node. Zero means no limit. Specific to Corten.
+    /// Age after which a client is asked to reconnect, with 10% jitter, so that a load balancer can
+    /// move it to another node. Zero means no limit. Specific to Corten.
     #[attr(default = "0s")]
     pub max_connection_age: Duration,
-    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces the one that has been
-    /// idle the longest. Specific to Corten.
+    /// Maximum number of open connections; 0 means 8192. At the limit, a new connection replaces
+    /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
     /// Maximum size of a body on the wire. After decompression, the limit is 64 MiB or this value,

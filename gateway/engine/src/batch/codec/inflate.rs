@@ -28,8 +28,8 @@ const RATIO_GUESS: u64 = 4;
 /// Minimum initial buffer size, so that tiny bodies do not cause repeated growth.
 const BUFFER_MIN: u64 = 512;
 
-/// Maximum initial buffer size for a body that declares a ratio above [`TRUSTED_RATIO_MAX`]. A false
-/// declaration must not take memory from other requests.
+/// Maximum initial buffer size for a body that declares a ratio above [`TRUSTED_RATIO_MAX`]. A
+/// false declaration must not take memory from other requests.
 const UNTRUSTED_BUFFER_MAX: u64 = 1 << 20;
 
 /// The highest declared compression ratio for which the whole buffer is allocated at once.

@@ -23,8 +23,8 @@ use super::super::{
 /// The size up to which packets are merged into one batch.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Memory for translating one UDP packet of at most 64 KiB. It is outside the memory budget, because packets are
-/// translated one at a time and a client cannot be told to retry.
+/// Memory for translating one UDP packet of at most 64 KiB. It is outside the memory budget,
+/// because packets are translated one at a time and a client cannot be told to retry.
 const PACKET_HEAP_MAX: u64 = 4 << 20;
 
 /// The settings of both UDP servers.

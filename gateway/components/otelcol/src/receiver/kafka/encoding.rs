@@ -79,8 +79,8 @@ impl Encoding {
         })
     }
 
-    /// Translates a record's value to an OTLP request, and charges the work to `share`. `time` is the record's
-    /// timestamp in Unix nanoseconds.
+    /// Translates a record's value to an OTLP request, and charges the work to `share`. `time` is
+    /// the record's timestamp in Unix nanoseconds.
     ///
     /// # Errors
     /// If the value is invalid, or if not enough memory is available.

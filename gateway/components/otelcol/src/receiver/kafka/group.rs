@@ -1,4 +1,5 @@
-//! Groups Kafka records by tenant, so that many records share one WAL commit and each keeps its own metadata.
+//! Groups Kafka records by tenant, so that many records share one WAL commit and each keeps its own
+//! metadata.
 
 use bytes::Bytes;
 use engine::batch::{
@@ -9,8 +10,8 @@ use kafka::{cluster::Partition, records::Record};
 /// The metadata keys for a record's position, named as in the Collector.
 const POSITION_KEYS: [&str; 3] = ["kafka.topic", "kafka.partition", "kafka.offset"];
 
-/// Returns the tenant in a record's `header`. The producer cannot be told about an invalid name, so such a name is
-/// sanitized instead of refused.
+/// Returns the tenant in a record's `header`. The producer cannot be told about an invalid name, so
+/// such a name is sanitized instead of refused.
 pub(super) fn tenant(record: &Record, header: &str) -> Tenant {
     let mut headers = record.headers.iter();
     let found = headers.find(|(name, _)| !header.is_empty() && name.eq_ignore_ascii_case(header));
@@ -21,7 +22,8 @@ pub(super) fn tenant(record: &Record, header: &str) -> Tenant {
 
 /// Returns a record's headers and position as metadata.
 pub(super) fn metadata(partition: &Partition, record: &Record) -> Metadata {
-    // Kafka allows any header name, so a producer could otherwise forge the position, or a login (`:auth.username`).
+    // Kafka allows any header name, so a producer could otherwise forge the position, or a login
+    // (`:auth.username`).
     let is_reserved = |name: &str| {
         name.starts_with(':')
             || POSITION_KEYS
@@ -56,7 +58,8 @@ pub(super) struct Part {
 }
 
 impl RecordGroup {
-    /// Appends a request that has passed `protos::accept`, so that admission leaves the group's body unchanged.
+    /// Appends a request that has passed `protos::accept`, so that admission leaves the group's
+    /// body unchanged.
     pub(super) fn push(&mut self, request: &[u8], items: u64, metadata: Metadata) {
         self.body.extend_from_slice(request);
         self.parts.push(Part {
@@ -90,7 +93,8 @@ impl<C: Consumer> Consumer for PerRecord<C> {
                 let payload = Payload::Otlp(request);
                 match self.next.consume(Batch { context, payload }).await {
                     Ok(next) => {
-                        // `merge` is for copies of the same items, so it does not add up rejections.
+                        // `merge` is for copies of the same items, so it does not add up
+                        // rejections.
                         let rejected = staged.rejected + next.rejected;
                         staged.merge(next);
                         staged.rejected = rejected;
