@@ -35,7 +35,7 @@ use engine::{
     graph::{self, ComponentContext, Fanout},
 };
 use prometheus_client::metrics::counter::Counter;
-use protos::prometheus::from_otlp::{Converted, Converter, Dropped, Options};
+use protos::prometheus::from_otlp::{Converted, Converter, Dropped, OUTPUT_BYTES_MAX, Options};
 use tokio_util::sync::CancellationToken;
 
 use self::cache::{SeriesCache, Transaction};
@@ -245,6 +245,9 @@ impl Component {
             .bytes()
             .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
         let mut converter = lock(&self.converters).pop().unwrap_or_default();
+        // Output that exceeds the whole budget could never be reserved, however often it is retried.
+        let budget = self.ctx.services().memory().limit();
+        converter.set_output_limit(budget.min(OUTPUT_BYTES_MAX as u64) as usize);
         let converted = converter.convert(&bytes, self.options, clock::milliseconds(), transaction);
         lock(&self.converters).push(converter);
         converted.map_err(|too_large| Refusal {
