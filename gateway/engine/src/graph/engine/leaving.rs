@@ -1,6 +1,6 @@
-//! In which order components stop, and how long one stays that a reload has taken out: until what it owes is
-//! delivered. Its clients were told that their data is safe, and whoever gives an exporter another name, or takes a
-//! processor out, changes nothing of that.
+//! Orders the shutdown of components, and keeps a component that a reload removed running until its
+//! queue is delivered. Its data has been acknowledged, so renaming an exporter or removing a
+//! processor must not strand it.
 
 use std::{
     collections::HashMap,
@@ -21,21 +21,21 @@ use crate::{
     services::Services,
 };
 
-/// How long a component stays at most that was taken out: as long as an outage that a backend comes back from. The
-/// rest stays in the log, and is delivered when a component has that name again.
+/// Maximum time a removed component keeps running: about the length of a recoverable outage. The
+/// rest stays in the WAL until a component with that ID exists again.
 const STAY_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// How often is looked whether it still owes something.
+/// How often its queue is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// When a component may stop: after those that refer to it.
+/// A component's turn to stop, which comes after all components that reference it.
 pub(super) struct Turn {
     users: Vec<CancellationToken>,
     _stopped: DropGuard,
 }
 
 impl Turn {
-    /// Waits for it. Who refers to the component waits until this is dropped.
+    /// Waits for the turn. The components that it references wait until this is dropped.
     pub(super) async fn come(&self) {
         for user in &self.users {
             user.cancelled().await;
@@ -43,7 +43,7 @@ impl Turn {
     }
 }
 
-/// Nodes that stop, each with its turn. Those that do not need each other stop at the same time.
+/// Pairs each node with its turn. Independent nodes stop concurrently.
 pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, Node, Turn)> {
     let stopped: HashMap<Arc<str>, CancellationToken> = nodes
         .keys()
@@ -66,7 +66,7 @@ pub(super) fn in_turn(nodes: Nodes) -> Vec<(Arc<str>, Node, Turn)> {
     turns.collect()
 }
 
-/// The destinations of a component to which the log owes something.
+/// The destinations of a component that have pending data in the WAL.
 pub(super) fn owed(services: &Services, component: &str) -> Vec<(String, u64)> {
     let queues = services.opened_log().map(wal::Log::queues);
     let pending = queues.iter().flatten().filter(|queue| queue.items > 0);
@@ -79,23 +79,23 @@ pub(super) fn owed(services: &Services, component: &str) -> Vec<(String, u64)> {
     deliverable.collect()
 }
 
-/// A component that was taken out; nothing once it stops.
+/// A removed component, or `None` once it has stopped.
 type Place = Arc<Mutex<Option<Node>>>;
 
 fn lock(place: &Place) -> MutexGuard<'_, Option<Node>> {
     place.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The components that a reload has taken out and that are still there.
+/// The removed components that are still draining.
 #[derive(Debug, Default)]
 pub(super) struct Leaving {
     places: HashMap<Arc<str>, Place>,
-    /// Cancelled when none may stay any longer.
+    /// Cancelled when draining must end.
     pub(super) hurry: CancellationToken,
 }
 
 impl Leaving {
-    /// Lets these go, within this time once they are told to stop.
+    /// Drains and then stops these nodes, allowing each `stop_deadline` to stop.
     pub(super) fn dismiss(
         &mut self,
         nodes: Nodes,
@@ -120,13 +120,13 @@ impl Leaving {
         }
     }
 
-    /// The component of that name, if it is still there: it is in the configuration again.
+    /// Returns a draining component that has been added to the configuration again.
     pub(super) fn take_back(&mut self, id: &str) -> Option<Node> {
         let place = self.places.remove(id)?;
         lock(&place).take()
     }
 
-    /// The names of those that are still there.
+    /// The IDs of the draining components.
     pub(super) fn ids(&self) -> Vec<Arc<str>> {
         let places = self.places.iter();
         let present = places.filter(|(_, place)| lock(place).is_some());
@@ -134,7 +134,7 @@ impl Leaving {
     }
 }
 
-/// Waits until a component owes nothing, was taken back, or has had its time.
+/// Waits until a component has no pending data, is added again, or times out.
 async fn stay(services: &Services, id: &str, place: &Place, hurry: &CancellationToken) {
     let pause = async || {
         tokio::select! {
@@ -142,7 +142,7 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
             () = hurry.cancelled() => {}
         }
     };
-    // Requests that are under way still lead here.
+    // Requests in flight may still reach it.
     if lock(place).as_ref().is_some_and(Node::takes_data) {
         pause().await;
     }
@@ -151,7 +151,7 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
     }
     let latest = Instant::now() + STAY_MAX;
     let mut is_told = false;
-    // In this order: what they have brought is owed only when it is committed.
+    // The order of the checks matters: a batch in flight becomes pending only when it is committed.
     let is_in_use = || lock(place).as_ref().is_some_and(Node::is_in_use);
     while (is_in_use() || !owed(services, id).is_empty()) && lock(place).is_some() {
         if hurry.is_cancelled() || Instant::now() > latest {

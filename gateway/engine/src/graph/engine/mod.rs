@@ -38,46 +38,46 @@ use super::{
 use crate::{batch::Consumer, boxed, services::Services};
 use leaving::{Leaving, in_turn, owed};
 
-/// How long a load waits to see whether what it started runs. A listener is open or refused well
-/// within that.
+/// How long a load waits for its components to start. A listener opens or fails well within this
+/// time.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 
-/// How long a component may take to let go of what it holds, unless said otherwise: as Alloy allows.
+/// The default time that a component may take to stop, as in Alloy.
 const STOP_DEADLINE: Duration = Duration::from_secs(600);
 
-/// How often is looked whether a component still owes something.
+/// How often a draining component's queue is checked.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A component graph.
 ///
-/// A process may have several, each with a configuration of its own: what happens to one does not
-/// touch the others. All but the first have ids that begin with a word of theirs.
+/// A process can run several independent graphs, each with its own configuration. All but the first
+/// have a prefix on their IDs.
 #[derive(Debug)]
 pub struct Engine {
     rules: Rules,
-    /// What stands before the ids of its nodes; empty for the first of the process.
+    /// The prefix of its node IDs; empty for the main graph.
     prefix: Arc<str>,
     services: Services,
     state: Mutex<State>,
-    /// Held while the graph is changed, over the time in which the state can be looked at.
+    /// Held for a whole graph change, during which the state remains readable.
     changing: Mutex<()>,
-    /// Told when something waits for a change of the graph that no load asked for.
+    /// Notified when a graph change is pending that no reload triggered.
     changed: Notify,
-    /// Components that a reload has taken out, while they stop.
+    /// The tasks that stop removed components.
     leaving: TaskTracker,
     stop_deadline: Duration,
-    /// How long components that owe something go on sending it when everything stops.
+    /// How long components keep delivering pending data at shutdown.
     drain_timeout: Duration,
     /// How long the drain waits for a component that delivers nothing.
     stall_timeout: Option<Duration>,
     meters: Meters,
     publisher: Publisher,
     published: Mutex<mpsc::UnboundedReceiver<Published>>,
-    /// Set if it is only tried out.
+    /// Set under `corten test`.
     test_mode: Option<TestMode>,
 }
 
-/// What runs, and what it was made of.
+/// The running nodes and their source files.
 #[derive(Debug, Default)]
 struct State {
     files: Arc<[SourceFile]>,
@@ -85,11 +85,11 @@ struct State {
     leaving: Leaving,
 }
 
-/// In dependency order: each behind all whose values it is made of.
+/// Nodes in dependency order.
 pub(super) type Nodes = IndexMap<Arc<str>, Node>;
 
 impl Engine {
-    /// An engine that runs nothing yet.
+    /// Creates an engine with an empty graph.
     pub fn new(
         vocabulary: impl Into<ComponentRegistry>,
         stability: Stability,
@@ -124,9 +124,9 @@ impl Engine {
         }
     }
 
-    /// Another engine for a configuration of its own, beside this one and with the same rules. The
-    /// ids of its nodes begin with the prefix and a slash, so that its queues and metrics are told
-    /// from others'. Configuration blocks, which are about the process, have no place in it.
+    /// Creates another engine with the same rules for a separate configuration. Its IDs start with
+    /// `prefix` and a slash, which keeps its queues and metrics distinct. It does not allow
+    /// configuration blocks, which apply to the whole process.
     #[must_use]
     pub fn beside(&self, prefix: &str) -> Self {
         let (rules, services) = (self.rules.clone(), self.services.clone());
@@ -137,7 +137,7 @@ impl Engine {
             .with_stall_timeout(self.stall_timeout)
     }
 
-    /// The same for a graph that is only tried out.
+    /// Puts the engine in test mode.
     #[must_use]
     pub fn rehearsing(mut self, test_mode: TestMode) -> Self {
         self.rules.library = test_mode.library.clone();
@@ -145,14 +145,14 @@ impl Engine {
         self
     }
 
-    /// Components have this long to stop before they are abandoned.
+    /// Sets how long a component may take to stop before it is aborted.
     #[must_use]
     pub fn stopping_within(mut self, deadline: Duration) -> Self {
         self.stop_deadline = deadline;
         self
     }
 
-    /// When everything stops, components have this long to send what they owe.
+    /// Sets how long components keep delivering pending data at shutdown.
     #[must_use]
     pub fn draining_for(mut self, timeout: Duration) -> Self {
         self.drain_timeout = timeout;
@@ -166,12 +166,12 @@ impl Engine {
         self
     }
 
-    /// Finds what is wrong with a configuration: everything is built, which has no effects, and
-    /// dropped again.
+    /// Validates a configuration by building all components, without side effects, and dropping
+    /// them.
     ///
-    /// What depends on a file or, with the [`checking_library`], on a variable that this machine does
-    /// not have is not built, so that a configuration can be checked where it does not run: then
-    /// only the kind of what it exports is known.
+    /// A component is not built if it depends on a missing file or, with the [`checking_library`],
+    /// an unset environment variable. Only the types of its exports are known then, so a
+    /// configuration can be validated on a host where it does not run.
     pub fn check(
         vocabulary: impl Into<ComponentRegistry>,
         stability: Stability,
@@ -188,8 +188,8 @@ impl Engine {
         draft.diagnostics
     }
 
-    /// Waits until each component has started or failed to, for a while at most: one that waits
-    /// for its predecessor may take longer, and its predecessor's listener is open until then.
+    /// Waits, with a timeout, until every component has started or failed. One that waits for its
+    /// predecessor may take longer, and the predecessor's listener stays open until then.
     #[boxed]
     pub async fn settle(&self) {
         let watches: Vec<_> = {
@@ -203,7 +203,7 @@ impl Engine {
         let _ = tokio::time::timeout(SETTLE_MAX, futures::future::join_all(settled)).await;
     }
 
-    /// Components that could not start, each with the reason; they go on trying.
+    /// The components that failed to start and are retrying, with their errors.
     #[boxed]
     pub async fn not_started(&self) -> Vec<String> {
         let state = self.state.lock().await;
@@ -214,10 +214,10 @@ impl Engine {
         state.nodes.values().filter_map(failed).collect()
     }
 
-    /// Stops everything, sources first, so that what they hold can still flow off: a component
-    /// stops when all that refer to it have stopped and, if it is given time for that, when it owes
-    /// nothing any more. Those that do not need each other stop at the same time. Components that a
-    /// reload has taken out are waited for, too.
+    /// Stops all components, sources first, so that their data can still flow downstream. A
+    /// component stops after those that reference it, and after its queue is delivered or the drain
+    /// timeout expires. Independent components stop concurrently. This also waits for components
+    /// that a reload removed.
     #[boxed]
     pub async fn stop(&self) {
         let began = Instant::now();
@@ -268,19 +268,19 @@ impl Engine {
         }
     }
 
-    /// Components that are no longer in the configuration and still deliver what they owe.
+    /// The removed components that are still delivering their queues.
     #[boxed]
     pub async fn leaving(&self) -> Vec<Arc<str>> {
         self.state.lock().await.leaving.ids()
     }
 
-    /// What the component of a node does.
+    /// A node's behaviour, which differs only in test mode.
     fn part(&self, node: &Node) -> Part {
         let test_mode = self.test_mode.as_ref();
         test_mode.map_or(Part::Runs, |it| (it.part)(&node.planned.name()))
     }
 
-    /// Lets somebody else take the data of a component that only [`stands`](Part::Stands).
+    /// Redirects the input of a component that is only built ([`Part::Stands`]).
     #[boxed]
     pub async fn stand_in(&self, id: &str, consumer: Arc<dyn Consumer>) {
         let state = self.state.lock().await;
@@ -290,7 +290,7 @@ impl Engine {
         }
     }
 
-    /// The way into a component, if it is there.
+    /// The input of a component, if it exists.
     #[boxed]
     pub async fn port(&self, id: &str) -> Option<Arc<Port>> {
         let state = self.state.lock().await;
@@ -298,12 +298,12 @@ impl Engine {
     }
 }
 
-/// What every expression can use on this machine.
+/// The functions available to expressions.
 pub fn standard_library() -> Library {
     library(System)
 }
 
-/// The same for a configuration that is checked here and may run on another machine.
+/// Like [`standard_library`], for validating a configuration that may run on another host.
 pub fn checking_library() -> Library {
     library(Elsewhere)
 }
