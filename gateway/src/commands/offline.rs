@@ -10,17 +10,15 @@ use std::{
 
 use serde_json::{Value, json};
 use wal::{
-    Counts, Damage,
+    Corruption, Counts,
     offline::{self, Adopted, Check, Contents, ExportedRecord, OfflineError, Repaired},
 };
 
 use super::{fail, progress, write_out};
 use crate::{
-    batch::QueueKey,
     batch::{QueueKey, Signal},
     cli::{AdoptOptions, ExportOptions, Output, WalLocation},
-    delivery,
-    delivery::exporter_type,
+    delivery::{self, exporter_type},
 };
 
 /// Exit code for corruption. Code 1 means that the WAL could not be inspected, and 2 is a usage
@@ -287,7 +285,7 @@ fn adopted_text(adopted: &Adopted) -> String {
     text
 }
 
-fn damage_text(what: &str, damage: &[Damage]) -> String {
+fn damage_text(what: &str, damage: &[Corruption]) -> String {
     damage.iter().fold(String::new(), |mut text, damage| {
         let _ = writeln!(text, "{what}: {damage}");
         text
@@ -414,7 +412,7 @@ fn adopted_json(adopted: &Adopted) -> Value {
     })
 }
 
-fn damage_json(damage: &Damage) -> Value {
+fn damage_json(damage: &Corruption) -> Value {
     let sequences = damage
         .sequences
         .map(|(first, last)| json!({ "first": first, "last": last }));
