@@ -17,10 +17,6 @@
 //!     }
 //! }
 //! ```
-//!
-//! Only lines are looked at, not labels and metadata. A secret that looks like nothing known stays, so it is better
-//! not to log any. What is found by mistake can be let through by a file with rules (`gitleaks_config`); which rule it
-//! was says `loki_secretfilter_secrets_redacted_by_category_total`.
 
 mod detector;
 mod file;

@@ -10,10 +10,6 @@
 //!     protocol_version = "2.1.0"
 //! }
 //! ```
-//!
-//! Each request becomes a record: logs go to `otlp_logs`, metrics to `otlp_metrics`, traces to `otlp_spans`. It waits
-//! in a queue on disk until a broker has it, however long that takes. Small ones are merged on their way, up to
-//! `max_message_bytes`.
 
 mod messages;
 
