@@ -158,7 +158,7 @@ pub struct ExportedRecord {
 pub struct Exported {
     /// The amount exported.
     pub counts: Counts,
-    /// What could not be read.
+    /// The corruptions found while reading.
     pub damage: Vec<Corruption>,
 }
 
@@ -208,8 +208,8 @@ impl Opened {
         };
         let options = Options::new(path);
         let mined = salvage::is_mined(&recovery::store_path(path));
-        if mined.map_err(|error| failed("cannot look into the log files", &error))? {
-            let reason = "a log file is damaged so that nothing can be read until it is changed";
+        if mined.map_err(|error| failed("cannot inspect the log files", &error))? {
+            let reason = "a corrupt log file prevents RocksDB from opening the store";
             return Err(damaged(StoreError::other(reason)));
         }
         let store = Store::open_to_read(&recovery::store_path(path), &options).map_err(damaged)?;
@@ -346,7 +346,7 @@ pub fn export(
                 sequence: stored.place.sequence,
                 record: stored.record(),
             };
-            visit(record).map_err(|error| failed("cannot write what is exported", &error))?;
+            visit(record).map_err(|error| failed("cannot write the exported records", &error))?;
             exported.counts += stored.counts;
         }
         reading.from = chunk.end;

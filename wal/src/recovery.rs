@@ -45,7 +45,7 @@ use crate::store::lock::{Lock, LockError};
 use crate::store::read_watermark::ReadWatermark;
 use crate::store::{Changes, RecoveryMode, Store, StoreError};
 
-/// What was found when the WAL was opened.
+/// The result of recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
     /// Whether the WAL was closed cleanly, or is new.
@@ -115,17 +115,18 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
             reason: format!("{doing}: {error}"),
         }
     };
-    create_directory(path).map_err(failed("cannot make the directory"))?;
+    create_directory(path).map_err(failed("cannot create the directory"))?;
     let lock = Lock::take(path).map_err(|error| match error {
         LockError::Taken => OpenError::Locked { path: path.clone() },
         LockError::Failed(error) => failed("cannot lock the directory")(error),
     })?;
     version::check(path)?;
-    let mut mark = HighWatermark::open(&mark_path(path)).map_err(failed("cannot open the mark"))?;
+    let mut mark =
+        HighWatermark::open(&mark_path(path)).map_err(failed("cannot open the high watermark"))?;
     let aside = quarantine::put_aside(path).map_err(failed("cannot link the log files"))?;
     let mut recovery = Recovery::default();
     salvage::defuse(&store_path(path), &mut recovery.damage)
-        .map_err(failed("cannot look into the log files"))?;
+        .map_err(failed("cannot inspect the log files"))?;
     let store = open_store(options, &mark, &mut recovery)?;
     let refused = |error: StoreError| refused(options, error);
     load::check_format(&store, refused)?;
@@ -177,14 +178,14 @@ pub(crate) fn open(options: &Options) -> Result<Opened, OpenError> {
         quarantine::forget(path, &aside);
     }
     let appender = Appender::begin(options, &store, &replayed).map_err(refused)?;
-    let handed = ReadWatermark::open(path).map_err(failed("cannot open what was handed out"))?;
+    let handed = ReadWatermark::open(path).map_err(failed("cannot open the read watermark"))?;
     for (id, queue) in &mut index.queues {
         queue.was_handed(handed.of(*id).min(index.clock.sequence));
     }
     // Not the clock, which may have skipped an unfinished group in memory only.
     let heads = index.streams.values().map(|stream| stream.head.sequence);
     mark.reset(heads.fold(marked.sequence, u64::max))
-        .map_err(failed("cannot sync the mark"))?;
+        .map_err(failed("cannot sync the high watermark"))?;
     let once = Deduplicator::of(&store, options);
     recovery.took = began.elapsed();
     report(&recovery, recovery.missing > 0 || replayed.before.is_some());
@@ -245,7 +246,7 @@ fn check_end(
     }
     // Only locate the corruption. The records are examined by a repair.
     let found = salvage::read(aside, |_| false).unwrap_or_else(|error| {
-        tracing::warn!(%error, path = %aside.display(), "cannot look into the log files");
+        tracing::warn!(%error, path = %aside.display(), "cannot inspect the log files");
         Salvage::default()
     });
     let first = found.damage.into_iter().chain(found.torn).next();
@@ -319,7 +320,7 @@ fn open_store(
         }
     }
     if headless {
-        let what = "the file that names the manifest is gone";
+        let what = "the file that names the manifest is missing";
         let file = Some("store/CURRENT".into());
         recovery.damage.push(Corruption::new(file, what));
     }
@@ -352,7 +353,7 @@ fn repair(path: &Path, options: &Options) -> Result<Store, String> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     };
-    let words = |error: io::Error| format!("cannot keep the data files aside: {error}");
+    let words = |error: io::Error| format!("cannot link the data files for the repair: {error}");
     unlink().and_then(|()| link()).map_err(words)?;
     let repaired = Store::repair(path, options)
         .and_then(|()| Store::open(path, options, RecoveryMode::Tolerant))
@@ -413,7 +414,7 @@ fn inspect(
         let whole = last.is_some_and(|last| last.total == stream.head.total);
         if !whole {
             broken += 1;
-            let what = format!("the last record of stream {id} is gone or cannot be read");
+            let what = format!("the last record of stream {id} is missing or unreadable");
             damage.push(Corruption {
                 sequences: Some((stream.head.sequence, stream.head.sequence)),
                 ..Corruption::new(None, what)

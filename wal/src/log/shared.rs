@@ -80,7 +80,7 @@ impl Shared {
             Some(store) => Ok(store.clone()),
             None if self.is_closed() => Err(Error::Closed),
             None => Err(Error::Store(
-                "it is being opened again after a failed write".to_owned(),
+                "the store is being reopened after a failed write".to_owned(),
             )),
         }
     }

@@ -1,4 +1,4 @@
-//! Adopts the pending data of another WAL, whose node is gone for good.
+//! Adopts the pending data of another WAL, whose node is permanently lost.
 //!
 //! Records are copied in sequence order, and each group atomically updates a progress counter. An
 //! interrupted adoption therefore resumes where it stopped, even if either WAL was used in between.
@@ -30,7 +30,7 @@ pub struct Adopted {
     pub taken: Counts,
     /// The repairs made to the source first.
     pub repaired: Repaired,
-    /// What could not be read.
+    /// The corruptions found while reading.
     pub damage: Vec<Corruption>,
 }
 
@@ -69,7 +69,7 @@ pub fn adopt_in_order(
 ) -> Result<Adopted, OfflineError> {
     let folder = |path: &Path| path.canonicalize().ok();
     if folder(path).is_some_and(|here| Some(here) == folder(from)) {
-        let reason = format!("{} cannot take itself over", path.display());
+        let reason = format!("{} cannot adopt itself", path.display());
         return Err(OfflineError::Failed { reason });
     }
     let mut adopted = Adopted {
@@ -85,7 +85,7 @@ pub fn adopt_in_order(
     for queue in source.queues() {
         source
             .remove_queue(&queue.name)
-            .map_err(|error| refused("empty the other log", &error))?;
+            .map_err(|error| refused("empty the adopted WAL", &error))?;
     }
     source.close();
     log.close();
@@ -96,7 +96,7 @@ pub fn adopt_in_order(
 fn identified(options: &Options) -> Result<(Wal, u64), OfflineError> {
     let tally = |log: &Wal| {
         let tally = log.tally(IDENTITY);
-        tally.map_err(|error| refused("tell the other log from others", &error))
+        tally.map_err(|error| refused("read the adopted WAL's identity", &error))
     };
     let log = Wal::open(options.clone())?;
     let identity = tally(&log)?;

@@ -93,13 +93,16 @@ impl Check {
         }
         let place = match self.damage.is_empty() {
             true => self.torn.first().cloned().unwrap_or_else(|| replayed.cut()),
-            false => Corruption::new(None, "what lies behind the damage is not in the store"),
+            false => Corruption::new(
+                None,
+                "the records after the corruption are missing from the store",
+            ),
         };
         let whole = found.records.len() as u64;
         let what = match whole {
             0 => place.what.clone(),
             whole => format!(
-                "{}; {whole} records can be put back by a repair",
+                "{}; {whole} records can be restored by a repair",
                 place.what
             ),
         };
@@ -156,10 +159,7 @@ impl Check {
             sequences: Some(sequences),
             records: Some(lost.records),
             items: Some(lost.items),
-            ..Corruption::new(
-                None,
-                format!("records of stream {stream} were written and are gone"),
-            )
+            ..Corruption::new(None, format!("records of stream {stream} are missing"))
         });
     }
 }

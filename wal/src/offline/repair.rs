@@ -22,7 +22,7 @@ const REMEMBERED: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The result of [`repair`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repaired {
-    /// What was found when the WAL was opened.
+    /// The result of recovery.
     pub recovery: Recovery,
     /// The amount restored from corrupt log files to the end of the queues.
     pub salvaged: Counts,
@@ -57,10 +57,10 @@ pub fn repair(path: &Path) -> Result<Repaired, OfflineError> {
             continue;
         };
         let salvage = salvage::read(&kept, |sequence| (first..=last).contains(&sequence))
-            .map_err(|error| failed("cannot read the damaged log files", &error))?;
+            .map_err(|error| failed("cannot read the quarantined log files", &error))?;
         put_back(&log, salvage, (first, last), &mut repaired)?;
         quarantine::settle(&kept)
-            .map_err(|error| failed("cannot note that the records are put back", &error))?;
+            .map_err(|error| failed("cannot mark the quarantined files as salvaged", &error))?;
     }
     repaired.quarantined = quarantine::kept(path);
     log.close();
@@ -103,7 +103,7 @@ fn put_back(
         // The key makes a repeated repair idempotent.
         let done = wait(log.submit(Some(key(*sequence)), vec![append], Vec::new()));
         done.map_err(|error| OfflineError::Failed {
-            reason: format!("cannot put a record back: {error}"),
+            reason: format!("cannot restore a record: {error}"),
         })?;
         repaired.salvaged += stored.counts;
     }

@@ -184,7 +184,7 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> Fragment<'_> {
         8 => (Part::Last, true),
         11 | 131 => (Part::Other, true),
         9 | 10 | 128.. => (Part::Other, false),
-        _ => return Fragment::Bad("a fragment is of no known type"),
+        _ => return Fragment::Bad("a fragment has an unknown type"),
     };
     let header = if with_number {
         HEADER_WITH_NUMBER
@@ -233,7 +233,7 @@ impl Assembler {
                 };
                 batch.extend_from_slice(body);
                 if batch.len() > BATCH_BYTES_MAX {
-                    self.flaw(begun, "a batch is larger than any that is written");
+                    self.flaw(begun, "a batch exceeds the maximum size");
                 } else if part == Part::Last {
                     self.complete(begun, &batch, visit);
                 } else {

@@ -53,7 +53,7 @@ pub(crate) fn add_segments(path: &Path, aside: &Path, damage: &[Corruption]) {
         let file = path.join(segment::FOLDER).join(name);
         match create_private(aside).and_then(|()| fs::hard_link(file, aside.join(name))) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                tracing::warn!(%error, "cannot keep a damaged segment");
+                tracing::warn!(%error, "cannot quarantine a corrupt segment");
             }
             _ => {}
         }
@@ -101,7 +101,7 @@ pub(crate) fn keep(path: &Path, aside: &Path, lost: Option<(u64, u64)>) -> Optio
     match keep() {
         Ok(()) => Some(kept),
         Err(error) => {
-            tracing::warn!(%error, "cannot keep the damaged files");
+            tracing::warn!(%error, "cannot quarantine the corrupt files");
             None
         }
     }

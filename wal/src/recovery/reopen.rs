@@ -135,7 +135,7 @@ impl Writer {
                 crate::log::metrics::Metrics::add(&self.shared.metrics.reopened, 1);
             }
             Err(error) => {
-                tracing::warn!(reason = error.message, "cannot open the WAL again yet");
+                tracing::warn!(reason = error.message, "failed to reopen the WAL; retrying");
                 if error.damage {
                     revival.care = RecoveryMode::Tolerant;
                     self.shared
@@ -195,7 +195,7 @@ impl Writer {
                 records: Some(marked.sequence + 1 - loaded.clock.sequence),
                 ..Corruption::new(
                     None,
-                    "the disk had said that it has the last records, and went away without them",
+                    "the disk lost the last records although it had confirmed the sync",
                 )
             });
         }

@@ -71,7 +71,7 @@ impl Replayed {
         let (file, offset) = last.unzip();
         self.torn.clone().unwrap_or_else(|| Corruption {
             offset,
-            ..Corruption::new(file, "the end of the WAL is gone")
+            ..Corruption::new(file, "the end of the WAL is missing")
         })
     }
 }
@@ -219,7 +219,7 @@ impl Replay<'_> {
         let damage = match self.replayed.kept.last() {
             Some(last) if last.name.path() == file => located(behind.segment, last.end, GONE),
             _ if behind.at > 0 => located(behind.segment, 0, GONE),
-            _ => Corruption::new(Some(file), "what was written before this file is gone"),
+            _ => Corruption::new(Some(file), "the data before this file is missing"),
         };
         let is_first = self.replayed.kept.is_empty();
         self.gap
@@ -301,7 +301,7 @@ impl ReplayProgress<'_> {
     }
 }
 
-const TORN: &str = "a frame is not whole";
+const TORN: &str = "a frame is incomplete";
 const GONE: &str = "a frame cannot be read";
 
 fn located(segment: &Written, at: u64, what: &str) -> Corruption {

@@ -78,7 +78,7 @@ pub(crate) fn defuse(store: &Path, damage: &mut Vec<Corruption>) -> io::Result<(
         };
         logfile::defuse(&file, &mines)?;
         let name = Path::new("store").join(file.file_name().unwrap_or_default());
-        tracing::warn!(file = %name.display(), at = *first, "a fragment of no known type is damaged");
+        tracing::warn!(file = %name.display(), at = *first, "found a corrupt fragment with an invalid type");
         // In a log file this could be a torn tail. Missing data is detected later.
         if file.extension().is_none_or(|extension| extension != "log") {
             damage.push(Corruption {

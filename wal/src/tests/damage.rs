@@ -228,7 +228,7 @@ async fn corrupt_data_file_loses_only_the_affected_records() {
         assert_eq!(
             stats.dropped["damaged"],
             lost % 7 + 1,
-            "exactly what the record held"
+            "exactly the record's items"
         );
         assert!(stats.balances(), "{stats:?}");
         assert!(log.stats().damaged > 0);
