@@ -7,7 +7,6 @@
 
 use std::{
     ffi::OsString,
-    io::Write,
     process::{Command, Output},
 };
 
@@ -36,9 +35,7 @@ fn has_helm() -> bool {
         return true;
     };
     assert!(std::env::var_os("HELM").is_none(), "HELM: {error}");
-    // Writes directly to bypass the test harness's output capture.
-    let notice = "SKIPPED the Helm chart: helm is not installed, see make chart";
-    writeln!(std::io::stderr(), "{notice}").unwrap();
+    test_skip::skip("helm is not installed; run `make chart`");
     false
 }
 

@@ -3,11 +3,11 @@
 //! outage, storm, soak, tier and rolls are the long versions.
 //!
 //! `CORTEN_FAULTS_SEED` changes the random timing. Scenarios with their own disk or network need
-//! root. Without it they print `SKIPPED`, or fail if `CORTEN_FAULTS=all` is set.
+//! root. Without it they print `SKIPPED`, or fail if `CI` is set.
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
-use std::{io::Write, time::Duration};
+use std::time::Duration;
 
 use loadtest::faults::{self, Fault};
 
@@ -30,16 +30,8 @@ async fn play_at(rate: f64, fault: Fault, count: u64, duration: Duration) {
     (options.count, options.duration, options.rate) = (count, duration, rate);
     let mut told = Vec::new();
     let outcome = faults::run(fault, &options, &mut told).await.unwrap();
-    // Write directly to bypass the test harness's output capture.
-    let mut out = std::io::stderr();
     if let Some(reason) = &outcome.skipped {
-        writeln!(out, "SKIPPED {reason}").unwrap();
-        assert_ne!(
-            std::env::var("CORTEN_FAULTS").as_deref(),
-            Ok("all"),
-            "{reason}"
-        );
-        return;
+        return test_skip::skip(reason);
     }
     let told = String::from_utf8(told).unwrap();
     assert!(outcome.passed(), "{told}\n{outcome}");

@@ -1,7 +1,7 @@
 //! Examples use real host names, ports and sockets, so they run in namespaces with only a loopback
 //! interface, no other processes and an empty `/run`.
 
-use std::{env, fs, io::Write, path::Path, process::Command};
+use std::{env, fs, path::Path, process::Command};
 
 use crate::SECRET;
 
@@ -50,10 +50,7 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
     };
     let tried = unshare().arg("true").output();
     if !tried.as_ref().is_ok_and(|tried| tried.status.success()) {
-        // Write directly to bypass the test harness's output capture.
-        let why = format!("SKIPPED {name}: cannot create namespaces: {tried:?}");
-        writeln!(std::io::stderr(), "{why}").unwrap();
-        return assert_ne!(env::var("CORTEN_FAULTS").as_deref(), Ok("all"), "{why}");
+        return test_skip::skip(format!("cannot create namespaces: {tried:?}"));
     }
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();

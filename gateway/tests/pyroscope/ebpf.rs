@@ -50,7 +50,9 @@ async fn process_samples_arrive_with_target_labels() {
     let page = "/api/v0/web/components/pyroscope.ebpf.all";
     // If sampling is not permitted, the component must report that.
     let is_forbidden = gateway.page(page).await.contains("perf_event_paranoid");
-    if !is_forbidden {
+    if is_forbidden {
+        test_skip::skip("perf events are not permitted");
+    } else {
         let is_there = |pyroscope: &Pyroscope| {
             let came = pyroscope.stream("", &labels);
             came.iter().any(|arrived| match arrived {

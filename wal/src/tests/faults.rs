@@ -64,8 +64,7 @@ async fn resume(log: &Wal, queue: &crate::Queue, number: u64) {
 async fn full_disk_refuses_commits_and_recovers() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
-        println!("cannot mount a small file system; the reserve is tested instead");
-        return;
+        return test_skip::skip("cannot mount a small file system");
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
     let a = queue(&log, "a");
@@ -108,8 +107,7 @@ async fn full_disk_refuses_commits_and_recovers() {
 async fn wal_on_a_full_disk_opens_delivers_and_keeps_progress() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
-        println!("cannot mount a small file system; a start on a full disk is not tested");
-        return;
+        return test_skip::skip("cannot mount a small file system");
     };
     let path = small.0.join("log");
     let log = Wal::open(options(&path)).unwrap();
@@ -164,8 +162,7 @@ async fn serve(queue: Queue, up: Arc<AtomicBool>, stop: Arc<AtomicBool>) -> BTre
 async fn full_disk_with_active_readers_keeps_counts_balanced() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
-        println!("cannot mount a small file system; accounts on a full disk are not tested");
-        return;
+        return test_skip::skip("cannot mount a small file system");
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));
@@ -234,8 +231,7 @@ async fn full_disk_with_active_readers_keeps_counts_balanced() {
 async fn wal_is_not_recreated_when_its_disk_is_unmounted() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
-        println!("cannot mount a small file system; a disk that goes away is not tested");
-        return;
+        return test_skip::skip("cannot mount a small file system");
     };
     let path = folder.path().join("log");
     let log = Wal::open(options(&path)).unwrap();
@@ -293,8 +289,7 @@ async fn disk_that_lost_only_the_last_group_is_reused() {
     for are_delivered in [false, true] {
         let returned = returned_with(2, are_delivered).await;
         let Some((log, a, folder, _kept)) = returned else {
-            println!("cannot mount a small file system; a disk that comes back is not tested");
-            return;
+            return test_skip::skip("cannot mount a small file system");
         };
         let small = Small(folder.path());
         resume(&log, &a, 5).await;
@@ -322,8 +317,7 @@ async fn disk_that_lost_only_the_last_group_is_reused() {
 async fn sequences_of_a_failed_group_are_not_reported_missing() {
     let (folder, kept) = (folder(), folder());
     let Some(_small) = Small::mount(folder.path()) else {
-        println!("cannot mount a small file system; a failed group is not tested");
-        return;
+        return test_skip::skip("cannot mount a small file system");
     };
     let (path, killed) = (folder.path().join("log"), kept.path().join("log"));
     let log = open(&path);
@@ -367,8 +361,7 @@ async fn sequences_of_a_failed_group_are_not_reported_missing() {
 #[tokio::test]
 async fn disk_that_lost_more_than_one_group_is_rejected() {
     let Some((log, a, folder, _kept)) = returned_with(1, false).await else {
-        println!("cannot mount a small file system; a disk that comes back is not tested");
-        return;
+        return test_skip::skip("cannot mount a small file system");
     };
     let small = Small(folder.path());
     for _ in 0..20 {
@@ -397,8 +390,7 @@ async fn disk_that_lost_more_than_one_group_is_rejected() {
 async fn queue_is_restored_after_a_failed_removal() {
     let folder = folder();
     let Some(small) = Small::mount(folder.path()) else {
-        println!("cannot mount a small file system; a failed removal is not tested");
-        return;
+        return test_skip::skip("cannot mount a small file system");
     };
     let log = Wal::open(options(&small.0.join("log"))).unwrap();
     let (a, b) = (queue(&log, "a"), queue(&log, "b"));

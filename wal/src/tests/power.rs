@@ -78,8 +78,7 @@ fn setting(name: &str, default: u64) -> u64 {
 async fn power_cut_loses_no_acknowledged_commit() {
     let folder = tempfile::tempdir().unwrap();
     let Some(device) = Device::new(folder.path()) else {
-        println!("cannot mount a loop device; power cuts are not tested");
-        return;
+        return test_skip::skip("cannot mount a loop device");
     };
     let log = device.mount.join("log");
     let (cuts, mut seed) = (setting("WAL_POWER_CUTS", 3), setting("WAL_POWER_SEED", 1));

@@ -689,8 +689,7 @@ mod tests {
         let layout = "2006-01-02 15:04:05";
         let text = "2021-07-01 12:00:00";
         if TimeZone::get("America/New_York").is_err() {
-            // The time zone database is not installed.
-            return;
+            return test_skip::skip("the time zone database is not installed");
         }
         let read = |text: &str, layout: &str| parse(layout, text, "America/New_York").unwrap();
         assert_eq!(read(text, layout), "2021-07-01T16:00:00Z");

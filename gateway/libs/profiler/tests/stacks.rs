@@ -49,6 +49,7 @@ fn start(with_threads: bool) -> Option<Profiler> {
         Ok(profiler) => Some(profiler),
         Err(error) => {
             assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
+            test_skip::skip("perf events are not permitted");
             None
         }
     }
@@ -164,7 +165,7 @@ fn self_profile_includes_threads_started_later() {
         Ok(profiler) => profiler,
         Err(error) => {
             assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
-            return;
+            return test_skip::skip("perf events are not permitted");
         }
     };
     let (is_over, own) = (AtomicBool::new(false), process::id());

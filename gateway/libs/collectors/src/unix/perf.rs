@@ -358,7 +358,7 @@ mod tests {
                 format!("{error:?}").contains("software profilers: "),
                 "{error:?}"
             );
-            return;
+            return test_skip::skip("perf events are not permitted");
         }
         std::thread::sleep(std::time::Duration::from_millis(5));
         let text = render_page(|page| perf(&unix, page).unwrap());

@@ -66,6 +66,7 @@ async fn loopback_replies_to_icmp() {
             .iter()
             .any(|why| found.failure.contains(why))
         {
+            test_skip::skip(format!("cannot send ICMP to {target}"));
             continue;
         }
         found.fails_with("");
