@@ -1,6 +1,8 @@
 //! Sanitises client requests so that every backend accepts them.
+//!
 //! Requests are merged before export, and a backend rejects a whole request because of one invalid
 //! span. Invalid data is therefore handled at the receiver, where it affects only its own client:
+//!
 //! - Items with an ID of the wrong length, spans without IDs and metrics without a name are dropped
 //!   and reported as OTLP partial success.
 //! - Invalid UTF-8 bytes become question marks. The Collector accepts such strings and C clients
@@ -30,6 +32,7 @@ pub struct Accepted {
 }
 
 /// Validates a client request with [`check`] and drops the items that backends would reject.
+///
 /// # Errors
 /// Same as [`check`], except that invalid UTF-8 is repaired.
 pub fn accept(signal: Signal, body: &[u8], budget: &Budget) -> Result<Accepted, WireError> {

@@ -1,4 +1,5 @@
 //! Resource limits for a request, and the counts they are checked against.
+//!
 //! A size limit is not enough: an empty sub-message takes two bytes on the wire and up to 264 in
 //! memory, so 64 MiB (65 kB of gzip) would decode into 8.6 GiB. Elements are therefore counted
 //! before decoding.

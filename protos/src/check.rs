@@ -1,9 +1,11 @@
 //! Validates an encoded request, counts its contents and enforces limits in a single pass.
+//!
 //! It accepts exactly what the generated decoder accepts. Requests are merged without decoding, so
 //! one that the backend cannot decode would fail the whole merged batch. This includes unusual
 //! encodings (overlong varints, groups in unknown fields, duplicate fields) and the nesting limit
 //! of 100. Only the budget is stricter. ID lengths, enum ranges and timestamps do not fail
 //! validation.
+//!
 //! The pass is table-driven, with one action per message type and tag. Attributes, which make up
 //! most fields, have a fast path in `attribute.rs`.
 
@@ -22,8 +24,10 @@ use table::{Action, MessageTable, Scalar};
 
 /// Validates an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
 /// `ExportTraceServiceRequest` and counts its contents without allocating.
+///
 /// Counts reflect the wire: a singular field that occurs twice counts twice, although a decoder
 /// would merge or replace it.
+///
 /// # Errors
 /// Fails if the body is malformed or exceeds `budget` (see [`Reason::is_limit`]).
 pub fn check(signal: Signal, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {

@@ -95,6 +95,7 @@ impl TraceIds {
 }
 
 /// Translates spans into an OTLP request.
+///
 /// # Errors
 /// Fails if the body is malformed or exceeds `budget`.
 pub fn traces(
@@ -315,6 +316,7 @@ pub enum Metrics {
 
 /// Translates metrics into an OTLP request. `now`, in Unix nanoseconds, is used for service checks
 /// without a timestamp.
+///
 /// # Errors
 /// Fails if the body is malformed or exceeds `budget`.
 pub fn metrics(
@@ -361,6 +363,7 @@ pub fn metrics(
 }
 
 /// Translates JSON log records into an OTLP request.
+///
 /// # Errors
 /// Fails if the body is malformed or exceeds `budget`.
 pub fn logs(body: &[u8], options: LogOptions, budget: &Budget) -> Result<Vec<u8>, FormatError> {

@@ -1,4 +1,5 @@
 //! Edits attributes and removes items in an encoded request without decoding it.
+//!
 //! The request is traversed once, and unchanged bytes are copied in runs that are as long as
 //! possible. Length prefixes are copied unchanged and patched at the end of their message. Data
 //! moves only when a prefix changes width.
@@ -55,6 +56,7 @@ pub fn edit<'a>(
 }
 
 /// An editable resource, scope, log record, span, metric or data point.
+///
 /// Reads return the original bytes. Each part can be edited once, in wire order: attributes first,
 /// then children.
 pub struct Message<'r, 'a> {

@@ -1,4 +1,5 @@
 //! Validation errors, with the reason, byte offset and field path.
+//!
 //! The validator reports only an offset and a reason. The field path is found by a second pass, so
 //! valid traffic does not pay for it.
 

@@ -1,4 +1,5 @@
 //! An iterator over the fields of an encoded message.
+//!
 //! All zero-copy readers are built on it. It is meant for bodies that passed
 //! [`check`](crate::check), and stops at the first malformed field.
 
@@ -65,6 +66,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Checks that iteration reached the end of the message.
+    ///
     /// # Errors
     /// Fails if bytes remain, which means a field is malformed.
     pub fn finish(&self) -> Result<(), WireError> {

@@ -1,4 +1,5 @@
 //! Translates Fluent Forward events to OTLP, matching the Collector's receiver.
+//!
 //! Events are MessagePack in one of three modes: Message (one record), Forward (an array of
 //! records), or PackedForward (concatenated records, optionally compressed).
 
@@ -41,6 +42,7 @@ impl Default for Scan {
 
 impl Scan {
     /// Returns the length of the event, or `None` if it is incomplete.
+    ///
     /// # Errors
     /// Fails if the stream is not valid MessagePack.
     pub fn end(&mut self, stream: &[u8]) -> Result<Option<usize>, FormatError> {
@@ -82,6 +84,7 @@ pub struct Event {
 
 /// Translates a complete event. `now` is the current time in Unix nanoseconds, and `inflate`
 /// decompresses bytes with the named codec.
+///
 /// # Errors
 /// Fails if the event is malformed or exceeds `budget`; an invalid record is only skipped and
 /// counted. The element limit applies to each record, because one event can hold a minute of logs.

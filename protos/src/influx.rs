@@ -1,4 +1,5 @@
 //! Translates InfluxDB line protocol to OTLP metrics, matching the Collector's receiver.
+//!
 //! A numeric field becomes a gauge named `<measurement>_<field>`. Prometheus metrics scraped by
 //! Telegraf regain their original types, in both of Telegraf's metric versions.
 

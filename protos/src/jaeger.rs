@@ -1,4 +1,5 @@
 //! Translates Jaeger spans to OTLP, matching the Collector's receiver.
+//!
 //! Clients send protobuf over gRPC, Thrift over HTTP, or Thrift in UDP packets to an agent. All are
 //! read into one intermediate span type.
 

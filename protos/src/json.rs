@@ -1,9 +1,11 @@
 //! Schema-driven conversion between OTLP/JSON and protobuf bytes, without intermediate structs.
+//!
 //! It follows "JSON Protobuf Encoding" in the OTLP specification, which differs from standard
 //! protobuf JSON in two ways: IDs are hexadecimal, and enums are written as numbers. Field names
 //! are read in lowerCamelCase or snake_case and written in lowerCamelCase. 64-bit integers are read
 //! as numbers or strings and written as strings. Unknown fields are skipped, and `null` means
 //! absent.
+//!
 //! Like the OpenTelemetry Collector's receiver, the reader also accepts enum names, duplicate keys,
 //! lone surrogates and invalid UTF-8.
 
@@ -21,9 +23,11 @@ use crate::schema::Name;
 use crate::{Budget, Signal, WireError, check};
 
 /// Converts a JSON request to protobuf.
+///
 /// Unless a message is duplicated, the output is canonical: fields in number order, no defaults,
 /// minimal varints. It passes [`check`] under the same budget, except for the decoded size, which
 /// only `check` estimates.
+///
 /// # Errors
 /// Fails if the input is not a valid JSON request for `signal`, or exceeds `budget`.
 pub fn to_protobuf(signal: Signal, json: &[u8], budget: &Budget) -> Result<Vec<u8>, JsonError> {
@@ -32,6 +36,7 @@ pub fn to_protobuf(signal: Signal, json: &[u8], budget: &Budget) -> Result<Vec<u
 }
 
 /// Converts an encoded request to JSON, omitting unknown fields.
+///
 /// # Errors
 /// Fails if the body is malformed.
 pub fn from_protobuf(signal: Signal, body: &[u8]) -> Result<String, WireError> {

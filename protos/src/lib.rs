@@ -1,6 +1,8 @@
 //! Wire formats: OTLP, Prometheus, Loki and Pyroscope messages, with readers that work on encoded
 //! bytes.
+//!
 //! A request that is not edited is never re-encoded. Everything the gateway needs is read in place:
+//!
 //! ```text
 //!   body ── check ──▶ Counts            once, on receipt: validated, counted, within a budget
 //!        ├─ accept ▶ the same, without items that backends would reject
@@ -11,6 +13,7 @@
 //!        ├─ Deltas, Totals ──▶ cumulative to delta temporality, and back
 //!        └─ edit ──▶ the same with changed attributes or removed items
 //! ```
+//!
 //! The types in [`otlp`] decode a request into structs; [`check`] guarantees that decoding succeeds
 //! and estimates its memory. See [`prometheus`] for remote write and exposition formats, [`loki`]
 //! and [`pyroscope`] for push requests, and [`pprof`] for profiles. [`zipkin`], [`jaeger`] and

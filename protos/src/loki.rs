@@ -1,4 +1,5 @@
 //! Reads, writes, merges and splits encoded Loki push requests.
+//!
 //! A request is a list of streams, each with a label string and a list of entries. Entries are
 //! numbered from 0 across the whole request.
 
@@ -43,6 +44,7 @@ pub struct Entry<'a>(&'a [u8]);
 
 /// Validates a request and counts its contents. The other functions in this module assume a
 /// validated request.
+///
 /// # Errors
 /// Fails if a message is truncated or a field has the wrong wire type.
 pub fn check(request: &[u8]) -> Result<Counts, PushRequestError> {

@@ -1,4 +1,5 @@
 //! Merges encoded requests.
+//!
 //! A request's only field is repeated, so concatenating valid requests of one signal yields a valid
 //! request.
 

@@ -1,4 +1,5 @@
 //! Decomposes a request into leaves (the units of splitting) and the wrapper messages around them.
+//!
 //! Every split assigns each leaf to a part. A part consists of its leaves in order, inside copies
 //! of their wrappers, including unknown fields. Splits differ only in what a leaf is and how leaves
 //! are assigned.
@@ -161,6 +162,7 @@ impl<'a> Outline<'a> {
     }
 
     /// Builds a request from `leaves`, an ordered subset of this outline's leaves.
+    ///
     /// The layout is computed back to front, because a wrapper's length depends on its content.
     pub(crate) fn assemble(&self, leaves: &[Leaf]) -> Bytes {
         let mut layout = Layout::default();

@@ -1,4 +1,5 @@
 //! Reads and writes encoded pprof profiles.
+//!
 //! A profile has sample types, samples (a stack of locations, one value per type, and labels), and
 //! tables of locations, functions and strings that the samples refer to.
 
@@ -38,6 +39,7 @@ const fn malformed<T>(reason: &'static str) -> Result<T, ProfileError> {
 }
 
 /// Validates an uncompressed profile. Returns its time in Unix nanoseconds, or 0 if it has none.
+///
 /// # Errors
 /// Fails if a message is truncated or a required field is missing.
 pub fn check(profile: &[u8]) -> Result<u64, ProfileError> {

@@ -1,6 +1,8 @@
 //! Prometheus wire formats: exposition and remote write.
+//!
 //! A series is stored as its encoded labels: the sorted `labels` fields of a remote write 1.0
 //! `TimeSeries`. Writing a sample for a known series is therefore little more than a copy:
+//!
 //! ```text
 //!   scraped bytes ── Parser ──▶ Entry: raw series bytes, value, timestamp, exemplar
 //!                                 │ looked up by the raw bytes; only if new: LabelSet ─▶ encoded
@@ -12,6 +14,7 @@
 //!
 //!   received request ── accept ──▶ the internal format, without invalid series
 //! ```
+//!
 //! The internal format is the 1.0 `WriteRequest` plus the fields that only 2.0 has
 //! (`start_timestamp`). 1.0 receivers ignore those fields, requests merge by concatenation
 //! ([`merge`](crate::merge)), and no information is lost.

@@ -23,6 +23,7 @@ pub struct Profile<'a> {
 }
 
 /// Validates a request. [`series`] assumes a validated request.
+///
 /// # Errors
 /// Fails if a message is truncated or a field has the wrong wire type.
 pub fn check(request: &[u8]) -> Result<(), &'static str> {

@@ -1,5 +1,6 @@
 //! Zero-copy views of the structure that all signals share: resources contain scopes, and scopes
 //! contain entries (log records, metrics or spans).
+//!
 //! The three signals use the same field numbers at these levels, so one view serves all.
 
 use crate::attribute::{AttributeValue, Attributes};

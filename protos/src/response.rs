@@ -1,4 +1,5 @@
 //! OTLP export responses: full or partial success.
+//!
 //! The three signals' response messages are identical on the wire. Full success is an empty
 //! message.
 
@@ -51,6 +52,7 @@ impl PartialSuccess {
 
     /// Decodes a response leniently, skipping unknown fields and replacing invalid UTF-8, because
     /// the backend has accepted the data either way.
+    ///
     /// # Errors
     /// Fails if it is not a protobuf message.
     pub fn decode(response: &[u8]) -> Result<Self, WireError> {

@@ -1,4 +1,5 @@
 //! Schema tables for OTLP and remote write: the number, name and type of each field.
+//!
 //! The validator, the JSON conversion and error paths all use these tables. Differential tests
 //! compare them with the generated types, because a missing field would go unvalidated.
 

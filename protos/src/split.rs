@@ -1,7 +1,9 @@
 //! Splits an encoded request by key, item count or size.
+//!
 //! Nothing is decoded. Each part copies its items and the enclosing fields it needs (resource,
 //! scope, metric name and temporality, unknown fields). A request that fits in one part is returned
 //! unchanged.
+//!
 //! Empty resources and scopes are dropped. Bodies must have passed [`check`](crate::check); data
 //! after a malformed field would be lost.
 
@@ -26,6 +28,7 @@ pub struct Part {
 /// Splits a request by `key`, which is called with the content of each message at `grain`: a
 /// [`Resource`](crate::Resource), [`LogRecord`](crate::LogRecord), [`Metric`](crate::Metric),
 /// [`Span`](crate::Span) or data point. Parts are sorted by key and preserve item order.
+///
 /// Resources and scopes are repeated in every part, so keys should have low cardinality, such as
 /// ring members.
 pub fn split<'a>(

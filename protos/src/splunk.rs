@@ -143,6 +143,7 @@ struct Event {
 }
 
 /// Translates the events of one signal. Events are either concatenated or in an array.
+///
 /// # Errors
 /// Fails if an event is malformed or `budget` is exceeded.
 pub fn events(
@@ -198,6 +199,7 @@ pub fn events(
 
 /// Translates a raw body into one log record, or one per non-empty line. `origin` holds host,
 /// source, sourcetype and index, and `time` is in Unix nanoseconds.
+///
 /// # Errors
 /// Fails if the body is empty or exceeds `budget`.
 pub fn raw(

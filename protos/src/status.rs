@@ -136,6 +136,7 @@ impl Status {
     }
 
     /// Decodes a status, replacing invalid UTF-8.
+    ///
     /// # Errors
     /// Fails if it is not a protobuf message.
     pub fn decode(message: &[u8]) -> Result<Self, WireError> {

@@ -1,4 +1,5 @@
 //! Protobuf varints.
+//!
 //! Like protobuf decoders, the reader accepts non-minimal encodings of up to ten bytes, where the
 //! tenth holds one bit.
 

@@ -1,4 +1,5 @@
 //! Translates Zipkin spans to OTLP, matching the Collector's receiver.
+//!
 //! It reads v2 as JSON or protobuf, and v1 as JSON or Thrift. Unlike the Collector, it accepts
 //! annotations that merely resemble encoded OTLP events, and derives a resource from every span
 //! rather than only a service's first.

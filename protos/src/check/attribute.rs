@@ -1,4 +1,5 @@
 //! Fast path for attributes as SDKs encode them: key then value, ASCII only, with one-byte lengths.
+//!
 //! Most fields on the wire belong to such attributes, and they come in runs. Each is matched in a
 //! fixed-size window, which avoids bounds checks and branches on string length. Anything else falls
 //! back to the general path.

@@ -1,4 +1,5 @@
 //! The action for each tag of each message type, computed from the schema at compile time.
+//!
 //! The table is indexed by the whole tag (field number and wire type), so one load gives the
 //! value's type, whether the field is known, and whether the wire type is correct.
 

@@ -1,4 +1,5 @@
 //! The columnar series format that agents send since version 7.81.
+//!
 //! Repeated values are stored in dictionaries and referenced by 1-based index; 0 means none.
 //! Indexes and timestamps are delta-encoded. The point columns concatenate the points of all
 //! series.
@@ -47,6 +48,7 @@ const DOUBLES: u32 = 19;
 const VALUES: u64 = 0xf0;
 
 /// Converts the columns to the structure of `/api/v2/series`.
+///
 /// # Errors
 /// Fails if a column is too short, an index is out of range, or the expanded series exceed the
 /// budget.

@@ -28,6 +28,7 @@ const KINDS: [&str; 6] = ["", "", "server", "client", "producer", "consumer"];
 const TRACE_ID_HIGH: &str = "_dd.p.tid";
 
 /// Resolves string indexes, producing the structure of `TracerPayload`.
+///
 /// # Errors
 /// Fails if an index is out of range or the expanded strings exceed the budget.
 pub(super) fn resolve_strings<'a>(

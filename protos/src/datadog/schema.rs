@@ -248,6 +248,7 @@ const ORDER: [&str; 12] = [
 ];
 
 /// Resolves a v0.5 payload into lists of spans with named fields.
+///
 /// # Errors
 /// Fails if an index is out of range or the expanded strings exceed the budget.
 pub(super) fn resolve_strings<'a>(

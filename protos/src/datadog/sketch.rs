@@ -1,4 +1,5 @@
 //! Converts Datadog sketches to exponential histograms.
+//!
 //! Datadog's bucket bounds grow by 1/64, while OpenTelemetry's double every 2^scale buckets. Each
 //! bucket's count is distributed among the buckets it overlaps.
 

@@ -9,6 +9,7 @@ use crate::{
 };
 
 /// Translates a request to OTLP.
+///
 /// # Errors
 /// Fails if it is malformed or exceeds `budget`.
 pub fn from_proto(request: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {

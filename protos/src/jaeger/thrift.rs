@@ -10,6 +10,7 @@ use crate::{
 };
 
 /// Translates the body of a collector HTTP request to OTLP.
+///
 /// # Errors
 /// Fails if it is malformed or exceeds `budget`.
 pub fn from_thrift(batch: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError> {
@@ -20,6 +21,7 @@ pub fn from_thrift(batch: &[u8], budget: &Budget) -> Result<Vec<u8>, FormatError
 }
 
 /// Translates an agent UDP packet to OTLP.
+///
 /// # Errors
 /// Fails if it is malformed, calls a method other than `emitBatch`, or exceeds `budget`.
 pub fn from_agent(

@@ -1,4 +1,5 @@
 //! A pull parser for JSON.
+//!
 //! Strings without escapes are borrowed from the input. Skipped values are not materialised.
 
 use std::borrow::Cow;

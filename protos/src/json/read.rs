@@ -1,7 +1,9 @@
 //! Converts JSON to protobuf according to the schema.
+//!
 //! One byte is reserved for each length prefix, and the content is shifted if the length needs
 //! more. Fields are sorted by number at the end of each object, so equal requests produce equal
 //! bytes.
+//!
 //! Duplicate keys behave as in protobuf and the Collector: arrays and messages are merged, and
 //! otherwise the last value wins.
 

@@ -22,6 +22,7 @@ impl PartialSuccess {
     }
 
     /// Decodes a JSON response to a `signal` request.
+    ///
     /// # Errors
     /// Fails if the response is malformed.
     pub fn decode_json(signal: Signal, json: &[u8]) -> Result<Self, JsonError> {
@@ -47,6 +48,7 @@ impl Status {
     }
 
     /// Decodes a JSON status.
+    ///
     /// # Errors
     /// Fails if the status is malformed.
     pub fn decode_json(json: &[u8]) -> Result<Self, JsonError> {

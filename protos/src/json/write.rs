@@ -1,4 +1,5 @@
 //! Converts protobuf to JSON, with fields in number order.
+//!
 //! Duplicate fields are resolved as a decoder would: the last scalar wins, messages are merged, and
 //! the last member of a oneof wins.
 

@@ -26,6 +26,7 @@ const ENTRY_BYTES: u64 = 64;
 const STRING_FIELDS: [u32; 5] = [7, 8, 13, 14, 15];
 
 /// Keeps a target's last profile and subtracts it from the next.
+///
 /// If every cumulative total falls below half, the process is assumed to have restarted and nothing
 /// is subtracted.
 #[derive(Debug)]
@@ -61,6 +62,7 @@ impl Delta {
     }
 
     /// Returns the difference from the previous profile, or `None` for the first.
+    ///
     /// # Errors
     /// Fails if the profile has a dangling reference. The state is then unchanged.
     pub fn since_last(&mut self, profile: &[u8]) -> Result<Option<Vec<u8>>, ProfileError> {

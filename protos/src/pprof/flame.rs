@@ -42,6 +42,7 @@ pub struct FlameGraph<'a> {
 
 /// Builds the flame graph of the default sample type, or else the last one. Nodes below 0.1% of the
 /// total are omitted.
+///
 /// # Errors
 /// Fails if the profile has a dangling reference.
 pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {

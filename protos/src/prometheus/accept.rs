@@ -1,4 +1,5 @@
 //! Validates incoming remote write requests and converts them to the internal format.
+//!
 //! A valid 1.0 request is left unchanged, so the caller can keep its compressed form. As in
 //! Prometheus, unsorted labels, empty label values and exemplars sent as separate series are
 //! repaired. Other invalid series are dropped and counted, as the 2.0 specification requires.
@@ -80,6 +81,7 @@ pub struct Accepted {
 
 /// Validates `body` and counts its contents. Samples and histograms count as items, and series as
 /// resources.
+///
 /// # Errors
 /// Fails if the body is malformed or exceeds `budget`.
 pub fn check_write(version: Version, body: &[u8], budget: &Budget) -> Result<Counts, WireError> {
@@ -88,6 +90,7 @@ pub fn check_write(version: Version, body: &[u8], budget: &Budget) -> Result<Cou
 
 /// Validates a request with [`check_write`] and then each series. Invalid UTF-8 rejects only the
 /// affected series.
+///
 /// # Errors
 /// Fails if the body is malformed or exceeds `budget`; nothing is accepted then.
 pub fn accept(version: Version, body: &[u8], budget: &Budget) -> Result<Accepted, WireError> {

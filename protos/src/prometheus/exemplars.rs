@@ -1,4 +1,5 @@
 //! Joins exemplar-only series with their samples.
+//!
 //! Prometheus sends a sample and its exemplar as two series with the same labels. Remote write 2.0
 //! forbids series without samples, and converters expect exemplars next to their sample.
 

@@ -1,7 +1,9 @@
 //! Exposition formats: Prometheus text 0.0.4, OpenMetrics 1.0 and delimited protobuf. [`Parser`]
 //! reads all three, and [`Exposition`] writes the text format.
+//!
 //! The parser is streaming. It holds only the last chunk and one incomplete line (in protobuf, one
 //! metric), so memory use does not depend on the body size:
+//!
 //! ```
 //! # use protos::prometheus::exposition::{Entry, Format, Options, Parser};
 //! let mut parser = Parser::new(Format::Text, Options::default());
@@ -19,6 +21,7 @@
 //! # assert_eq!(sum, 3.0);
 //! # Ok::<(), protos::prometheus::exposition::ParseError>(())
 //! ```
+//!
 //! It accepts what Prometheus 3 accepts, with two exceptions: raw newlines in quotes are allowed in
 //! format 0.0.4 but not in OpenMetrics, and a NUL byte does not end the input.
 
@@ -137,6 +140,7 @@ impl Parser {
     }
 
     /// Returns the next entry, or `None` if more input is needed or the input has ended.
+    ///
     /// # Errors
     /// Fails if the exposition is malformed. The parser cannot be used afterwards.
     #[expect(
@@ -149,8 +153,10 @@ impl Parser {
 
     /// Like [`next`](Self::next), with a hint that the next series is `expected`, typically from
     /// the previous scrape.
+    ///
     /// A correct hint replaces parsing the series with one comparison, and a wrong one is harmless.
     /// `expected` must be the raw bytes of a series returned by a parser of the same format.
+    ///
     /// # Errors
     /// Same as [`next`](Self::next).
     #[inline]

@@ -1,5 +1,6 @@
 //! Converts OTLP metrics to Prometheus series, following the OpenTelemetry compatibility
 //! specification and Alloy's `otelcol.exporter.prometheus`.
+//!
 //! Both input and output are encoded bytes, and label buffers are reused between data points.
 
 mod buckets;
@@ -156,6 +157,7 @@ impl Converter {
     }
 
     /// Converts a validated metrics request. `now` is in Unix milliseconds.
+    ///
     /// # Errors
     /// Fails if the output exceeds the limit.
     pub fn convert(

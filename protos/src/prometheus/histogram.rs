@@ -1,4 +1,5 @@
 //! Validates native histograms and converts them from the exposition encoding to remote write.
+//!
 //! Both encodings hold the same values under different field numbers, so conversion only rewrites
 //! tags.
 
@@ -113,6 +114,7 @@ pub(super) fn write_double(out: &mut Vec<u8>, number: u32, value: f64) {
 
 /// Validates a histogram in remote write encoding with the rules of Prometheus's
 /// `Histogram.Validate`.
+///
 /// # Errors
 /// Returns the first violated rule.
 pub fn check_histogram(encoded: &[u8]) -> Result<(), HistogramError> {

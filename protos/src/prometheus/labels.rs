@@ -1,4 +1,5 @@
 //! Label sets, mutable and encoded.
+//!
 //! Encoded labels are the concatenated `labels` fields of a remote write 1.0 `TimeSeries`, sorted
 //! by name, without duplicates or empty values. Two series are equal exactly if their bytes are.
 
@@ -231,6 +232,7 @@ impl LabelSet {
     }
 
     /// Appends the encoded labels, omitting empty values.
+    ///
     /// # Errors
     /// Fails on a duplicate name, without appending anything.
     pub fn encode(&mut self, out: &mut Vec<u8>) -> Result<(), DuplicateLabelError> {

@@ -1,4 +1,5 @@
 //! Decoded Prometheus messages, mainly for tests.
+//!
 //! They are wire-compatible with `prometheus.WriteRequest` (remote write 1.0),
 //! `io.prometheus.write.v2.Request` (2.0-rc.4) and `io.prometheus.client.MetricFamily`, but some
 //! names differ and unused fields are omitted.

@@ -82,6 +82,7 @@ pub fn without_observations(histogram: &[u8]) -> Vec<u8> {
 
 /// Appends a classic histogram as a native one with custom buckets. `upto` holds sorted upper
 /// bounds with cumulative counts, and `count` defaults to the last of them.
+///
 /// Returns false, leaving `out` unusable, if the counts are inconsistent.
 pub fn from_classic(upto: &[(f64, f64)], count: Option<f64>, sum: f64, out: &mut Vec<u8>) -> bool {
     let count = count

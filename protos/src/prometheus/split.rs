@@ -1,4 +1,5 @@
 //! Splits and filters requests in the internal format.
+//!
 //! Items are samples and native histograms, numbered from 0 in wire order. Exemplars stay with the
 //! items of their series, and metadata stays with the series of its family.
 

@@ -1,5 +1,6 @@
 //! Converts Prometheus series to OTLP metrics, matching the Collector's Prometheus receiver and
 //! Alloy's `otelcol.receiver.prometheus`.
+//!
 //! The output is written as encoded bytes. Gauges and counters are converted directly; the series
 //! of a histogram or summary are first grouped into one point.
 

@@ -29,6 +29,7 @@ impl Translator {
     }
 
     /// Encodes a validated request as an `io.prometheus.write.v2.Request`.
+    ///
     /// Each series gets the metadata that the request has for its family. Exemplars without a
     /// sample in the request are omitted, because 2.0 forbids series without samples.
     pub fn translate(&mut self, body: &[u8]) -> Vec<u8> {

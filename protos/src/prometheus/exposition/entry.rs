@@ -214,6 +214,7 @@ impl<'a> Series<'a> {
     }
 
     /// Replaces the contents of `set` with the series' labels, including `__name__`.
+    ///
     /// # Errors
     /// Fails on a duplicate label.
     pub fn labels(self, set: &mut LabelSet) -> Result<(), Problem> {
@@ -325,6 +326,7 @@ impl<'a> Exemplar<'a> {
     }
 
     /// Replaces the contents of `set` with the exemplar's labels.
+    ///
     /// # Errors
     /// Fails on a duplicate label.
     pub fn labels(self, set: &mut LabelSet) -> Result<(), Problem> {

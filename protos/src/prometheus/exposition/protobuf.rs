@@ -1,4 +1,5 @@
 //! Streams delimited `io.prometheus.client.MetricFamily` messages, one metric at a time.
+//!
 //! A family can have a hundred thousand metrics, so it is never buffered whole. This relies on its
 //! name and type coming first, which holds because encoders write fields in number order. Each
 //! metric yields the same series as in the text formats: `_count`, `_sum`, buckets and quantiles.

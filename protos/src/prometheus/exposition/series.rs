@@ -1,4 +1,5 @@
 //! Parses `name{label="value", ...}` in both text formats.
+//!
 //! One function validates a series, finds its end and optionally reports its labels. Labels are
 //! only collected for series that are not yet cached.
 

@@ -1,4 +1,5 @@
 //! Writes the Prometheus text format 0.0.4, for exporter components.
+//!
 //! OpenMetrics is avoided because it requires counters to end in `_total`, which would rename
 //! series such as SNMP's `ifHCInOctets` and break dashboards.
 
@@ -18,6 +19,7 @@ const PLAIN_MIN: f64 = 1e-5;
 
 /// Builds an exposition. Samples can be added in any order; the output groups them by family,
 /// sorted by name.
+///
 /// ```
 /// # use protos::prometheus::{MetricKind, exposition::Exposition};
 /// let mut page = Exposition::new();

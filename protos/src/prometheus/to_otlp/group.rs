@@ -76,6 +76,7 @@ impl PointBuilder {
     }
 
     /// Encodes the point.
+    ///
     /// # Errors
     /// Returns the number of samples if `_count` is missing.
     pub(super) fn finish(mut self, form: OtlpType) -> Result<Vec<u8>, u64> {
