@@ -1,7 +1,7 @@
-"""A Docker engine of our own, with programs of this machine in its containers.
+"""Runs a private Docker engine whose containers run programs from this machine.
 
-Everything it writes is in a folder that goes away, and it changes nothing about the network. An image is made of a
-program and the libraries that it needs, so that nothing is fetched.
+It writes only to a temporary directory and does not change the network. Each image consists of a program and its
+libraries, so nothing is downloaded.
 """
 
 import http.client
@@ -19,24 +19,24 @@ PATIENCE = 60  # seconds
 
 
 class CannotStart(Exception):
-    """Why there is no engine here."""
+    """The engine cannot run on this machine."""
 
 
 class Connection(http.client.HTTPConnection):
-    """To the engine's socket."""
+    """An HTTP connection to the engine's socket."""
 
     def __init__(self, path: str) -> None:
         super().__init__("engine", timeout=30)
         self.path = path
 
     def connect(self) -> None:
-        """Opens it."""
+        """Connects to the socket."""
         self.sock = socket.socket(socket.AF_UNIX)
         self.sock.connect(self.path)
 
 
 class Engine:
-    """An engine that runs until it is ended."""
+    """A running engine."""
 
     def __init__(self, folder: str, log: IO[str]) -> None:
         if not shutil.which("dockerd"):
@@ -44,7 +44,7 @@ class Engine:
         if os.getuid() != 0:
             raise CannotStart("dockerd wants to be root")
         self.socket = f"{folder}/docker.sock"
-        # It stays mounted when the engine ends, and keeps the folder from going.
+        # This stays mounted after the engine exits and would prevent removing the directory.
         self.namespace = f"{folder}/docker-exec/netns/default"
         command = [
             "dockerd",
@@ -73,7 +73,7 @@ class Engine:
         raise CannotStart(f"dockerd did not answer within {PATIENCE} s")
 
     def ask(self, method: str, path: str, body: str | bytes | None = None, kind: str = "application/json") -> bytes:
-        """Sends a request, and gives the answer."""
+        """Sends a request and returns the response."""
         connection = Connection(self.socket)
         connection.request(method, path, body, {"Content-Type": kind})
         answer = connection.getresponse()
@@ -90,7 +90,7 @@ class Engine:
         name: str = "check",
         limits: dict[str, int] | None = None,
     ) -> None:
-        """Runs a program of this machine in a container, in the machine's own network."""
+        """Runs a local program in a container on the host network."""
         needed = subprocess.run(["ldd", program], capture_output=True, text=True, check=False).stdout
         files = [program] + [word for word in needed.split() if word.startswith("/")]
         image = io.BytesIO()
@@ -112,7 +112,7 @@ class Engine:
         self.ask("POST", f"/containers/{self.container}/stop?t=5")
 
     def end(self) -> None:
-        """Ends the engine with its containers."""
+        """Stops the engine and its containers."""
         if self.running.poll() is None:
             self.running.terminate()
             try:

@@ -1,4 +1,4 @@
-"""The little of protobuf and snappy that the checks need, written by hand: in both directions."""
+"""A minimal protobuf and snappy encoder and decoder for the checks."""
 
 import struct
 
@@ -41,7 +41,7 @@ def histogram(count, total, timestamp):
 
 
 def snappy(plain):
-    """A block of nothing but literals."""
+    """Encodes a snappy block with only literals."""
     out = varint(len(plain))
     for start in range(0, len(plain), 60):
         piece = plain[start : start + 60]
@@ -50,7 +50,7 @@ def snappy(plain):
 
 
 def read_varint(data, at):
-    """A number, and where the next begins."""
+    """Returns a varint and the position after it."""
     number = shift = 0
     while True:
         byte = data[at]
@@ -61,7 +61,7 @@ def read_varint(data, at):
 
 
 def fields(message, wanted):
-    """The values of the fields with a number that have a length."""
+    """Returns the values of the length-delimited fields with the number `wanted`."""
     at, found = 0, []
     while at < len(message):
         key, at = read_varint(message, at)

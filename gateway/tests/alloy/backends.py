@@ -1,4 +1,4 @@
-"""The real backends, each as one process on loopback that keeps its data in a folder of its own."""
+"""Runs the real backends, each as one process on loopback with its own data directory."""
 
 import os
 import socket
@@ -74,7 +74,7 @@ storage:
 usage_report: {{reporting_enabled: false}}
 """
 
-# Its parts find each other at the machine's own address, so it listens there, too.
+# Its components connect to each other through the machine's address, so it listens there too.
 PYROSCOPE = """
 multitenancy_enabled: true
 server: {{http_listen_port: {http}, grpc_listen_port: {grpc}}}
@@ -89,7 +89,7 @@ def free_port():
 
 
 class Process:
-    """A program that answers at an address once it is ready."""
+    """A process that responds at an address once it is ready."""
 
     def __init__(self, name, command, folder, ready):
         os.makedirs(folder, exist_ok=True)
@@ -120,7 +120,7 @@ class Process:
 
 
 class Backend(Process):
-    """One of the backends. `url` is where it takes and gives data."""
+    """A backend. `url` is the base of its write and query APIs."""
 
     def __init__(self, name, configuration, arguments, programs, folder):
         folder = f"{folder}/{name}"
@@ -134,13 +134,14 @@ class Backend(Process):
 
 
 def start(programs, folder, wanted, running):
-    """Starts the wanted backends beside each other and adds them to what is running. Returns them by name when all
-    are ready."""
+    """Starts the requested backends concurrently and adds them to `running`. Returns them by name once all are
+    ready.
+    """
     known = {
         "cortex": (CORTEX, []),
         "loki": (LOKI, []),
         "tempo": (TEMPO, []),
-        # The one that can be asked for profiles at once.
+        # With this storage, profiles can be queried immediately.
         "pyroscope": (PYROSCOPE, ["-architecture.storage=v1", "-write-path=ingester"]),
     }
     backends = {name: Backend(name, *known[name], programs, folder) for name in wanted}

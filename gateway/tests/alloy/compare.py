@@ -1,8 +1,10 @@
-"""Gives Alloy and Corten the same configuration and the same input, and compares what backends have then.
+"""Runs Alloy and Corten with the same configuration and input, and compares the data in the backends.
 
-Both run beside each other, each as a tenant of its own. Usage: compare.py CORTEN FOLDER [SIGNAL...], where the
-folder has the programs alloy, cortex, loki, tempo and pyroscope, or those of the signals that are asked for.
-Ends with 0 if nothing differs but what is known; each module says of its signal what that is.
+Usage: compare.py CORTEN FOLDER [SIGNAL...]
+
+Both run at the same time, as separate tenants. FOLDER contains alloy and the backends of the selected signals:
+cortex, loki, tempo and pyroscope. Exits with 0 if all differences are known. Each signal's module lists its known
+differences.
 """
 
 import collections
@@ -25,7 +27,7 @@ SILENCE = 10  # seconds without anything new, after which all has arrived
 
 
 class System:
-    """One of the two, with its own ports, targets and tenant."""
+    """Alloy or Corten, with its own ports, targets and tenant."""
 
     def __init__(self, name, program, folder, signals, backends):
         self.name = name
@@ -59,7 +61,7 @@ class System:
 
 
 def settle(read):
-    """Reads until nothing new has come for a while."""
+    """Queries until the result stops changing."""
     last, since, limit = None, time.time(), time.time() + PATIENCE
     while time.time() < limit and time.time() - since < SILENCE:
         found = read()
@@ -70,7 +72,7 @@ def settle(read):
 
 
 def report(signal, known, of_alloy, of_corten):
-    """Prints what differs and is not known. Whether that is nothing."""
+    """Prints the unexpected differences. Returns whether there are none."""
     different = [key for key in sorted(of_alloy.keys() | of_corten.keys()) if of_alloy.get(key) != of_corten.get(key)]
     reasons = collections.Counter()
     new = []

@@ -1,4 +1,4 @@
-"""Lines from files, syslog, push requests and OTLP, through every kind of stage, on their way to Loki."""
+"""Compares logs in Loki: lines from files, syslog, push requests and OTLP, through every kind of stage."""
 
 import json
 import socket
@@ -16,21 +16,21 @@ def stamp(second, layout="%Y-%m-%dT%H:%M:%SZ"):
 
 
 def literal(value):
-    """A value in the configuration's language."""
+    """Formats a value in the configuration language."""
     if isinstance(value, dict):
         return "{" + ", ".join(f"{json.dumps(key)} = {literal(inner)}" for key, inner in value.items()) + "}"
     return json.dumps(value)
 
 
 def stage(name, *inner, **arguments):
-    """A block `stage.NAME` with what is in it."""
+    """Formats a `stage.NAME` block."""
     lines = [f"{key} = {literal(value)}" for key, value in arguments.items()]
     return "\n".join([f"stage.{name} {{", *lines, *inner, "}"])
 
 
 TIME = stage("timestamp", source="time", format="RFC3339")
 
-# By job: the stages, and the lines of its file.
+# The stages and input lines of each job.
 FILES = {
     "plain": ([], ["first", "second with\ttab", "", "  blanks  ", "ünïcode ☃", "a" * 5000, "windows\r"]),
     "docker": (
@@ -197,7 +197,7 @@ KNOWN = {
     'job="truncate"': "Alloy cuts letters of several bytes in two",
 }
 
-# Their times are those of reading.
+# Jobs whose entries get the time at which they are read.
 TIMELESS = {"plain", "pattern", "template", "replace", "multiline", "match", "pack", "drop", "labels", "truncate", "windows", "split"}
 
 SOURCES = """
@@ -282,7 +282,7 @@ loki.process "{job}" {{
 
 
 def prepare(folder):
-    """Writes the files that both read."""
+    """Writes the input files."""
     for job, (_, lines) in FILES.items():
         with open(f"{folder}/{job}.log", "w", newline="") as file:
             file.write("".join(line + "\n" for line in lines))
@@ -347,7 +347,7 @@ def feed(ports):
 
 
 def read(loki, tenant):
-    """All lines of the tenant: for each stream and time, or place where times are those of reading."""
+    """Returns the tenant's lines by stream and timestamp, or by position for jobs without their own timestamps."""
     found = {}
     start, end = (NOW - 3600) * 1_000_000_000, int(time.time() + 60) * 1_000_000_000
     for selector in ('{cluster="compared"}', '{service_name=~".+"}'):

@@ -1,4 +1,4 @@
-"""Scraped series, series by remote write and metrics by OTLP, all on their way to Cortex."""
+"""Compares metrics in Cortex: scraped series, remote write and OTLP."""
 
 import collections
 import http.server
@@ -286,12 +286,12 @@ SHOWN = {
     "/honest": lambda number: (200, TEXT, page_of_odd(number)),
 }
 
-# Milliseconds. It is still to come: Alloy sends nothing that is from before its start.
+# In milliseconds, and in the future, because Alloy sends no samples from before its start.
 BASE = int(time.time()) * 1000 + 45_000
 
 
 class Targets(http.server.ThreadingHTTPServer):
-    """Shows the pages of each path in order, whenever somebody asks: two that ask at different times see the same."""
+    """Serves the pages of each path in order, so that both scrapers see the same sequence whenever they scrape."""
 
     daemon_threads = True
 
@@ -326,7 +326,7 @@ class Page(http.server.BaseHTTPRequestHandler):
 
 
 def pushed():
-    """A request of remote write 1.0 with all that it knows."""
+    """Returns a remote write 1.0 request that uses every feature."""
     def series(name, *rest):
         return field(1, label("__name__", name) + label("job", "pushed") + b"".join(rest))
 
@@ -345,7 +345,7 @@ STALE = struct.unpack("<d", struct.pack("<Q", 0x7FF0000000000002))[0]
 
 
 def otlp():
-    """A request of OTLP with every kind of metric, at three moments."""
+    """Returns an OTLP request with every metric type at three timestamps."""
     def text(key, value):
         return {"key": key, "value": {"stringValue": value}}
 
@@ -430,12 +430,12 @@ def text_of(labels):
     return "{" + ", ".join(f'{name}="{value}"' for name, value in sorted(labels.items())) + "}"
 
 
-# Durations are nobody's to compare.
+# Durations cannot be compared.
 TIMED = {"scrape_duration_seconds"}
 
 
 def read(cortex, tenant):
-    """All that the tenant has: scraped samples by the number of their scrape, others by their time."""
+    """Returns the tenant's samples, keyed by scrape number if they were scraped and otherwise by timestamp."""
     found = {}
     start, end = BASE / 1000 - 600, BASE / 1000 + 120
 
@@ -451,13 +451,13 @@ def read(cortex, tenant):
         places = {at: place for place, at in enumerate(times)}
         selector = f'{{instance="{instance}",job="{job}"}}'
         if job == "honest":
-            # The target says itself what it is.
+            # This target sets its own job label.
             selector = '{job="mine"}'
         for labels, values in samples(selector):
             shown = {
                 places.get(at, f"at {round(at * 1000) - BASE}"): "" if labels["__name__"] in TIMED else value
                 for at, value in values
-                # Those of one page have times of their own.
+                # The samples of one page have explicit timestamps.
                 if at <= times[-1] or labels["__name__"].startswith("times_")
             }
             found[f"samples of {text_of(labels)}"] = shown
@@ -466,7 +466,7 @@ def read(cortex, tenant):
                 found.setdefault(f"visible {text_of(series['metric'])}", []).append(place)
     for labels, values in samples('{job=~"pushed|shop/.*"}'):
         for at, value in values:
-            # What a resource is, is written at the time at which it comes.
+            # target_info is written with its arrival time.
             is_timed = labels["__name__"] != "target_info"
             found[text_of(labels) + (f" at {round(at * 1000) - BASE}" if is_timed else "")] = value
     for series in ask(cortex, tenant, "query_exemplars", query='{cluster="compared"}', start=start, end=end):

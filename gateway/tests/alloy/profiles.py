@@ -1,4 +1,4 @@
-"""Profiles that are scraped and pushed, on their way to Pyroscope."""
+"""Compares scraped and pushed profiles in Pyroscope."""
 
 import base64
 import collections
@@ -74,7 +74,9 @@ pyroscope.write "all" {
 
 
 def pprof(kinds, values, at):
-    """A profile of two stacks at a time in seconds. `kinds` are pairs of type and unit, `values` a list for each stack."""
+    """Returns a profile of two stacks at time `at`, in seconds. `kinds` are (type, unit) pairs, and `values` has a
+    list for each stack.
+    """
     texts = [""]
 
     def text(string):
@@ -107,7 +109,7 @@ WAITS = [("contentions", "count"), ("delay", "nanoseconds")]
 
 
 def shown(path, place):
-    """The profile that a path shows when it is asked for the nth time."""
+    """Returns the profile for the nth request to a path."""
     grown = place + 1
     kinds, values = {
         "allocs": (HEAP, [[10 * grown, 1000 * grown, 5, 500], [grown, 10 * grown, 1, 10]]),
@@ -119,12 +121,12 @@ def shown(path, place):
         "block": (WAITS, [[grown * 3, grown * 300], [2, 2]]),
         "custom": ([("things", "count")], [[5], [6]]),
     }[path.rsplit("/", 1)[1]]
-    # Pyroscope keeps one profile of those with the same labels and time.
+    # Pyroscope deduplicates profiles with the same labels and timestamp.
     return pprof(kinds, values, NOW - 60 + place + len(path) / 100)
 
 
 class Profiled(http.server.ThreadingHTTPServer):
-    """Shows profiles that grow by one step whenever somebody asks, however often and late that is."""
+    """Serves profiles that grow by one step with each request, regardless of timing."""
 
     daemon_threads = True
 
@@ -197,7 +199,7 @@ def feed(ports):
 
 
 def read(pyroscope, tenant):
-    """The labels of each series, and for each series and type how much of what was in which stack."""
+    """Returns the labels of each series, and the value of each stack by series and profile type."""
     window = {"start": (NOW - 3600) * 1000, "end": int(time.time() + 60) * 1000}
 
     def ask(method, **request):

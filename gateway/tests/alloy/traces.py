@@ -1,4 +1,4 @@
-"""Traces, changed and sampled, on their way to Tempo."""
+"""Compares processed and sampled traces in Tempo."""
 
 import json
 import time
@@ -143,7 +143,7 @@ def trace_id(number):
 
 
 def trace(number):
-    """A trace that differs in what the policies and actions look at."""
+    """Returns a trace whose fields vary in everything that the policies and actions match on."""
     def text(key, value):
         return {"key": key, "value": {"stringValue": value}}
 
@@ -185,7 +185,7 @@ def feed(ports):
 
 
 def canonical(value):
-    """The same for the same, in whatever order attributes stand."""
+    """Returns a form that does not depend on attribute order."""
     if isinstance(value, dict):
         return {key: canonical(inner) for key, inner in sorted(value.items())}
     if isinstance(value, list):
@@ -194,7 +194,7 @@ def canonical(value):
 
 
 def read(tempo, tenant):
-    """Each trace that was kept, and each of its spans."""
+    """Returns the sampled traces and their spans."""
     found = {}
     for number in range(1, TRACES + 1):
         request = urllib.request.Request(

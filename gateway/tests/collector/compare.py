@@ -1,4 +1,4 @@
-"""Sends the same requests through Corten and an OpenTelemetry Collector 0.158, and compares what comes out.
+"""Sends the same requests through Corten and OpenTelemetry Collector 0.158, and compares the output.
 
 Usage: compare.py CORTEN COLLECTOR [SCENARIO...]
 """
@@ -102,7 +102,7 @@ def connect(
 def run(
     program: str, is_corten: bool, scenario: Scenario, requests: list[tuple[str, bytes]]
 ) -> dict[str, Json]:
-    """The items that a program makes of the requests. Both send what they owe before they end."""
+    """Returns the items that a program outputs for the requests. Both programs drain their queues before exiting."""
     with tempfile.TemporaryDirectory() as folder, Sink() as sink:
         threading.Thread(target=sink.serve_forever, args=(0.02,), daemon=True).start()
         port, path, log = free(), Path(folder, "config.yaml"), Path(folder, "log")
@@ -151,7 +151,7 @@ def run(
 
 
 def await_flushes(sink: Sink) -> None:
-    """Waits for two, because the first may have begun before the last request."""
+    """Waits for two flushes, because the first may have begun before the last request."""
     wanted, deadline = len(sink.bodies) + 2, time.monotonic() + 3
     while len(sink.bodies) < wanted and time.monotonic() < deadline:
         time.sleep(0.02)

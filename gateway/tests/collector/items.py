@@ -1,4 +1,4 @@
-"""Takes requests apart into items and fields, so that neither order nor batching counts."""
+"""Splits requests into items and fields, so that comparisons ignore order and batching."""
 
 import math
 import re
@@ -18,12 +18,12 @@ NUMBERS = {
     "endTimeUnixNano",
     "observedTimeUnixNano",
 }
-# A zero in one of these is not the same as nothing.
+# In these fields, zero differs from absent.
 OPTIONAL = {"asInt", "asDouble", "min", "max", "sum"}
 
 
 def plain(value: Json) -> str:
-    """A value as text that shows its type, with the keys of maps in order."""
+    """Formats a value with its type, and with map keys sorted."""
     for kind, inner in value.items():
         if kind == "arrayValue":
             return "[" + ", ".join(plain(one) for one in inner.get("values", [])) + "]"
@@ -42,7 +42,7 @@ def plain(value: Json) -> str:
 
 
 def fields(message: Json, prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """The leaves of a message by their paths, without those that protobuf would leave out."""
+    """Yields the leaf fields of a message by path, except the defaults that protobuf omits."""
     for name, value in message.items():
         if name in ("attributes", "metadata", "filteredAttributes"):
             for one in value:
@@ -63,7 +63,7 @@ def fields(message: Json, prefix: str = "") -> Iterator[tuple[str, Any]]:
 
 
 def items(request: Json) -> Iterator[Json]:
-    """Each log record, span and data point with all that is around it."""
+    """Yields each log record, span and data point with its enclosing fields."""
     for name, field in [
         ("Logs", "logRecords"),
         ("Spans", "spans"),
@@ -91,7 +91,7 @@ def gather(scenario: Scenario, requests: list[Json]) -> dict[str, Json]:
     found: dict[str, Json] = {}
     for item in (one for request in requests for one in items(request)):
         if scenario.is_connector:
-            # These carry the clock's time, and each program's own identity.
+            # These fields depend on the clock and on the program's identity.
             item = {
                 name: one
                 for name, one in item.items()
@@ -108,7 +108,7 @@ def gather(scenario: Scenario, requests: list[Json]) -> dict[str, Json]:
             key = f"{item.get('metric.name')} {item.get('timeUnixNano')}"
         else:
             key = item.get("observedTimeUnixNano") or item["spanId"]
-        # Of a total that is sent again and again the last counts; anything else must not hide its twin.
+        # For a total that is sent repeatedly, the last value counts. Other duplicates must remain visible.
         while key in found and not (scenario.is_connector and scenario.streams):
             key += " again"
         found[key] = item
@@ -124,7 +124,7 @@ def is_same(ours: Any, theirs: Any) -> bool:
 def differences(
     ours: dict[str, Json], theirs: dict[str, Json]
 ) -> dict[str, dict[str, str]]:
-    """For each field that differs, an example for each input."""
+    """Returns, for each field that differs, one example per input."""
     found: dict[str, dict[str, str]] = defaultdict(dict)
     for key in sorted(ours.keys() | theirs.keys()):
         if key not in ours or key not in theirs:

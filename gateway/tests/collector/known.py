@@ -1,4 +1,4 @@
-"""Differences that are meant: a pattern for the scenario, one for `FIELD <- INPUT: WHAT EACH GIVES`, and the reason."""
+"""Intended differences: a pattern for the scenario, a pattern for `FIELD <- INPUT: OUTPUTS`, and the reason."""
 
 FUNCTIONS = "transform/functions.*"
 

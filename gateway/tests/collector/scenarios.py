@@ -1,4 +1,4 @@
-"""What both programs are told to do, in the Collector's words."""
+"""The scenarios for both programs, in the Collector's configuration format."""
 
 import json
 from dataclasses import dataclass, replace
@@ -26,7 +26,7 @@ class Scenario:
 UNARY = """Bool Double Int String Len Hex Log FNV MD5 SHA1 SHA256 SHA512 Murmur3Hash Murmur3Hash128 XXH3 XXH128 IsBool IsInt
 IsDouble IsList IsMap IsString ToLowerCase ToUpperCase ToSnakeCase ToCamelCase Trim ParseJSON ParseKeyValue ParseXML
 ParseSimplifiedXML ConvertAttributesToElementsXML ConvertTextToElementsXML URL Sort IsValidLuhn Base64Encode"""
-# `@` is an attribute of any type, so that each function meets what it is not made for.
+# `@` stands for an attribute of any type, so that each function also gets unsupported types.
 EXPRESSIONS = [f"{name}(@)" for name in UNARY.split()] + [
     'Concat([@, "x"], "-")', 'Split(@, ",")', "Substring(@, 0, 1)", 'IsMatch(@, "^[a-z0-9]")', 'HasPrefix(@, "a")',
     'TrimPrefix(@, "a")', 'Decode(@, "base64")', 'ConvertCase(@, "snake")', 'ConvertCase(@, "camel")', "ParseInt(@, 0)",
@@ -57,7 +57,7 @@ CONDITIONS = [
 
 
 def functions() -> list[str]:
-    """Each result goes into an attribute that is named as what made it, so that a difference names its cause."""
+    """Each result goes into an attribute named after its expression, so that a difference identifies its cause."""
     source = 'attributes["v"]'
     statements = [
         f"set(attributes[{json.dumps(one)}], {one.replace('@', source)})"
@@ -302,7 +302,7 @@ SCENARIOS = [
     ),
     Scenario("signaltometrics", ALL, SIGNALTOMETRICS),
 ]
-# Known differences about restarts and gaps spread to all later points of a series, and would hide others there.
+# Known differences for restarts and gaps affect all later points of a series and would hide other differences.
 SCENARIOS += [
     replace(
         one,

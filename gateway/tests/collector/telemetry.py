@@ -1,4 +1,4 @@
-"""Seeded OTLP requests in JSON. Every item has a number by which it is found again in what a program sends."""
+"""Generates seeded OTLP/JSON requests. Every item has a number that identifies it in a program's output."""
 
 import base64
 import random
@@ -43,9 +43,9 @@ def pairs(plain: Json) -> list[Json]:
 
 
 class Generator:
-    """With `streams`, series come again in later requests; without, each request has resources of its own.
+    """With `streams`, series recur in later requests. Otherwise each request has its own resources.
 
-    With `steady`, totals never fall or lack a value, buckets stay where they are, and spans end after they begin.
+    With `steady`, totals never decrease or lack a value, buckets do not change, and spans end after they begin.
     """
 
     def __init__(self, streams: bool, steady: bool, lacks_ids: bool) -> None:
@@ -161,7 +161,7 @@ class Generator:
         return metrics
 
     def point(self, kind: str, whole: bool, group: str) -> Json:
-        # Totals grow for a while and then begin again, as after a restart.
+        # Totals grow for a while and then reset, as after a restart.
         size = (
             self.next() if self.steady else self.next() % 900 // 20 + self.pick([0, 1])
         )

@@ -1,7 +1,9 @@
-"""Looks at Apache with apache_exporter and with Corten at the same moment, and tells what differs.
+"""Compares apache_exporter with Corten on the same Apache server.
 
-Usage: apache.py CORTEN EXPORTER [SERVER]: the program corten, a program apache_exporter, and apache2, which this script
-starts. Ends with 0 if nothing differs but what is known.
+Usage: apache.py CORTEN EXPORTER [SERVER]
+
+The arguments are the paths of corten, apache_exporter and apache2, which this script starts. Exits with 0 if all
+differences are known.
 """
 
 import sys
@@ -39,19 +41,19 @@ ProxyStatus On
 ProxyPass "/pool" "balancer://pool"
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|apache_exporter_build_info",
-    # Shown from the start, so that the first failure is seen to be one.
+    # Exposed from the start, so that the first failure shows as an increase.
     r"only here: apache_exporter_scrape_failures_total",
-    # Each look is a request, and somebody has to answer it.
+    # Each scrape is itself a request that occupies a worker.
     r"value of apache_(scoreboard|workers|connections|cpu)",
 )
 
 
 def main(program: str, exporter: str, server: str = "/usr/sbin/apache2") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     port = free_port()
     status = f"http://127.0.0.1:{port}/server-status?auto"
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:

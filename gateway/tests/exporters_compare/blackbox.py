@@ -1,7 +1,9 @@
-"""Probes servers on this machine with Prometheus's blackbox exporter and with Corten, and tells what differs.
+"""Compares blackbox_exporter with Corten by probing local servers.
 
-Usage: blackbox.py CORTEN EXPORTER: the programs corten and blackbox_exporter. Needs openssl, and dnsmasq for the probes of
-DNS. Ends with 0 if nothing differs but what is known.
+Usage: blackbox.py CORTEN EXPORTER
+
+The arguments are the paths of corten and blackbox_exporter. Requires openssl, and dnsmasq for the DNS probes. Exits
+with 0 if all differences are known.
 """
 
 import gzip
@@ -25,19 +27,19 @@ from typing import Any
 from expositions import Exposition, differences, free_port, scrape, tell
 from program import corten, original, started
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # How long something takes is never the same.
+    # Durations always vary.
     r"value of probe_\w*(duration|lookup_time)_seconds",
-    # An alert on the end of a certificate must go on when it has expired or is refused for another reason.
+    # An expiry alert must keep firing after the certificate has expired or is rejected for another reason.
     r"refused: (missing|only here): probe_ssl_(earliest_cert_expiry|last_chain_info)",
-    # Without TLS the original shows a certificate that expired in 1970.
+    # Without TLS, upstream reports a certificate that expired in 1970.
     r"grpc\w*: missing: probe_ssl_earliest_cert_expiry",
-    # Shown for every prober that speaks TLS.
+    # Exposed for every prober that uses TLS.
     r"grpc_tls: only here: probe_ssl_last_chain_expiry_timestamp_seconds",
 )
 
-# Nobody scrapes it: whom to probe, and how, is in the question.
+# This target is not scraped. Each request's parameters select the target and module.
 TARGET = """
 	target {
 		name    = "none"
@@ -49,30 +51,30 @@ Module = dict[str, Any]
 
 
 def web(**settings: Any) -> Module:
-    """A module for HTTP."""
+    """Returns an HTTP module."""
     return {"prober": "http", "timeout": "5s", "http": settings}
 
 
 def dialogue(*steps: dict[str, Any], **settings: Any) -> Module:
-    """A module for TCP."""
+    """Returns a TCP module."""
     return {"prober": "tcp", "timeout": "2s", "tcp": {"query_response": list(steps), **settings}}
 
 
 def name_server(**settings: Any) -> Module:
-    """A module for DNS."""
+    """Returns a DNS module."""
     return {"prober": "dns", "timeout": "2s", "dns": {"query_name": "a.test", "query_type": "A", **settings}}
 
 
 class Site(http.server.BaseHTTPRequestHandler):
-    """Answers as the path says."""
+    """An HTTP server whose response depends on the path."""
 
     protocol_version = "HTTP/1.1"
 
     def log_message(self, *_: Any) -> None:
-        """Says nothing."""
+        """Disables request logging."""
 
     def do_GET(self) -> None:
-        """Answers."""
+        """Handles a GET request."""
         path, _, query = self.path.partition("?")
         body, headers, status = f"hello {self.headers['Host'].split(':')[0]}\n".encode(), {}, 200
         if path == "/status":
@@ -110,12 +112,12 @@ class Site(http.server.BaseHTTPRequestHandler):
 
 
 class Mail(socketserver.StreamRequestHandler):
-    """Speaks like a mail server, as far as STARTTLS."""
+    """A mock SMTP server that supports the dialogue up to STARTTLS."""
 
     context: ssl.SSLContext
 
     def handle(self) -> None:
-        """Answers line by line."""
+        """Responds to each line."""
         self.wfile.write(b"220-welcome\r\n220 mail.test ESMTP ready\r\n")
         for line in self.rfile:
             if line.startswith(b"EHLO"):
@@ -133,20 +135,20 @@ class Mail(socketserver.StreamRequestHandler):
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """A frame of HTTP/2."""
+    """Encodes an HTTP/2 frame."""
     return len(payload).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big") + payload
 
 
 def literal(name: bytes, value: bytes) -> bytes:
-    """A header that no table has."""
+    """Encodes an HPACK literal header."""
     return b"\0" + bytes([len(name)]) + name + bytes([len(value)]) + value
 
 
 class Health(socketserver.StreamRequestHandler):
-    """A gRPC server that says how it is: SERVING, but for the service `down`, and nobody knows `gone`."""
+    """A gRPC health server. Every service is SERVING except `down`, and `gone` is unknown."""
 
     def handle(self) -> None:
-        """Answers each request when it is whole."""
+        """Responds to each complete request."""
         try:
             self.rfile.read(24)
             self.wfile.write(frame(4, 0, 0))
@@ -163,7 +165,7 @@ class Health(socketserver.StreamRequestHandler):
             pass
 
     def answer(self, stream: int, question: bytes) -> None:
-        """Sends an answer and its status."""
+        """Sends a response and its status."""
         kind = b"\x88" + literal(b"content-type", b"application/grpc")
         status = b"5" if b"gone" in question else b"0"
         health = b"\x08\x02" if b"down" in question else b"\x08\x01"
@@ -174,17 +176,17 @@ class Health(socketserver.StreamRequestHandler):
 
 
 class Server(socketserver.ThreadingTCPServer):
-    """A server that ends with the script."""
+    """A server that stops when the script exits."""
 
     daemon_threads = True
     allow_reuse_address = True
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Who goes away early is a probe that has failed."""
+        """Ignores errors: a failed probe disconnects early."""
 
 
 def serve(handler: type[socketserver.BaseRequestHandler], context: ssl.SSLContext | None = None) -> int:
-    """Starts a server, and gives its port."""
+    """Starts a server and returns its port."""
     server = Server(("127.0.0.1", 0), handler)
     if context:
         server.socket = context.wrap_socket(server.socket, server_side=True)
@@ -193,7 +195,7 @@ def serve(handler: type[socketserver.BaseRequestHandler], context: ssl.SSLContex
 
 
 def certificates(folder: Path) -> Callable[[str], ssl.SSLContext]:
-    """Makes an authority, and certificates by it."""
+    """Creates a CA and returns a function that issues certificates."""
 
     def openssl(*arguments: str) -> None:
         subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True)
@@ -245,7 +247,7 @@ def certificates(folder: Path) -> Callable[[str], ssl.SSLContext]:
 
 
 def cases(folder: Path, names: int) -> dict[str, tuple[Module, str]]:
-    """What is probed, by the name of the module."""
+    """Returns the module and target of each probe, by module name."""
     context = certificates(folder)
     good, plain = context("good"), serve(Site)
     secure, expired = serve(Site, good), serve(Site, context("expired"))
@@ -360,7 +362,7 @@ def cases(folder: Path, names: int) -> dict[str, tuple[Module, str]]:
 
 
 def main(program: str, exporter: str) -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     wrong, shown = [], Exposition()
     with tempfile.TemporaryDirectory() as text, ExitStack() as stack:
         folder, names = Path(text), free_port() if shutil.which("dnsmasq") else 0

@@ -1,7 +1,9 @@
-"""Looks at containers with cAdvisor and with Corten at the same moment, and tells what differs.
+"""Compares cAdvisor with Corten on the same containers.
 
-Usage: PYTHONPATH=gateway/tests cadvisor.py CORTEN EXPORTER: the programs corten and cadvisor. The containers are in a Docker
-engine that this script starts, for which it has to be root. Ends with 0 if nothing differs but what is known.
+Usage: PYTHONPATH=gateway/tests cadvisor.py CORTEN EXPORTER
+
+The arguments are the paths of corten and cadvisor. The script starts a Docker engine, which requires root. Exits
+with 0 if all differences are known.
 """
 
 import sys
@@ -13,31 +15,31 @@ from engine import Engine
 from expositions import tell
 from program import compare, corten, original
 
-# Everybody is busy now and then, so that there is something to count.
+# Each container uses some CPU periodically, so that its counters increase.
 WORK = ["-c", "exec 3<> <(:); while :; do for i in {1..2000}; do :; done; read -t 0.2 -u 3; done"]
 
 LIMITS = {"Memory": 64 << 20, "MemoryReservation": 32 << 20, "CpuPeriod": 100_000, "CpuQuota": 50_000, "CpuShares": 512}
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|cadvisor_version_info",
-    # What it shows as zero unless it is told to look: loads and states of processes.
+    # Upstream reports load and task states as zero unless they are enabled.
     r"missing: container_(cpu_load_|cpu_load_d_|tasks_state)|missing: container_cpu_cfs_burst_",
-    # Groups of version 1 have no such numbers, or have them only here.
+    # cgroup v1 lacks these values, or only Corten reports them.
     r"missing: container_(pressure|memory_(events|pgscan|pgsteal|workingset))_",
     r"value of container_memory_(file_dirty_bytes|failures_total)",
-    # Groups that are no containers, of which some trees of version 1 know nothing.
+    # Cgroups that are not containers and are missing from some v1 hierarchies.
     r"missing: container_cpu_\w+\{'id': '/[^']*'\}",
-    # The disks of the machine are shown by the node exporter; memory that stays, and mainframes, by nobody.
+    # The node exporter reports host disks. Persistent memory and mainframe topology are not reported.
     r"missing: container_fs_(io|read|write|sector)|missing: machine_(nvm|cpu_books|cpu_drawers)",
-    # The original looks every other second.
+    # Upstream samples every two seconds.
     r"value of container_(cpu|memory|network|last_seen)",
 )
 
 
 def main(program: str, exporter: str) -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder, ExitStack() as stack:
         log = stack.enter_context(open(f"{folder}/log", "w+"))
         engine = Engine(folder, log)
@@ -47,7 +49,7 @@ def main(program: str, exporter: str) -> int:
         host = f"unix://{engine.socket}"
         ours = stack.enter_context(corten(program, "cadvisor", {"docker_host": host}))
         theirs = stack.enter_context(original(exporter, f"--docker={host}", listen="--listen_ip=127.0.0.1 --port={port}"))
-        # The original looks once in a while, and shows what it saw.
+        # Upstream serves the values of its last periodic sample.
         time.sleep(5)
         found, there = compare(ours, theirs, slack=0.1)
     return tell(found, KNOWN, there)

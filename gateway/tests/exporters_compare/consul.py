@@ -1,8 +1,9 @@
-"""Looks at Consul with consul_exporter and with Corten at the same moment, and tells what differs.
+"""Compares consul_exporter with Corten on the same Consul agent.
 
-Usage: consul.py CORTEN EXPORTER [SERVER]: the program corten, a program consul_exporter, and consul, which this script
-starts. Without SERVER a stand-in answers in its place, with what a cluster of two nodes says. Ends with 0 if nothing
-differs but what is known.
+Usage: consul.py CORTEN EXPORTER [SERVER]
+
+The arguments are the paths of corten, consul_exporter and consul, which this script starts. Without SERVER, a mock
+simulates a two-node cluster. Exits with 0 if all differences are known.
 """
 
 import base64
@@ -20,13 +21,13 @@ from expositions import free_port, tell, wait_for
 from program import compare, corten, original, started
 
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|consul_exporter_build_info",
 )
 
 
 def check(node: str, name: str, status: str, service: str = "") -> dict[str, object]:
-    """A check as an agent tells it."""
+    """Returns a health check in the agent's format."""
     return {
         "Node": node,
         "CheckID": name,
@@ -38,13 +39,13 @@ def check(node: str, name: str, status: str, service: str = "") -> dict[str, obj
 
 
 def instance(node: str, service: str, tags: list[str] | None, statuses: list[str]) -> dict[str, object]:
-    """A service on a node."""
+    """Returns a service instance on a node."""
     checks = [check(node, f"check-{number}", status, service) for number, status in enumerate(statuses)]
     return {"Node": {"Node": node}, "Service": {"ID": service, "Service": service[:3], "Tags": tags}, "Checks": checks}
 
 
 def value(text: str) -> str:
-    """A value of the key store."""
+    """Encodes a value of the KV store."""
     return base64.b64encode(text.encode()).decode()
 
 
@@ -77,10 +78,10 @@ ANSWERS = {
 
 
 class Agent(BaseHTTPRequestHandler):
-    """Answers as an agent does."""
+    """A mock Consul agent."""
 
     def do_GET(self) -> None:  # noqa: N802
-        """Answers from the table."""
+        """Responds from the table."""
         answer = ANSWERS.get(self.path.split("?")[0])
         body = json.dumps(answer).encode()
         self.send_response(404 if answer is None else 200)
@@ -90,12 +91,12 @@ class Agent(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Says nothing."""
+        """Disables request logging."""
 
 
 @contextmanager
 def cluster(program: str, folder: str) -> Iterator[str]:
-    """Starts a server that knows nobody else, and gives it something to tell."""
+    """Starts a single Consul server and registers test data."""
     ports = {name: free_port() for name in ("http", "server", "serf_lan", "serf_wan")}
     settings = {
         "ports": {"dns": -1, "grpc": -1, "grpc_tls": -1, **ports},
@@ -121,7 +122,7 @@ def cluster(program: str, folder: str) -> Iterator[str]:
 
 
 def main(program: str, exporter: str, server: str = "") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     agent = ThreadingHTTPServer(("127.0.0.1", 0), Agent)
     Thread(target=agent.serve_forever, daemon=True).start()
     url = f"http://127.0.0.1:{agent.server_port}"

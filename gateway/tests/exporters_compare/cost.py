@@ -1,7 +1,9 @@
-"""Measures what it costs to look at a machine and its containers: Corten and the originals in turn, in the same run.
+"""Measures the cost of host and container metrics for Corten and the upstream exporters, in turn.
 
-Usage: cost.py CORTEN NODE_EXPORTER [CADVISOR]: the programs corten, node_exporter and cadvisor. The last one needs root,
-for it gets control groups to look at. Prints a table, with medians of several rounds.
+Usage: cost.py CORTEN NODE_EXPORTER [CADVISOR]
+
+The arguments are the paths of corten, node_exporter and cadvisor. With cadvisor, the script creates cgroups, which
+requires root. Prints a table of medians over several rounds.
 """
 
 import gzip
@@ -23,7 +25,7 @@ ROUNDS = 7
 SCRAPES = 100
 CONTAINERS = 200
 
-# Seconds between two looks of a Prometheus that is set up as usual.
+# A typical scrape interval, in seconds.
 INTERVAL = 15
 
 PIPELINE = """
@@ -42,18 +44,18 @@ prometheus.remote_write "here" {
 
 
 class Sink(BaseHTTPRequestHandler):
-    """Takes what comes by remote write."""
+    """A mock remote write backend and scrape target."""
 
     protocol_version = "HTTP/1.1"
 
     def do_POST(self) -> None:  # noqa: N802
-        """Reads it, and says thanks."""
+        """Accepts a remote write request."""
         self.rfile.read(int(self.headers["Content-Length"]))
         self.send_response(204)
         self.end_headers()
 
     def do_GET(self) -> None:  # noqa: N802
-        """Shows a series, as a target does."""
+        """Serves one series."""
         page = gzip.compress(b'# HELP seen_total Seen.\n# TYPE seen_total counter\nseen_total{by="sink"} 1.5\n')
         self.send_response(200)
         self.send_header("Content-Type", "text/plain; version=0.0.4")
@@ -63,12 +65,12 @@ class Sink(BaseHTTPRequestHandler):
         self.wfile.write(page)
 
     def log_message(self, *_: object) -> None:
-        """Says nothing."""
+        """Disables request logging."""
 
 
 @contextmanager
 def sink() -> Iterator[int]:
-    """The port of one."""
+    """Starts a sink and yields its port."""
     with ThreadingHTTPServer(("127.0.0.1", 0), Sink) as server:
         Thread(target=server.serve_forever, daemon=True).start()
         yield server.server_port
@@ -76,25 +78,25 @@ def sink() -> Iterator[int]:
 
 
 def cpu_seconds(pid: int) -> float:
-    """What a process has used of the processors, with all its threads."""
+    """Returns the CPU time of all threads of a process."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def memory(pid: int, part: str) -> float:
-    """A part of what a process has in memory, in MiB."""
+    """Returns one component of a process's memory, in MiB."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith(f"{part}:")) / 1024
 
 
 def look(exporter: Exporter) -> int:
-    """Scrapes an exporter. How many series it has."""
+    """Scrapes an exporter and returns its number of series."""
     with urllib.request.urlopen(exporter.url, timeout=60) as answer:
         return sum(not line.startswith(b"#") for line in answer)
 
 
 def in_a_row(exporter: Exporter) -> float:
-    """Milliseconds of CPU time for a scrape."""
+    """Returns CPU milliseconds per scrape."""
     before = cpu_seconds(exporter.pid)
     for _ in range(SCRAPES):
         look(exporter)
@@ -102,7 +104,7 @@ def in_a_row(exporter: Exporter) -> float:
 
 
 def at_intervals(exporter: Exporter) -> float:
-    """Milliseconds of CPU time for each second, with what is done between scrapes."""
+    """Returns CPU milliseconds per second, including work between scrapes."""
     before = cpu_seconds(exporter.pid)
     look(exporter)
     time.sleep(INTERVAL)
@@ -119,7 +121,7 @@ def compare(what: str, ours: Exporter, theirs: Exporter, measure: Callable[[Expo
 
 
 def idle(program: str) -> None:
-    """Prints what the whole program has in memory while it looks at the machine now and then."""
+    """Prints the program's memory use while it scrapes the host periodically."""
     with sink() as port:
         pipeline = PIPELINE.replace("PORT", str(port)).replace("INTERVAL", str(INTERVAL))
         with corten(program, "unix", {}, more=pipeline) as ours:
@@ -131,7 +133,7 @@ def idle(program: str) -> None:
 
 
 def main(program: str, node_exporter: str, cadvisor: str = "") -> None:
-    """Measures, and prints."""
+    """Runs the measurements and prints the table."""
     print("| CPU time | Corten | the original | ratio |\n|---|--:|--:|--:|")
     with corten(program, "unix", {}) as ours, original(node_exporter) as theirs:
         compare("a scrape of `unix`", ours, theirs, in_a_row)

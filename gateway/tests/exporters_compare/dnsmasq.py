@@ -1,7 +1,9 @@
-"""Looks at dnsmasq with dnsmasq_exporter and with Corten at the same moment, and tells what differs.
+"""Compares dnsmasq_exporter with Corten on the same dnsmasq server.
 
-Usage: dnsmasq.py CORTEN EXPORTER [SERVER]: the program corten, a program dnsmasq_exporter, and dnsmasq, which this
-script starts. Ends with 0 if nothing differs but what is known.
+Usage: dnsmasq.py CORTEN EXPORTER [SERVER]
+
+The arguments are the paths of corten, dnsmasq_exporter and dnsmasq, which this script starts. Exits with 0 if all
+differences are known.
 """
 
 import sys
@@ -17,17 +19,17 @@ LEASES = """1797726566 00:00:00:00:00:00 10.0.0.1 host-1 ff:00
 nonsense
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|dnsmasq_exporter_build_info",
-    # The original says nothing if the server does not answer.
+    # Upstream exposes nothing if the server does not respond.
     r"only here: dnsmasq_up",
 )
 
 
 def main(program: str, exporter: str, server: str = "/usr/sbin/dnsmasq") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     port, other = free_port(), free_port()
     address = f"127.0.0.1:{port}"
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:

@@ -1,9 +1,10 @@
-"""Looks at OpenSearch with elasticsearch_exporter and with Corten at the same moment, and tells what differs.
+"""Compares elasticsearch_exporter with Corten on the same OpenSearch server.
 
-Usage: elasticsearch.py CORTEN EXPORTER JARS: the program corten, a program elasticsearch_exporter, and a folder with the
-jars of OpenSearch 2: `org.opensearch:opensearch`, `org.opensearch.plugin:transport-netty4-client`,
-`org.apache.logging.log4j:log4j-core` and what they need. The server is one that this script starts. Ends with 0 if
-nothing differs but what is known.
+Usage: elasticsearch.py CORTEN EXPORTER JARS
+
+CORTEN and EXPORTER are the paths of the programs. JARS is a directory with the OpenSearch 2 jars
+`org.opensearch:opensearch`, `org.opensearch.plugin:transport-netty4-client`, `org.apache.logging.log4j:log4j-core`
+and their dependencies. This script starts the server. Exits with 0 if all differences are known.
 """
 
 import json
@@ -44,23 +45,23 @@ class Server extends Node {
 
 PARTS = ("all", "indices", "indices_settings", "aliases", "cluster_settings", "shards", "snapshots", "slm", "data_stream")
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process, and a collector of its own that Alloy does not have.
+    # The upstream exporter's own process, and a collector that Alloy does not include.
     r": (go|process|promhttp)_|elasticsearch_exporter_build_info|elasticsearch_(scrape_|version|node_shards_)",
-    # Always zero there.
+    # Always zero upstream.
     r"value of elasticsearch_clusterinfo_version_info",
-    # Shown from the first failure on.
+    # Exposed only after the first failure.
     r"last_retrieval_failure_ts",
-    # Roles that later releases know, too.
+    # Roles that later upstream releases also report.
     r"only here: elasticsearch_nodes_roles.*remote_cluster_client",
-    # Each look is a request, and somebody has to answer it.
+    # Each scrape is itself a request that changes these values.
     r"value of elasticsearch_(\w+_total_scrapes|jvm_|process_|os_|thread_pool|transport_|breakers|filesystem)",
 )
 
 
 def ask(url: str, method: str, path: str, body: object = None) -> None:
-    """Sends a request that has to succeed."""
+    """Sends a request that must succeed."""
     data = json.dumps(body).encode() if body else None
     request = urllib.request.Request(url + path, data, {"Content-Type": "application/json"}, method=method)
     with urllib.request.urlopen(request, timeout=60) as answer:
@@ -68,7 +69,7 @@ def ask(url: str, method: str, path: str, body: object = None) -> None:
 
 
 def fill(url: str, folder: Path) -> None:
-    """Makes something of all that is shown."""
+    """Creates data for every exposed metric."""
     ask(url, "PUT", "/shop", {"settings": {"number_of_shards": 2, "mapping.total_fields.limit": 500}, "aliases": {"all": {}}})
     ask(url, "PUT", "/old", {"settings": {"blocks.read_only": True}})
     for number in range(20):
@@ -85,7 +86,7 @@ def fill(url: str, folder: Path) -> None:
 
 
 def main(program: str, exporter: str, jars: str) -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     port, transport = free_port(), free_port()
     url = f"http://127.0.0.1:{port}"
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name, ExitStack() as stack:
@@ -97,7 +98,7 @@ def main(program: str, exporter: str, jars: str) -> int:
             "path.repo": folder / "snapshots",
             "cluster.name": "compared",
             "node.name": "first",
-            # By the name that the original knows.
+            # Use the role name that upstream recognizes.
             "node.roles": "master,data,ingest,remote_cluster_client",
             "network.host": "127.0.0.1",
             "http.port": port,

@@ -1,4 +1,4 @@
-"""Reads expositions in Prometheus's text format, and tells what differs between two of them."""
+"""Parses and compares expositions in Prometheus text format."""
 
 import math
 import re
@@ -24,7 +24,7 @@ class Exposition:
 
     @property
     def names(self) -> set[str]:
-        """Names of series that are there."""
+        """Returns the metric names."""
         return {name for name, _ in self.values}
 
     def type_of(self, name: str) -> str:
@@ -34,7 +34,7 @@ class Exposition:
 
 
 def parse(text: str) -> Exposition:
-    """Reads a text."""
+    """Parses an exposition."""
     found = Exposition()
     for line in text.splitlines():
         if line.startswith("# TYPE "):
@@ -43,7 +43,7 @@ def parse(text: str) -> Exposition:
         elif line and not line.startswith("#"):
             sample = SAMPLE.match(line)
             assert sample, line
-            # An empty label is none.
+            # An empty label is equivalent to no label.
             labels = frozenset(label for label in LABEL.findall(sample[2] or "") if label[1])
             assert (sample[1], labels) not in found.values, f"twice: {line}"
             found.values[sample[1], labels] = float(sample[3])
@@ -51,20 +51,20 @@ def parse(text: str) -> Exposition:
 
 
 def scrape(url: str) -> Exposition:
-    """Asks a server."""
+    """Scrapes a URL."""
     with urllib.request.urlopen(url, timeout=20) as answer:
         return parse(answer.read().decode())
 
 
 def free_port() -> int:
-    """A port that nobody has."""
+    """Returns an unused port."""
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         return int(server.getsockname()[1])
 
 
 def wait_for(url: str, seconds: float = 60) -> None:
-    """Waits until somebody answers, whatever it is."""
+    """Waits until the URL responds with any status."""
     end = time.monotonic() + seconds
     while True:
         try:
@@ -79,7 +79,7 @@ def wait_for(url: str, seconds: float = 60) -> None:
 
 
 def tell(found: list[str], known: tuple[str, ...], theirs: Exposition) -> int:
-    """Prints what differs and should not. How the program ends."""
+    """Prints the unexpected differences and returns the exit status."""
     found = [line for line in found if not any(re.search(pattern, line) for pattern in known)]
     print("\n".join(found) or f"nothing differs in {len(theirs.values)} series")
     return int(bool(found))
@@ -95,7 +95,7 @@ def between(value: float, first: float, second: float, slack: float) -> bool:
 
 
 def differences(original: Exposition, before: Exposition, after: Exposition, slack: float = 0.02) -> list[str]:
-    """What the original has and we have not, or otherwise. We looked once before it and once after it."""
+    """Returns the differences from upstream. Corten is scraped once before and once after upstream."""
     found = [f"missing: {name}" for name in sorted(original.names - before.names)]
     found += [f"only here: {name}" for name in sorted(before.names - original.names)]
     for name in sorted(original.names & before.names):

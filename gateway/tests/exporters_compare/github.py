@@ -1,7 +1,9 @@
-"""Looks at a stand-in for GitHub with github-exporter and with Corten at the same moment, and tells what differs.
+"""Compares github-exporter with Corten on a mock GitHub API.
 
-Usage: github.py CORTEN EXPORTER: the programs corten and github-exporter. Nobody asks GitHub itself: both are sent to a
-server that this script starts. Ends with 0 if nothing differs but what is known.
+Usage: github.py CORTEN EXPORTER
+
+The arguments are the paths of corten and github-exporter. Both use a server that this script starts, and neither
+contacts GitHub. Exits with 0 if all differences are known.
 """
 
 import json
@@ -38,20 +40,20 @@ RELEASES: list[object] = [
     for number in range(3)
 ]
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_",
-    # The original counts the first page of pull requests, and takes the others for issues.
+    # Upstream counts only the first page of pull requests, and counts the rest as issues.
     r"value of github_repo_(open_issues|pull_request_count)",
 )
 
 
 class Api(BaseHTTPRequestHandler):
-    """Answers as GitHub does, with lists in pages."""
+    """A mock GitHub API with paginated lists."""
 
     def do_GET(self) -> None:  # noqa: N802
-        """Answers from what is known here."""
+        """Responds from the test data."""
         url = urlsplit(self.path)
         asked = {name: int(values[0]) for name, values in parse_qs(url.query).items()}
         known: dict[str, object] = {"/rate_limit": {}, "/repos/shop/gateway": REPOSITORY}
@@ -78,15 +80,15 @@ class Api(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Says nothing."""
+        """Disables request logging."""
 
 
 def main(program: str, exporter: str) -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     api = ThreadingHTTPServer(("127.0.0.1", 0), Api)
     Thread(target=api.serve_forever, daemon=True).start()
     url = f"http://127.0.0.1:{api.server_port}"
-    # Nothing of this machine: a token or another list of names must not get there.
+    # Do not inherit the environment, which could contain a token or another repository list.
     settings = {"API_URL": url, "REPOS": "shop/gateway", "LISTEN_PORT": "{port}", "METRICS_PATH": "/metrics"}
     with ExitStack() as stack:
         ours = stack.enter_context(corten(program, "github", {"api_url": url, "repositories": ["shop/gateway"]}))

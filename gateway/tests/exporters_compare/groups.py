@@ -1,4 +1,4 @@
-"""Control groups that stand for containers: each has a process that sleeps."""
+"""Creates cgroups that simulate containers, each with a sleeping process."""
 
 import subprocess
 import time
@@ -8,15 +8,15 @@ from pathlib import Path
 
 TOP = Path("/sys/fs/cgroup")
 
-# Above the groups of this script.
+# The parent of this script's cgroups.
 PARENT = "compared"
 
-# In version 1 these want settings of their own before they take a process, or have nothing to tell.
+# In cgroup v1, these need their own settings before they accept a process, or have no metrics.
 PASSED_BY = ("cpuset", "systemd", "unified")
 
 
 def trees() -> list[Path]:
-    """The hierarchies that there are: one in version 2, one for each controller in version 1."""
+    """Returns the cgroup hierarchies: one in v2, one per controller in v1."""
     if not (TOP / "cgroup.controllers").exists():
         return [tree for tree in TOP.iterdir() if tree.is_dir() and not tree.is_symlink() and tree.name not in PASSED_BY]
     (TOP / PARENT).mkdir()
@@ -27,7 +27,7 @@ def trees() -> list[Path]:
 
 @contextmanager
 def groups(number: int) -> Iterator[None]:
-    """Makes so many groups, and removes them."""
+    """Creates `number` cgroups and removes them afterwards."""
     made: list[Path] = []
     running: list[subprocess.Popen[bytes]] = []
     places = [tree / PARENT for tree in trees()]

@@ -1,8 +1,10 @@
-"""Looks at a cluster of Kafka with kafka_exporter and with Corten at the same moment, and tells what differs.
+"""Compares kafka_exporter with Corten on the same Kafka cluster.
 
-Usage: kafka.py CORTEN EXPORTER [JARS]: the program corten, and a program kafka_exporter: Grafana's, which Alloy has, built
-with `go build` in its folder. Kafka itself comes from Maven, or is in the folder JARS. The cluster has two brokers, one of
-which ends on the way. Ends with 0 if nothing differs but what is known.
+Usage: kafka.py CORTEN EXPORTER [JARS]
+
+EXPORTER is Grafana's fork of kafka_exporter, which Alloy embeds, built with `go build`. Kafka is downloaded from
+Maven or taken from the directory JARS. The cluster has two brokers, and one is stopped during the test. Exits with
+0 if all differences are known.
 """
 
 import socket
@@ -35,7 +37,7 @@ offsets.topic.num.partitions=4
 group.initial.rebalance.delay.ms=0
 """
 
-# Arguments and flags: all there is, and a part of it with labels.
+# Pairs of arguments and flags: everything, and a subset with labels.
 LOOKS: tuple[tuple[dict[str, object], list[str]], ...] = (
     ({}, []),
     (
@@ -54,21 +56,21 @@ LOOKS: tuple[tuple[dict[str, object], list[str]], ...] = (
     ),
 )
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|kafka_exporter_build_info",
-    # The original remembers where partitions end from its second look on, and so has one point less to go by. Who has read
-    # everything is behind by the time since that look there, and by nothing here.
+    # Upstream records end offsets only from its second scrape, so it has one data point less. For a consumer that has
+    # read everything, upstream reports the time since that scrape as lag, and Corten reports zero.
     r"kafka_consumer_lag_(millis|interpolation|extrapolation)",
-    # Without offset_show_all only groups with members are to be shown. The original asks the others for no partition, which
-    # the broker takes for all.
+    # Without offset_show_all, only groups with members should appear. Upstream queries the other groups with an empty
+    # partition list, which the broker treats as all partitions.
     r"look 1: missing: kafka_consumergroup_.*'consumergroup': 'half'",
 )
 
 
 class Kafka:
-    """Brokers, and the tools that come with them."""
+    """Kafka brokers and their command-line tools."""
 
     def __init__(self, jars: str, folder: str, stack: ExitStack) -> None:
         self.jars, self.folder = jars, folder
@@ -93,34 +95,34 @@ class Kafka:
         return ["java", "-Xmx300m", "-cp", f"{self.jars}/*", program, *arguments]
 
     def tool(self, program: str, *arguments: str) -> list[str]:
-        """The same for one that asks the first broker."""
+        """Like `java`, for a tool that connects to the first broker."""
         return self.java(f"org.apache.kafka.tools.{program}", "--bootstrap-server", f"127.0.0.1:{self.ports[1]}", *arguments)
 
     def run(self, program: str, *arguments: str, text: str = "") -> str:
-        """Runs a tool to its end."""
+        """Runs a tool to completion."""
         done = subprocess.run(self.tool(program, *arguments), input=text, capture_output=True, text=True, timeout=PATIENCE)
         assert not done.returncode, done.stdout + done.stderr
         return done.stdout
 
     def write(self, topic: str, count: int) -> None:
-        """Writes records that have keys, so that they are in all partitions."""
+        """Writes keyed records, so that all partitions get some."""
         lines = "".join(f"{number}:x\n" for number in range(count))
         properties = ("--reader-property", "parse.key=true", "--reader-property", "key.separator=:")
         self.run("ConsoleProducer", "--topic", topic, *properties, text=lines)
 
     def read(self, topic: str, group: str, count: int, *more: str) -> None:
-        """Reads so many records as a group."""
+        """Consumes `count` records as a group."""
         flags = ("--topic", topic, "--group", group, "--max-messages", str(count), *more)
         self.run("consumer.ConsoleConsumer", *flags)
 
     def members(self, group: str) -> int:
-        """How many members a group has that have partitions."""
+        """Returns the number of group members with assigned partitions."""
         answer = self.run("consumer.group.ConsumerGroupCommand", "--describe", "--group", group, "--members")
         return sum(line.startswith(f"{group} ") and line.split()[4] != "0" for line in answer.splitlines())
 
 
 def until(done: Callable[[], object]) -> None:
-    """Waits for something."""
+    """Waits until a condition is true."""
     end = time.monotonic() + PATIENCE
     while not done():
         assert time.monotonic() < end, "waited in vain"
@@ -128,7 +130,7 @@ def until(done: Callable[[], object]) -> None:
 
 
 def main(program: str, exporter: str, jars: str = "") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     found, shown = [], Exposition()
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder, ExitStack() as stack:
         if not jars:
@@ -155,12 +157,12 @@ def main(program: str, exporter: str, jars: str = "") -> int:
             ours = corten(program, "kafka", {"kafka_uris": [address], "metadata_refresh_interval": "1s", **arguments})
             options = (f"--kafka.server={address}", "--refresh.metadata=1s", "--concurrent.enable", *flags)
             pairs.append((stack.enter_context(ours), stack.enter_context(original(exporter, *options))))
-        # A lag in time is told by those who have looked before.
+        # Time lag requires earlier scrapes.
         for _ in range(4):
             kafka.write("lines", 30)
             for url in (exporter.url for pair in pairs for exporter in pair):
                 scrape(url)
-        # What was read is committed every five seconds.
+        # Offsets are committed every five seconds.
         time.sleep(6)
         for state in ("two brokers", "one broker"):
             for number, pair in enumerate(pairs):

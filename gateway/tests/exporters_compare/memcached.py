@@ -1,7 +1,9 @@
-"""Looks at a memcached server with memcached_exporter and with Corten at the same moment, and tells what differs.
+"""Compares memcached_exporter with Corten on the same memcached server.
 
-Usage: memcached.py CORTEN EXPORTER [SERVER]: the program corten, a program memcached_exporter, and memcached, which
-this script starts. Ends with 0 if nothing differs but what is known.
+Usage: memcached.py CORTEN EXPORTER [SERVER]
+
+The arguments are the paths of corten, memcached_exporter and memcached, which this script starts. Exits with 0 if
+all differences are known.
 """
 
 import os
@@ -18,17 +20,17 @@ COMMANDS = (
     b"delete b\r\ntouch a 100\r\ncas a 0 0 1 99999\r\n1\r\nset c 0 0 1\r\n1\r\n"
 )
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|memcached_exporter_build_info",
-    # What both read, and the connections of the original.
+    # The exporters' own traffic and connections.
     r"value of memcached_(read_bytes|written_bytes|connections|current_connections|process)",
 )
 
 
 def fill(port: int) -> None:
-    """Waits for the server, and gives it something to count."""
+    """Waits for the server and stores test data."""
     while True:
         try:
             with socket.create_connection(("127.0.0.1", port)) as server:
@@ -40,7 +42,7 @@ def fill(port: int) -> None:
 
 
 def main(program: str, exporter: str, server: str = "memcached") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     port = free_port()
     address = f"127.0.0.1:{port}"
     user = ("-u", "nobody") if os.getuid() == 0 else ()

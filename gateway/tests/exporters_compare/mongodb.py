@@ -1,8 +1,10 @@
-"""Looks at a stand-in for MongoDB with mongodb_exporter and with Corten at the same moment, and tells what differs.
+"""Compares mongodb_exporter with Corten on a mock or real MongoDB server.
 
-Usage: mongodb.py CORTEN EXPORTER [URL]: the programs corten and mongodb_exporter, and where a server is. Without one the
-server is played by this script: a primary, an arbiter, a server alone and a router, one after the other. It speaks the
-protocol byte by byte, and knows what there is to tell. Ends with 0 if nothing differs but what is known.
+Usage: mongodb.py CORTEN EXPORTER [URL]
+
+The arguments are the paths of corten and mongodb_exporter, and the URL of a server. Without URL, a wire-protocol
+mock simulates a primary, an arbiter, a standalone server and a router in turn. Exits with 0 if all differences are
+known.
 """
 
 import struct
@@ -16,13 +18,13 @@ from expositions import Exposition, tell
 from program import compare, corten, original
 
 KNOWN = (
-    # The original's process, and how long each took.
+    # The upstream exporter's own process, and collector durations.
     r": (go|process|promhttp)_|mongodb_exporter_build_info|value of collector_scrape_time_ms",
-    # The original has one of these locks under the name of another.
+    # Upstream reports one of these locks under another's name.
     r"mongodb_ss_locks_acquireCount\{'lock_mode': 'w', 'resource': '(ParallelBatch|ReplicationState)",
-    # A member hears nothing from itself, which was in 1970 for the original.
+    # A member gets no heartbeat from itself, which upstream reports as a time in 1970.
     r"missing: mongodb_mongod_replset_member_last_heartbeat\w*\{.*'self': '1'",
-    # What the original fails to ask an arbiter.
+    # Collectors that fail upstream on an arbiter.
     r"(missing|only here): collector_scrape_time_ms",
 )
 
@@ -36,27 +38,27 @@ class Time:
 
 @dataclass
 class Stamp:
-    """Seconds since 1970, as the replication counts them."""
+    """A replication timestamp, in Unix seconds."""
 
     value: int
 
 
 @dataclass
 class Long:
-    """A number of 64 bits."""
+    """A 64-bit integer."""
 
     value: int
 
 
 @dataclass
 class Id:
-    """An object's id."""
+    """An ObjectId."""
 
     value: bytes
 
 
 def encode(document: dict[str, object]) -> bytes:
-    """Writes BSON."""
+    """Encodes BSON."""
     text = b""
     for name, value in document.items():
         kind, body = encode_value(value)
@@ -92,7 +94,7 @@ def encode_value(value: object) -> tuple[int, bytes]:
 
 
 def decode(text: bytes) -> dict[str, object]:
-    """Reads BSON, as far as clients send it."""
+    """Decodes the subset of BSON that clients send."""
     document: dict[str, object] = {}
     at = 4
     while kind := text[at]:
@@ -128,12 +130,12 @@ Answer = dict[str, object]
 
 
 def cursor(*found: Answer) -> Answer:
-    """An answer with documents."""
+    """Returns a cursor response."""
     return {"cursor": {"id": Long(0), "ns": "x.y", "firstBatch": list(found)}}
 
 
 def refusal(code: int, name: str) -> Answer:
-    """An answer that says no."""
+    """Returns an error response."""
     return {"ok": 0.0, "errmsg": "not here", "code": code, "codeName": name}
 
 
@@ -260,7 +262,7 @@ SIZES: Answer = {
 
 
 def aggregate(command: Answer) -> Answer:
-    """What is found in a collection."""
+    """Handles the `aggregate` command."""
     steps = command["pipeline"]
     assert isinstance(steps, dict)
     match command["aggregate"], next(iter(steps["0"]), ""):
@@ -271,7 +273,7 @@ def aggregate(command: Answer) -> Answer:
         case "chunks", "$group":
             return cursor({"_id": "s1", "count": 3}) if "count" in steps["0"]["$group"] else cursor({"n": 3})
         case "chunks", "$match" if steps["0"]["$match"]:
-            # Whoever asks has another name for the same.
+            # The two clients use different field names for the same value.
             return cursor({"_id": "s1", "count": 3, "shard": "s1", "nChunks": 3})
         case "databases" | "shards" | "collections" | "chunks", _:
             return cursor({"_id": 1, "n": 3})
@@ -290,7 +292,7 @@ COMMANDS: dict[str, Answer | Callable[[Answer], Answer]] = {
     "buildInfo": {"version": "8.0.4", "modules": ["enterprise"]},
     "getParameter": {"featureCompatibilityVersion": {"version": "8.0"}},
     "balancerStatus": {"mode": "full", "inBalancerRound": False},
-    # A filter leaves out the server's own.
+    # A filter excludes the system databases.
     "listDatabases": lambda asked: {"databases": [{"name": "admin"}][: not asked.get("filter")] + [{"name": "shop"}]},
     "listCollections": cursor({"name": "things.of.all", "type": "collection"}, {"name": "system.views", "type": "collection"}),
     "dbStats": {
@@ -310,7 +312,7 @@ COMMANDS: dict[str, Answer | Callable[[Answer], Answer]] = {
 
 
 def found(command: Answer) -> Answer:
-    """What is found one by one."""
+    """Handles the `find` command."""
     match command["find"]:
         case "oplog.rs":
             return cursor({"ts": Stamp(1700000000)})
@@ -320,7 +322,7 @@ def found(command: Answer) -> Answer:
 
 
 class Server(ThreadingTCPServer):
-    """A server of one kind."""
+    """A mock server of one kind."""
 
     daemon_threads = True
     allow_reuse_address = True
@@ -347,7 +349,7 @@ class Server(ThreadingTCPServer):
                 self.answers |= {"replSetGetConfig": no, "replSetGetStatus": no, "dbStats": {"db": "shop", "raw": raw}}
 
     def answer(self, command: Answer) -> Answer:
-        """What it says."""
+        """Returns the response to a command."""
         name = next(iter(command))
         if name.lower() in ("hello", "ismaster"):
             return {**self.hello, **HELLO, "ok": 1.0}
@@ -356,10 +358,10 @@ class Server(ThreadingTCPServer):
 
 
 class Client(StreamRequestHandler):
-    """Takes commands, of the old form and the new one."""
+    """Handles commands in the legacy and current wire formats."""
 
     def handle(self) -> None:
-        """Answers as long as somebody asks."""
+        """Responds until the client disconnects."""
         while len(head := self.rfile.read(16)) == 16:
             length, number, _, kind = struct.unpack("<iiii", head)
             body = self.rfile.read(length - 16)
@@ -373,7 +375,7 @@ class Client(StreamRequestHandler):
 
 
 def look_at(kind: str, program: str, exporter: str) -> tuple[list[str], Exposition]:
-    """What differs for a server of this kind."""
+    """Returns the differences for a mock server of this kind."""
     server = Server(kind)
     Thread(target=server.serve_forever, daemon=True).start()
     url = f"mongodb://127.0.0.1:{server.server_address[1]}/"
@@ -383,7 +385,7 @@ def look_at(kind: str, program: str, exporter: str) -> tuple[list[str], Expositi
 
 
 def compare_at(url: str, program: str, exporter: str) -> tuple[list[str], Exposition]:
-    """What differs for a server."""
+    """Returns the differences for the server at `url`."""
     shows = dict.fromkeys(("direct_connect", "discovering_mode", "enable_profile", "enable_db_stats_free_storage"), True)
     flags = (f"--mongodb.uri={url}", "--mongodb.direct-connect", "--collect-all", "--compatible-mode")
     with corten(program, "mongodb", {"mongodb_uri": url, **shows}) as ours, original(exporter, *flags) as theirs:
@@ -391,7 +393,7 @@ def compare_at(url: str, program: str, exporter: str) -> tuple[list[str], Exposi
 
 
 def main(program: str, exporter: str, url: str = "") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     if url:
         found, theirs = compare_at(url, program, exporter)
         return tell(found, KNOWN, theirs)

@@ -1,7 +1,9 @@
-"""Looks at a stand-in for SQL Server with sql_exporter and with Corten at the same moment, and tells what differs.
+"""Compares sql_exporter with Corten on a mock SQL Server.
 
-Usage: mssql.py CORTEN EXPORTER: the programs corten and sql_exporter. The server is one that this script plays: it speaks
-the protocol byte by byte, and knows the answers to its own queries. Ends with 0 if nothing differs but what is known.
+Usage: mssql.py CORTEN EXPORTER
+
+The arguments are the paths of corten and sql_exporter. The mock implements the wire protocol and has fixed results
+for its queries. Exits with 0 if all differences are known.
 """
 
 import struct
@@ -34,44 +36,44 @@ target: {{data_source_name: '{url}', collectors: [compared]}}
 collector_files: [collector.yml]
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|sql_exporter_|scrape_errors_total",
 )
 
 
 def wide(text: str) -> bytes:
-    """Letters of two bytes."""
+    """Encodes text as UTF-16."""
     return text.encode("utf-16-le")
 
 
 @dataclass
 class Column:
-    """What a column is called, what its values are, and how they are sent."""
+    """The name, values and encoding of a column."""
 
     name: str
     kind: bytes
     values: list[bytes]
 
     def head(self) -> bytes:
-        """Its part of the table's head."""
+        """Returns the column's metadata."""
         return bytes(6) + self.kind + bytes([len(self.name)]) + wide(self.name)
 
 
 def numbers(name: str, values: list[int]) -> Column:
-    """A column of whole numbers."""
+    """Returns an integer column."""
     return Column(name, b"\x26\x08", [b"\x08" + struct.pack("<q", value) for value in values])
 
 
 def texts(name: str, values: list[str | None]) -> Column:
-    """A column of texts."""
+    """Returns a text column."""
     sent = [b"\xff\xff" if value is None else struct.pack("<H", len(wide(value))) + wide(value) for value in values]
     return Column(name, b"\xe7\x00\x02" + bytes(5), sent)
 
 
 def table(*columns: Column) -> bytes:
-    """An answer with rows."""
+    """Encodes a result set."""
     head = b"\x81" + struct.pack("<H", len(columns)) + b"".join(column.head() for column in columns)
     rows = zip(*(column.values for column in columns), strict=True)
     body = b"".join(b"\xd1" + b"".join(row) for row in rows)
@@ -79,12 +81,12 @@ def table(*columns: Column) -> bytes:
 
 
 def done(status: int, rows: int = 0) -> bytes:
-    """The end of an answer."""
+    """Encodes a DONE token."""
     return b"\xfd" + struct.pack("<HHQ", status, 0, rows)
 
 
 def refusal(why: str) -> bytes:
-    """An answer that says no."""
+    """Encodes an error response."""
     error = struct.pack("<IBB", 208, 1, 16) + struct.pack("<H", len(why)) + wide(why) + b"\0\0" + struct.pack("<I", 1)
     return b"\xaa" + struct.pack("<H", len(error)) + error + done(2)
 
@@ -109,10 +111,10 @@ ANSWERS = {
 
 
 class Client(StreamRequestHandler):
-    """Greets, lets everybody in, and answers."""
+    """Handles a connection, and accepts any login."""
 
     def handle(self) -> None:
-        """Answers as long as somebody asks."""
+        """Responds until the client disconnects."""
         while len(head := self.rfile.read(8)) == 8:
             kind, status, length = struct.unpack(">BBH", head[:4])
             body = self.rfile.read(length - 8)
@@ -122,17 +124,17 @@ class Client(StreamRequestHandler):
             self.send(self.answer(kind, body))
 
     def answer(self, kind: int, body: bytes) -> bytes:
-        """What the server says."""
+        """Returns the response to a message."""
         match kind:
             case 0x12:
-                # Its version, and that it cannot encrypt.
+                # The server version, and no support for encryption.
                 return bytes([0, 0, 11, 0, 6, 1, 0, 17, 0, 1, 0xFF, 16, 0, 0, 0, 0, 0, 2])
             case 0x10:
                 name = "SQL Server"
                 ack = b"\x01\x74\x00\x00\x04" + bytes([len(name)]) + wide(name) + b"\x10\x00\x00\x00"
                 return b"\xad" + struct.pack("<H", len(ack)) + ack + done(0)
             case 0x01 | 0x03:
-                # The text of a query, by itself or as what a procedure is to execute.
+                # The query text arrives directly or as a procedure argument.
                 asked = next((query for query in (*ANSWERS, "wrong") if wide(query) in body), "")
                 return refusal("Invalid object name.") if asked == "wrong" else ANSWERS.get(asked, table(numbers("n", [1])))
         raise AssertionError(f"a message of the kind {kind}")
@@ -146,14 +148,14 @@ class Client(StreamRequestHandler):
 
 
 class Server(ThreadingTCPServer):
-    """A server."""
+    """The mock server."""
 
     daemon_threads = True
     allow_reuse_address = True
 
 
 def main(program: str, exporter: str) -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     server = Server(("127.0.0.1", 0), Client)
     Thread(target=server.serve_forever, daemon=True).start()
     url = f"sqlserver://me:secret@127.0.0.1:{server.server_address[1]}?encrypt=disable"

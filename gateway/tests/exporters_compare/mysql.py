@@ -1,8 +1,10 @@
-"""Scrapes a MariaDB server with mysqld_exporter and with Corten at the same moment, and tells what differs.
+"""Compares mysqld_exporter with Corten on the same MariaDB server.
 
-Usage: mysql.py CORTEN EXPORTER [SERVER INSTALL]: the program corten, a program mysqld_exporter, and the programs mariadbd
-and mariadb-install-db where they are not in the PATH. The server is one of its own in a temporary folder; as root it runs
-as the user mysql. Ends with 0 if nothing differs but what is known.
+Usage: mysql.py CORTEN EXPORTER [SERVER INSTALL]
+
+The arguments are the paths of corten and mysqld_exporter, and of mariadbd and mariadb-install-db if they are not in
+PATH. The script starts a server in a temporary directory, as the user mysql if run as root. Exits with 0 if all
+differences are known.
 """
 
 import os
@@ -63,23 +65,23 @@ SELECT count(*) FROM app.things WHERE name LIKE 'i%';
 CHANGE MASTER 'main' TO MASTER_HOST='127.0.0.1', MASTER_PORT=1, MASTER_USER='nobody';
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process, and how it measures itself.
+    # The upstream exporter's own process and self-metrics.
     r": (go|process|promhttp|mysqld_exporter)_|mysql_exporter_scrapes_total|mysql_exporter_last_scrape_error",
     r"value of mysql_exporter_collector_duration_seconds",
-    # The original has two connections, and each sees what the other does.
+    # Upstream uses two connections, and each exporter sees the other's activity.
     r"value of mysql_\w+_(threads_(running|connected|cached)|open_files|not_flushed|(current|concurrent)_connections)",
     r"mysql_info_schema_processlist_|mysql_perf_schema_events_statements_\w+\{|#sql-temptable",
-    # Older releases ask MariaDB for what it has not, and show zero.
+    # Older releases query columns that MariaDB lacks, and report zero.
     r"missing: mysql_perf_schema_events_statements_cpu_time_seconds_total|mysql_perf_schema_events_statements_latency",
-    # Releases before 0.20 fail where MariaDB shows less than no memory.
+    # Releases before 0.20 fail if MariaDB reports negative memory.
     r"only here: mysql_sys_|collect.sys.user_summary",
 )
 
 
 def main(program: str, exporter: str, server: str = "mariadbd", install: str = "mariadb-install-db") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     user = "mysql" if os.getuid() == 0 else None
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         folder, port = Path(name), free_port()

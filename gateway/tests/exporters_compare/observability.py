@@ -1,8 +1,10 @@
-"""Watches a PostgreSQL and a MariaDB server while they work, are stopped and start again, and looks at what is told.
+"""Checks database observability on PostgreSQL and MariaDB under load and across a restart.
 
-Usage: observability.py CORTEN [BINARIES]: the program, and the folder with initdb and postgres, /usr/lib/postgresql/15/bin
-by default. The servers are some of its own in temporary folders; as root they run as the users postgres and mysql. Ends with 0 if all is told, with the names that Alloy gives it and in its order,
-and nothing of what users wrote.
+Usage: observability.py CORTEN [BINARIES]
+
+BINARIES is the directory with initdb and postgres, /usr/lib/postgresql/15/bin by default. The script starts the
+servers in temporary directories, as the users postgres and mysql if run as root. Exits with 0 if all log entries
+appear with Alloy's field names and order, and contain no user data.
 """
 
 import json
@@ -51,7 +53,7 @@ database_observability.{kind} "watched" {{
 }}
 """
 
-# PostgreSQL's log, with what Alloy wants each line to begin with.
+# The PostgreSQL log line prefix that Alloy requires.
 LOG_PREFIX = "%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a"
 LOG = """
 	logs {{
@@ -74,10 +76,10 @@ INSERT INTO orders VALUES (1, 1, 5), (2, 1, 6);
 
 SELECT = f"SELECT count(*) FROM orders o JOIN customers c ON c.id = o.customer WHERE c.name = '{SECRET}' /*traceparent='00-ab-cd-01'*/"
 
-# The same statement twice, of which the second fails.
+# This statement runs twice, and fails the second time.
 FAILS = "SELECT 10 / (price - 5), 'hunter2' FROM orders WHERE id = {}"
 
-# What Alloy tells, and in which order. A name in parentheses is not always there, and a value behind a star has no quotes.
+# Alloy's fields, in order. Names in parentheses are optional, and a star marks an unquoted value.
 POSTGRES = {
     "query_sample": "datname pid leader_pid user app client backend_type state xid xmin xact_time query_time queryid (cpu_time) (traceparent)",
     "wait_event": "datname pid leader_pid user backend_type state xid xmin wait_time wait_event_type wait_event wait_event_name blocked_by_pids queryid",
@@ -103,7 +105,7 @@ MYSQL = {
 
 
 class Server:
-    """A server in a folder of its own, which can be stopped and started."""
+    """A server with its own directory, which can be stopped and restarted."""
 
     def __init__(self, user: str, command: Callable[[Path, int], list[str]], client: Callable[[Path, int], list[str]]) -> None:
         self.user = user if os.getuid() == 0 else None
@@ -123,7 +125,7 @@ class Server:
             time.sleep(0.1)
 
     def stop(self) -> None:
-        # PostgreSQL waits for its clients when it is only asked to end.
+        # On SIGTERM, PostgreSQL would wait for its clients.
         self.process.send_signal(self.ends_by)
         self.process.wait()
 
@@ -131,7 +133,7 @@ class Server:
         subprocess.run(self.client, input=text.encode(), check=True, stdout=subprocess.DEVNULL)
 
     def begin(self, text: str) -> subprocess.Popen[bytes]:
-        """Says something that takes its time."""
+        """Starts a long-running statement."""
         client = subprocess.Popen(self.client, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         assert client.stdin
         client.stdin.write(text.encode())
@@ -140,7 +142,7 @@ class Server:
 
 
 def postgres(binaries: str) -> Server:
-    """A PostgreSQL server with somebody who may look."""
+    """Creates a PostgreSQL server with a monitoring user."""
 
     def command(folder: Path, port: int) -> list[str]:
         settings = {
@@ -166,7 +168,7 @@ def postgres(binaries: str) -> Server:
 
 
 def mariadb() -> Server:
-    """A MariaDB server that measures, with somebody who may look."""
+    """Creates a MariaDB server with instrumentation enabled and a monitoring user."""
     consumers = ("statements-current", "statements-history", "waits-current", "waits-history")
 
     def command(folder: Path, port: int) -> list[str]:
@@ -195,7 +197,9 @@ def mariadb() -> Server:
 
 
 def watch(program: str, kind: str, source: str, server: Server, sleep: str) -> list[tuple[str, str]]:
-    """What is told while two sessions wait for each other, the server is started again, and they do the same: `op` and text."""
+    """Returns the `op` and text of the entries logged while two sessions block each other, before and after a
+    server restart.
+    """
     port = free_port()
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
         configuration = Path(folder, "config.alloy")
@@ -234,7 +238,7 @@ def watch(program: str, kind: str, source: str, server: Server, sleep: str) -> l
 
 
 def differences(told: list[tuple[str, str]], forms: dict[str, str]) -> list[str]:
-    """What is missing, and what is told in another way or should not be."""
+    """Returns the entries that are missing, malformed or unexpected."""
     found = [f"missing: {op}" for op in sorted(forms.keys() - {op for op, _ in told})]
     for op, text in told:
         if SECRET in text:
@@ -260,7 +264,7 @@ def differences(told: list[tuple[str, str]], forms: dict[str, str]) -> list[str]
 
 
 def main(program: str, binaries: str = "/usr/lib/postgresql/15/bin") -> int:
-    """Watches both, and prints what is not as it should be."""
+    """Checks both servers and prints the problems."""
     found = []
     for server, kind, source, sleep, forms in (
         (postgres(binaries), "postgres", "postgresql://monitor@127.0.0.1:{}/postgres?sslmode=disable", "pg_sleep", POSTGRES),

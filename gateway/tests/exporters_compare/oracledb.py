@@ -1,7 +1,9 @@
-"""Looks at a stand-in for Oracle Database with Corten, and with Oracle's exporter if there is one.
+"""Checks Corten against a mock Oracle Database, and compares it with Oracle's exporter if one is given.
 
-Usage: oracledb.py CORTEN [EXPORTER]: the programs corten and oracle-db-appdev-monitoring, built with the tag goora. Ends with
-0 if Corten shows what is in the tables, and nothing differs.
+Usage: oracledb.py CORTEN [EXPORTER]
+
+EXPORTER is oracle-db-appdev-monitoring, built with the tag goora. Exits with 0 if Corten reports the tables'
+contents and nothing differs.
 """
 
 import json
@@ -70,7 +72,7 @@ metricsdesc = { n = "N" }
 
 HANGS = '[[metric]]\ncontext = "hangs"\nrequest = "SELECT pause FROM dual"\nmetricsdesc.pause = "P"\nquerytimeout = "300ms"\n'
 
-# The original's own process, and how often and how long each has looked.
+# The upstream exporter's own process, and scrape counts and durations.
 KNOWN = (r"missing: (go|process|promhttp)_", "build_info", r"value of oracledb_exporter_(\w+_seconds|\w+_total)")
 
 
@@ -80,7 +82,7 @@ def value(shown: Exposition, metric: str, /, database: str = "default", **labels
 
 
 def check_values(shown: Exposition) -> None:
-    """What is in the tables is shown."""
+    """Checks that the metrics match the tables."""
     for metric, labels, expected in [
         ("up", {}, 1),
         ("dbtype", {}, 3),
@@ -105,9 +107,9 @@ def check_values(shown: Exposition) -> None:
 
 
 def check_troubles(program: str, server: Server, place: str, file: Path) -> None:
-    """A query that hangs, a wrong password and a wrong service cost nobody else."""
+    """Checks that a hanging query, a wrong password and a wrong service do not affect other databases."""
     file.write_text(HANGS)
-    # Longer than a login is waited for.
+    # Longer than the login timeout.
     server.denial_seconds = 5
     logins = [("good", place, PASSWORD), ("denied", place, "wrong"), ("unknown", f"{place}x", PASSWORD)]
     blocks = "".join(
@@ -125,7 +127,7 @@ def check_troubles(program: str, server: Server, place: str, file: Path) -> None
 
 
 def main(program: str, exporter: str = "") -> int:
-    """Checks, compares, and prints what differs."""
+    """Runs the checks and prints the differences."""
     server = Server(SERVICE, USER, PASSWORD, TABLES)
     Thread(target=server.serve_forever, daemon=True).start()
     place = f"127.0.0.1:{server.server_address[1]}/{SERVICE}"
@@ -146,7 +148,7 @@ def main(program: str, exporter: str = "") -> int:
                 settings.write_text(json.dumps({"databases": {"default": database}, "metrics": metrics, "web": web, "log": {"disable": 1}}))
                 address = {"ADDRESS": "127.0.0.1:{port}"}
                 with original(exporter, f"--config.file={settings}", listen="", environment=address) as theirs:
-                    # It logs in after it has begun to listen.
+                    # The exporter logs in after it starts listening.
                     for _ in range(50):
                         if value(scrape(theirs.url), "dbtype") is not None:
                             break

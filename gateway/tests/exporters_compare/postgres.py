@@ -1,8 +1,9 @@
-"""Scrapes a PostgreSQL server with postgres_exporter and with Corten at the same moment, and tells what differs.
+"""Compares postgres_exporter with Corten on the same PostgreSQL server.
 
-Usage: postgres.py CORTEN EXPORTER [BINARIES]: the program corten, a program postgres_exporter, and the folder with initdb
-and postgres, /usr/lib/postgresql/15/bin by default. The server is one of its own in a temporary folder; as root it runs as
-the user postgres. Ends with 0 if nothing differs but what is known.
+Usage: postgres.py CORTEN EXPORTER [BINARIES]
+
+BINARIES is the directory with initdb and postgres, /usr/lib/postgresql/15/bin by default. The script starts a
+server in a temporary directory, as the user postgres if run as root. Exits with 0 if all differences are known.
 """
 
 import os
@@ -17,7 +18,7 @@ from pathlib import Path
 from expositions import Exposition, differences, free_port, scrape, tell
 from program import corten, original, started
 
-# What the original does by itself, and Corten where nobody has chosen.
+# The default collectors of both programs.
 DEFAULT = (
     "database",
     "locks",
@@ -56,28 +57,28 @@ DELETE FROM things WHERE id < 100;
 VACUUM ANALYZE things;
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process, and how it measures itself.
+    # The upstream exporter's own process and self-metrics.
     r": (go|process|promhttp)_|postgres_exporter_build_info|postgres_exporter_config|pg_exporter_",
     r"value of pg_scrape_collector_duration_seconds",
-    # Sessions of the two, seen by each other.
+    # Each exporter sees the other's sessions.
     r"pg_stat_activity_|pg_process_idle|pg_long_running|pg_locks_count|numbackends",
-    # Releases before 0.20 have the one name, later ones the other; here are both.
+    # The name changed in release 0.20. Corten exposes both names.
     r"only here: pg_replication_slots?_(slot_|safe_|wal_status)",
-    # Without the label `server` since 0.20; collectors of their own there.
+    # Since 0.20, these are separate collectors upstream, without the label `server`.
     r"pg_scrape_collector_\w+\{'collector': '(settings|stat_activity|stat_archiver|stat_replication|replication_slots?)'\}",
-    # Settings of the session, which each client has for itself.
+    # Session settings differ between clients.
     r"value of pg_settings_extra_float_digits",
-    # What the server does not know is NaN before 0.20, and left out since then.
+    # Unknown values are NaN before 0.20 and omitted since.
     r"only here: pg_(stat_archiver_last_archive_age|replication_slots_pg_wal_lsn_diff)",
-    # Both run statements, whose counts they see.
+    # The exporters' own statements change these counts.
     r"pg_stat_statements_",
 )
 
 
 def without_server(found: Exposition) -> Exposition:
-    """The same without the label `server`, which releases from 0.20 on have only in part."""
+    """Removes the label `server`, which only some metrics have since release 0.20."""
     values = {
         (name, frozenset(label for label in labels if label[0] != "server")): value
         for (name, labels), value in found.values.items()
@@ -86,7 +87,7 @@ def without_server(found: Exposition) -> Exposition:
 
 
 def main(program: str, exporter: str, binaries: str = "/usr/lib/postgresql/15/bin") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     user = "postgres" if os.getuid() == 0 else None
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         folder, port = Path(name), free_port()

@@ -1,7 +1,9 @@
-"""Looks at processes with ncabatoff's process-exporter and with Corten at the same moment, and tells what differs.
+"""Compares ncabatoff's process-exporter with Corten on the same processes.
 
-Usage: process.py CORTEN EXPORTER [PATTERN]: the program corten, a program process-exporter, and a pattern for command
-lines. Without one, the processes are some that this script starts. Ends with 0 if nothing differs but what is known.
+Usage: process.py CORTEN EXPORTER [PATTERN]
+
+The arguments are the paths of corten and process-exporter, and a pattern for command lines. Without PATTERN, the
+script starts its own processes. Exits with 0 if all differences are known.
 """
 
 import json
@@ -43,28 +45,28 @@ with open(os.devnull, "w") as held:
     time.sleep(60)
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|process_exporter_build_info",
     # They change from one moment to the next.
     r"value of namedprocess_namegroup_(states|threads_wchan)",
-    # Who reads them is counted.
+    # Reading them causes context switches.
     r"value of namedprocess_namegroup_(thread_)?context_switches_total",
-    # The original does not count what a thread used before it saw it.
+    # Upstream does not count a thread's usage from before it first saw the thread.
     r"value of namedprocess_namegroup_thread_\w+\{'groupname': 'late'",
-    # Who is called partial depends on who ends meanwhile.
+    # Partial reads depend on which processes exit during the scrape.
     r"value of namedprocess_scrape_",
 )
 
 
 def main(program: str, exporter: str, pattern: str = "") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     running: list[subprocess.Popen[bytes]] = []
 
     def work(name: str, threads: int, children: int) -> None:
         code = WORKER.format(name=name, threads=threads, children=children)
-        # In a group of its own, which ends with what it has started.
+        # Use a new process group, so that its children can be stopped with it.
         running.append(subprocess.Popen([sys.executable, "-c", code, "work-to-compare"], start_new_session=True))
 
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
@@ -79,7 +81,7 @@ def main(program: str, exporter: str, pattern: str = "") -> int:
             ours = stack.enter_context(corten(program, "process", {}, MATCHER % json.dumps(pattern or OWN)))
             flags = ("-children", "-threads", "-gather-smaps", f"-config.path={config}")
             theirs = stack.enter_context(original(exporter, *flags, listen="-web.listen-address=127.0.0.1:{port}"))
-            # Both count from their first look. What a process uses that is younger counts from its beginning.
+            # Both count from their first scrape. Processes started later count from their start.
             time.sleep(1)
             if not pattern:
                 work("late", 2, 1)

@@ -1,4 +1,4 @@
-"""Runs servers, the originals and Corten for as long as they are compared."""
+"""Runs servers, upstream exporters and Corten for the duration of a comparison."""
 
 import json
 import subprocess
@@ -17,7 +17,7 @@ SERVED = "http://127.0.0.1:{port}/api/v0/component/prometheus.exporter.{exporter
 
 @dataclass
 class Exporter:
-    """A program that shows metrics."""
+    """A process that exposes metrics."""
 
     pid: int
     url: str
@@ -27,7 +27,7 @@ class Exporter:
 def started(
     *command: str, user: str | None = None, folder: Path | None = None, environment: Mapping[str, str] | None = None
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """A process that ends when nobody needs it any more."""
+    """Starts a process and stops it when the context exits."""
     quiet = subprocess.DEVNULL
     running = subprocess.Popen(command, stdout=quiet, stderr=quiet, user=user, cwd=folder, env=environment)
     try:
@@ -44,7 +44,7 @@ def original(
     listen: str = "--web.listen-address=127.0.0.1:{port}",
     environment: Mapping[str, str] | None = None,
 ) -> Iterator[Exporter]:
-    """An exporter of others. `listen` are its flags for the address; or it is in the environment."""
+    """Starts an upstream exporter. `listen` holds its address flags, unless the address is in the environment."""
     port = free_port()
     if environment is not None:
         environment = {name: value.replace("{port}", str(port)) for name, value in environment.items()}
@@ -54,9 +54,9 @@ def original(
 
 @contextmanager
 def corten(program: str, exporter: str, arguments: Mapping[str, object], blocks: str = "", more: str = "") -> Iterator[Exporter]:
-    """Corten with one exporter: its arguments and blocks, and what else is in the configuration."""
+    """Starts Corten with one exporter, given its arguments, its blocks and any additional configuration."""
     port = free_port()
-    # What is said in JSON means the same here.
+    # JSON values are also valid in the configuration language.
     lines = "".join(f"\t{name} = {json.dumps(value)}\n" for name, value in arguments.items())
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
         file = Path(folder, "config.alloy")
@@ -67,13 +67,13 @@ def corten(program: str, exporter: str, arguments: Mapping[str, object], blocks:
 
 
 def shown(running: subprocess.Popen[bytes], url: str) -> Exporter:
-    """Waits until a process shows its metrics."""
+    """Waits until a process serves its metrics."""
     while True:
         try:
             urllib.request.urlopen(url, timeout=20).close()
             return Exporter(running.pid, url)
         except OSError as error:
-            # Both are there, but not without parameters.
+            # These statuses mean that the endpoint exists but requires parameters.
             if getattr(error, "code", 0) in (400, 500):
                 return Exporter(running.pid, url)
             if running.poll() is not None:
@@ -82,6 +82,6 @@ def shown(running: subprocess.Popen[bytes], url: str) -> Exporter:
 
 
 def compare(ours: Exporter, theirs: Exporter, slack: float = 0.02) -> tuple[list[str], Exposition]:
-    """What differs between two exporters, and what the original shows."""
+    """Returns the differences between two exporters, and upstream's exposition."""
     before, there, after = scrape(ours.url), scrape(theirs.url), scrape(ours.url)
     return differences(there, before, after, slack), there

@@ -1,7 +1,9 @@
-"""Looks at a Redis server with redis_exporter and with Corten at the same moment, and tells what differs.
+"""Compares redis_exporter with Corten on the same Redis server.
 
-Usage: redis.py CORTEN EXPORTER [SERVER]: the program corten, a program redis_exporter, and redis-server. The server and a
-replica are some that this script starts. Ends with 0 if nothing differs but what is known.
+Usage: redis.py CORTEN EXPORTER [SERVER]
+
+The arguments are the paths of corten, redis_exporter and redis-server. The script starts a server and a replica.
+Exits with 0 if all differences are known.
 """
 
 import socket
@@ -39,23 +41,23 @@ SELECT 3
 SET other_a 1
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|redis_exporter_build_info",
-    # How each measures itself.
+    # The exporters' self-metrics.
     r"value of redis_(exporter_|last_key_groups_scrape)",
-    # Each sees the connections of the other, and the original makes one for each look.
+    # Each exporter sees the other's connections, and upstream opens one per scrape.
     r"redis_connected_client_|value of redis_(connected_clients|mem|allocator)",
-    # A label with more than 2048 bytes is refused by backends.
+    # Backends reject label values longer than 2048 bytes.
     r"missing: redis_key_value_as_string\{'db': 'db0', 'key': 'key_long'",
-    # How long the commands took that both sent.
+    # The latencies of the exporters' own commands.
     r"redis_commands_latencies_usec_bucket|value of redis_latency_percentiles",
 )
 
 
 def ask(port: int, commands: str) -> str:
-    """Sends commands, each a line, and gives what comes back."""
+    """Sends one command per line and returns the responses."""
     answers = b""
     with socket.create_connection(("127.0.0.1", port)) as server:
         for line in commands.strip().splitlines():
@@ -65,7 +67,7 @@ def ask(port: int, commands: str) -> str:
 
 
 def wait_for(port: int, answer: str, command: str = "PING") -> None:
-    """Waits until a server answers so."""
+    """Waits until a command returns `answer`."""
     while True:
         try:
             if answer in ask(port, command):
@@ -76,7 +78,7 @@ def wait_for(port: int, answer: str, command: str = "PING") -> None:
 
 
 def main(program: str, exporter: str, server: str = "redis-server") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     master, replica = free_port(), free_port()
     found, shown = [], Exposition()
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
@@ -100,7 +102,7 @@ def main(program: str, exporter: str, server: str = "redis-server") -> int:
             ours = stack.enter_context(corten(program, "redis", {**arguments, **shows}))
             flags = [f"--check-keys={','.join(KEYS)}", f"--count-keys={','.join(KEYS)}", f"--check-streams={','.join(STREAMS)}"]
             flags += [f"--check-key-groups={GROUPS}", "--export-client-list", "--export-client-port", f"--redis.addr={address}"]
-            # What Alloy has where the program's own defaults are others.
+            # Use Alloy's defaults where they differ from the exporter's.
             flags += ["--include-metrics-for-empty-databases=false", "--ping-on-connect", "--include-system-metrics"]
             theirs = stack.enter_context(original(exporter, *flags))
             differs, there = compare(ours, theirs)

@@ -1,7 +1,9 @@
-"""Asks an agent with snmp_exporter and with Corten at the same moment, and tells what differs.
+"""Compares snmp_exporter with Corten on the same SNMP agent.
 
-Usage: snmp.py CORTEN EXPORTER SNMPD [FILE]: the programs corten, snmp_exporter and snmpd, and a `snmp.yml` whose modules
-are asked. Without a file, both are given the modules that are built in. Ends with 0 if nothing differs but what is known.
+Usage: snmp.py CORTEN EXPORTER SNMPD [FILE]
+
+The arguments are the paths of corten, snmp_exporter, snmpd and an `snmp.yml`. Without FILE, both use the built-in
+modules. Exits with 0 if all differences are known.
 """
 
 import json
@@ -18,10 +20,10 @@ from program import corten, original, started
 
 BUILT_IN = Path(__file__).parents[2] / "exporters/src/snmp/modules.yml"
 
-# What this machine's agent can answer.
+# The modules that a local agent supports.
 MODULES = ("system", "if_mib", "hrSystem", "hrStorage", "hrDevice", "ucd_la_table", "ucd_memory", "ucd_system_stats", "special")
 
-# Protocols by the names of snmp_exporter, and by those of snmpd. Its AES-192 and AES-256 are those of the original.
+# Protocol names in snmp_exporter and in snmpd, whose AES-192 and AES-256 match upstream's.
 USERS = (
     ("MD5", "MD5", "DES", "DES"),
     ("SHA", "SHA", "AES", "AES"),
@@ -30,7 +32,7 @@ USERS = (
     ("SHA384", "SHA-384", "AES256", "AES-256"),
     ("SHA512", "SHA-512", "AES256", "AES-256"),
 )
-# What the modules above do not have: other types, rows that are filtered, labels that are looked up by others.
+# Covers what the modules above do not: other types, row filters and chained lookups.
 SPECIAL = r"""
   special:
     walk:
@@ -112,15 +114,15 @@ DEVICE = """
 """
 PASSWORDS = ("signed with this", "hidden with this")
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # Whether a module was answered: the original fails the whole scrape.
+    # Corten reports success per module, whereas upstream fails the whole scrape.
     r"only here: snmp_scrape_success",
-    # How long it took, and how many messages, of which the first ones say who speaks.
+    # Durations and packet counts, which include engine discovery.
     r"value of snmp_scrape_(duration|walk_duration|packets)",
-    # Both begin a walk of what is not there with another question.
+    # The two start the walk of a missing subtree with different requests.
     r"value of snmp_scrape_pdus_returned",
-    # They change from one question to the next, and with the questions themselves.
+    # These values change between requests, and because of them.
     r"connection_info",
     r"value of (ssCpu|ssIO|ssSys|ss\w*Raw|la|memAvail|memTotalFree|memBuffer|memCached|hrStorageUsed|hrProcessorLoad)",
 )
@@ -166,7 +168,7 @@ def agent(port: int) -> str:
 
 
 def without_modules(found: Exposition) -> Exposition:
-    """The same without the label `module`, which releases from 0.24 on have."""
+    """Removes the label `module`, which was added in release 0.24."""
     values = {
         (name, frozenset(label for label in labels if label[0] != "module")): value
         for (name, labels), value in found.values.items()
@@ -175,13 +177,13 @@ def without_modules(found: Exposition) -> Exposition:
 
 
 def main(program: str, exporter: str, snmpd: str, modules: str = str(BUILT_IN)) -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     port, failed = free_port(), 0
     address = f"127.0.0.1:{port}"
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         file = Path(folder, "snmp.yml")
         Path(folder, "snmpd.conf").write_text(agent(port))
-        # A file ends with its modules, or begins with its own credentials: JSON is YAML, and can stand in a line.
+        # Replace the file's credentials. JSON is valid YAML and fits on one line.
         text = re.sub(r"^auths:\n(?:[ #].*\n|\n)*", "", Path(modules).read_text(), flags=re.MULTILINE)
         file.write_text(f"auths: {json.dumps(credentials())}\n{text}{SPECIAL}")
         flags = ("-f", "-Lo", "-C", "-c", f"{folder}/snmpd.conf", "-p", f"{folder}/pid")

@@ -1,7 +1,9 @@
-"""Looks at Squid with squid-exporter and with Corten at the same moment, and tells what differs.
+"""Compares squid-exporter with Corten on the same Squid server.
 
-Usage: squid.py CORTEN EXPORTER [SERVER]: the program corten, a program squid-exporter of version 1.13 or later, and
-squid, which this script starts. Ends with 0 if nothing differs but what is known.
+Usage: squid.py CORTEN EXPORTER [SERVER]
+
+The arguments are the paths of corten, squid-exporter 1.13 or later, and squid, which this script starts. Exits with
+0 if all differences are known.
 """
 
 import sys
@@ -28,13 +30,13 @@ acl here src 127.0.0.1
 http_access allow here
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp)_|squid_exporter_build_info",
-    # The original looks for it by another name than it gives it.
+    # Upstream looks this value up under a different name than it registers.
     r"only here: squid_info_Page_faults_with_physical_i_o",
-    # Each look is three requests, and somebody has to answer them.
+    # Each scrape is itself three requests to Squid.
     r"value of squid_(client_http|info|HTTP_Requests)_",
 )
 
@@ -43,7 +45,7 @@ class Pages(BaseHTTPRequestHandler):
     """A server behind the proxy."""
 
     def do_GET(self) -> None:  # noqa: N802
-        """Answers with a page that can be kept."""
+        """Responds with a cacheable page."""
         self.send_response(200)
         self.send_header("Content-Length", "5")
         self.send_header("Cache-Control", "max-age=600")
@@ -51,11 +53,11 @@ class Pages(BaseHTTPRequestHandler):
         self.wfile.write(b"hello")
 
     def log_message(self, *_: object) -> None:
-        """Says nothing."""
+        """Disables request logging."""
 
 
 def main(program: str, exporter: str, server: str = "/usr/sbin/squid") -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     port = free_port()
     pages = ThreadingHTTPServer(("127.0.0.1", 0), Pages)
     Thread(target=pages.serve_forever, daemon=True).start()

@@ -1,7 +1,8 @@
-"""Sends the same lines to statsd_exporter and to Corten, and tells what differs in the metrics.
+"""Sends the same lines to statsd_exporter and Corten, and compares the metrics.
 
-Usage: statsd.py CORTEN EXPORTER: the programs corten and statsd_exporter. Ends with 0 if nothing differs but what is
-known.
+Usage: statsd.py CORTEN EXPORTER
+
+The arguments are the paths of corten and statsd_exporter. Exits with 0 if all differences are known.
 """
 
 import random
@@ -86,19 +87,19 @@ bad:x|c
 bad:1|c|#broken
 """
 
-# What differs, and why that is as it should be.
+# Known differences and their reasons.
 KNOWN = (
-    # The original's process.
+    # The upstream exporter's own process.
     r": (go|process|promhttp|net_conntrack)_|statsd_exporter_(build_info|config_reload|relay_|udp_packet_drops)",
-    # The example gets its lines without a network, and all at once.
+    # These counts depend on how the lines are transported and batched.
     r"value of statsd_exporter_(udp_packets|event_queue_flushed|lines)_total",
-    # Counters and gauges are remembered apart, and all are forgotten together.
+    # Counters and gauges are cached separately, and the whole cache is cleared at once.
     r"value of statsd_metric_mapper_cache_",
 )
 
 
 def send(lines: list[str], port: int) -> None:
-    """Sends lines, some in each datagram, and no faster than they are read."""
+    """Sends several lines per datagram, no faster than they are read."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         for first in range(0, len(lines), 20):
             sender.sendto("\n".join(lines[first : first + 20]).encode(), ("127.0.0.1", port))
@@ -106,7 +107,7 @@ def send(lines: list[str], port: int) -> None:
 
 
 def main(program: str, exporter: str) -> int:
-    """Compares, and prints what differs."""
+    """Runs the comparison and prints the differences."""
     numbers = random.Random(1)
     lines = LINES.strip().splitlines()
     lines += [f"latency:{numbers.lognormvariate(3, 1):.3f}|ms" for _ in range(5000)]

@@ -1,6 +1,6 @@
-"""A stand-in for Oracle Database 19: its protocol with the login of version 12, and SQLite for the queries.
+"""A mock Oracle Database 19: the wire protocol with the version 12 login, and SQLite for queries.
 
-It needs the program openssl. A query with `pause` in it hangs until the client ends it.
+Requires openssl. A query that contains `pause` hangs until the client cancels it.
 """
 
 import hashlib
@@ -24,24 +24,24 @@ Value = str | float | None
 
 
 def number(value: int) -> bytes:
-    """A whole number, behind its length."""
+    """Encodes a length-prefixed integer."""
     length = (value.bit_length() + 7) // 8
     return bytes([length]) + value.to_bytes(length, "big")
 
 
 def sized(data: bytes) -> bytes:
-    """Bytes, behind their length."""
+    """Encodes length-prefixed bytes."""
     return bytes([len(data)]) + data if len(data) <= 252 else b"\xfe" + number(len(data)) + data + b"\0"
 
 
 def twice_sized(text: str) -> bytes:
-    """A text, behind its length in both forms."""
+    """Encodes text with both forms of length prefix."""
     data = text.encode()
     return number(len(data)) + (sized(data) if data else b"")
 
 
 def decimal(value: float) -> bytes:
-    """A NUMBER: an exponent, and digits to the base of 100."""
+    """Encodes a NUMBER: an exponent and base-100 digits."""
     if value == 0:
         return b"\x80"
     rest = abs(Decimal(repr(value)))
@@ -56,21 +56,21 @@ def decimal(value: float) -> bytes:
 
 
 def end(cursor: int = 0, error: tuple[int, str] = (0, "")) -> bytes:
-    """How a call has ended."""
+    """Encodes the final status of a call."""
     code, words = error
     text = sized(f"ORA-{code:05}: {words}\n".encode()) if code else b""
     return b"\x04" + bytes(3) + number(code) + bytes(2) + number(cursor) + bytes(21) + number(code) + b"\0" + text
 
 
 def pairs(values: dict[str, str]) -> bytes:
-    """What a login is told."""
+    """Encodes the key-value pairs of a login response."""
     kinds = {"AUTH_VFR_DATA": 18453}
     listed = (twice_sized(key) + twice_sized(value) + number(kinds.get(key, 0)) for key, value in values.items())
     return b"\x08" + number(len(values)) + b"".join(listed) + end()
 
 
 def described(names: list[str], rows: list[tuple[Value, ...]]) -> bytes:
-    """The columns of an answer: VARCHAR2 where there is a text, and NUMBER otherwise."""
+    """Encodes column descriptions: VARCHAR2 for text and NUMBER otherwise."""
     columns = b""
     for at, name in enumerate(names):
         is_text = any(isinstance(row[at], str) for row in rows)
@@ -87,7 +87,7 @@ def aes(key: bytes, data: bytes, way: str) -> bytes:
 
 
 class Reader:
-    """A message of a client."""
+    """Reads a client message."""
 
     def __init__(self, data: bytes) -> None:
         self.rest = data
@@ -102,7 +102,7 @@ class Reader:
         return int.from_bytes(self.take(self.take(1)[0]), "big")
 
     def value_of(self, key: str) -> bytes:
-        """What a login says in hexadecimal."""
+        """Returns the hex-encoded value of a login key."""
         value = Reader(self.rest.partition(sized(key.encode()))[2])
         value.number()
         return bytes.fromhex(value.take(value.take(1)[0]).decode())
@@ -122,12 +122,12 @@ class Server(ThreadingTCPServer):
 
 
 class Session(StreamRequestHandler):
-    """A client."""
+    """A client session."""
 
     server: Server
 
     def handle(self) -> None:
-        """Answers until the client goes."""
+        """Responds until the client disconnects."""
         self.is_accepted = False
         self.salt, self.key_salt, self.half_key = os.urandom(16), os.urandom(16), os.urandom(32)
         self.rows: list[tuple[Value, ...]] = []
@@ -160,7 +160,7 @@ class Session(StreamRequestHandler):
             self.send(DATA, bytes(2) + message[at : at + PACKET_BYTES - 10])
 
     def accept(self) -> None:
-        """Does what the listener does."""
+        """Performs the listener's handshake."""
         kind, asked = self.receive()
         assert kind == CONNECT, kind
         if b"(DESCRIPTION" not in asked:
@@ -173,11 +173,11 @@ class Session(StreamRequestHandler):
         self.is_accepted = True
 
     def answer(self, message: bytes) -> bytes:
-        """The answer to a message."""
+        """Returns the response to a message."""
         if message[0] == 1:
             return self.capabilities()
         if message[0] == 2:
-            # Who has said its time zone is told ours.
+            # A client that sent its time zone expects the server's.
             wants_zone = message[8 + message[6] + 1] == 1
             return b"\x02" + (bytes([128, 0, 0, 0, 60, 60, 60, 128, 0, 0, 0]) if wants_zone else b"") + bytes(2)
         call = Reader(message)
@@ -201,7 +201,7 @@ class Session(StreamRequestHandler):
         return b"\x09\0\0"
 
     def capabilities(self) -> bytes:
-        """What this server is and can do."""
+        """Returns the server's version and capabilities."""
         compiled = bytearray(45)
         compiled[4], compiled[7], compiled[15], compiled[16], compiled[27], compiled[37] = 0xEF, 12, 1, 1, 1, 32
         formats = bytes(9) + struct.pack(">H", 2000)
@@ -209,7 +209,7 @@ class Session(StreamRequestHandler):
         return head + formats + sized(bytes(compiled)) + sized(bytes([2, 1, 0, 0, 0, 0, 0]))
 
     def password_key(self) -> bytes:
-        """What a server keeps of a password."""
+        """Returns the stored password verifier."""
         salt = self.salt + b"AUTH_PBKDF2_SPEEDY_KEY"
         derived = hashlib.pbkdf2_hmac("sha512", self.server.password.encode(), salt, ROUNDS)
         return hashlib.sha512(derived + self.salt).digest()[:32]
@@ -227,7 +227,7 @@ class Session(StreamRequestHandler):
         )
 
     def log_in(self, call: Reader) -> bytes:
-        """The second one."""
+        """The second step of a login."""
         halves = aes(self.password_key(), call.value_of("AUTH_SESSKEY"), "-d") + self.half_key
         key = hashlib.pbkdf2_hmac("sha512", halves.hex().upper().encode(), self.key_salt, 3, 32)
         padded = aes(key, call.value_of("AUTH_PASSWORD"), "-d")
@@ -241,10 +241,10 @@ class Session(StreamRequestHandler):
         return pairs({**session, "AUTH_SVR_RESPONSE": proof})
 
     def execute(self, call: Reader) -> bytes:
-        """Runs a statement, and answers with its first rows."""
+        """Runs a statement and returns its first rows."""
         call.number(), call.number(), call.take(1)
         length = call.number()
-        # Clients differ in what stands between the length of the statement and the statement.
+        # Clients differ in the bytes between the statement's length and its text.
         before = bytes([length]) if length <= 252 else b"\xfe" + number(length)
         found = re.search(re.escape(before) + rb"(?=\s*[A-Za-z]{4})", call.rest)
         assert found, call.rest

@@ -1,4 +1,4 @@
-"""A real Kafka in front of gateways, and behind them a Loki that counts."""
+"""Tests gateways that read from a real Kafka broker and write to a mock Loki."""
 
 import collections
 import http.server
@@ -22,11 +22,11 @@ KINDS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
 class Loki(http.server.BaseHTTPRequestHandler):
-    """Takes push requests, and knows of each way which lines came, and how often."""
+    """Accepts push requests and counts the lines that arrive through each pipeline."""
 
     protocol_version = "HTTP/1.1"
-    # A request that comes once more has the same times, and Loki keeps its lines once. A record that was read twice
-    # has two times.
+    # A retried request has the same timestamps, so Loki deduplicates it. A record that was read twice has two
+    # timestamps.
     lines = collections.defaultdict(set)
     lock = threading.Lock()
 
@@ -38,7 +38,7 @@ class Loki(http.server.BaseHTTPRequestHandler):
                 way = next(way for way in ("plain", "safe", "otlp") if f'way="{way}"' in labels)
                 for entry in fields(stream, 2):
                     line = fields(entry, 2)[0].decode()
-                    # What comes by OTLP says more than the line.
+                    # Lines that pass through OTLP are wrapped in JSON.
                     line = json.loads(line)["body"] if way == "otlp" else line
                     self.lines[way].add((fields(entry, 1)[0], line))
         self.send_response(204)
@@ -90,7 +90,7 @@ class Test:
         return ["java", "-Xmx512m", "-cp", f"{self.jars}/*", program, *arguments]
 
     def tool(self, program, *arguments, text=None):
-        """Runs one of Kafka's own tools to its end."""
+        """Runs one of Kafka's tools to completion."""
         command = self.java(program, "--bootstrap-server", f"127.0.0.1:{self.plain}", *arguments)
         done = subprocess.run(command, input=text, stdout=subprocess.PIPE, stderr=self.log, text=True, timeout=PATIENCE)
         if done.returncode:
@@ -245,7 +245,7 @@ prometheus.exporter.kafka "lag" {{
         return sum(float(row.split()[-1]) for row in rows) if rows else None
 
     def behind(self, group):
-        """How many records Kafka itself says that a group has not read."""
+        """Returns a group's lag as Kafka reports it."""
         arguments = ["--describe", "--group", group]
         rows = self.tool("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", *arguments).splitlines()
         lags = [row.split()[5] for row in rows if row.startswith(f"{group} ")]
@@ -253,7 +253,7 @@ prometheus.exporter.kafka "lag" {{
 
     def check(self):
         server = http.server.ThreadingHTTPServer(("127.0.0.1", self.loki), Loki)
-        # A gateway that is killed leaves connections in the middle of a request.
+        # A killed gateway drops connections in the middle of a request.
         server.handle_error = lambda *_: None
         threading.Thread(target=server.serve_forever, daemon=True).start()
         self.start_broker()
@@ -261,17 +261,17 @@ prometheus.exporter.kafka "lag" {{
             file.write(self.configuration())
         total, half = LINES * len(KINDS), LINES // 2
 
-        # What was there before the group.
+        # Records written before the group exists.
         self.produce(0, half)
         self.start_gateway(0)
         until("some lines are in Loki", lambda: Loki.count("plain") > 0)
         self.running["gateway 0"].send_signal(signal.SIGKILL)
         self.running["gateway 0"].wait()
         self.start_gateway(0)
-        # Who takes over a partition of which the group has not heard yet reads some lines again.
+        # Taking over a partition without a committed offset would read some lines again.
         for group in ("plain", "safe"):
             until(f"{group} has committed what was on disk", lambda: self.behind(group) == 0)
-        # A second one takes over partitions while lines come.
+        # A second gateway takes over partitions while lines are being written.
         writer = threading.Thread(target=self.produce, args=(half, LINES))
         writer.start()
         self.start_gateway(1)

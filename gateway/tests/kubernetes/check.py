@@ -1,4 +1,4 @@
-"""What a gateway makes of the objects of a cluster, asked at the backend behind it."""
+"""Tests the Kubernetes components against an API server, by checking the data that reaches a mock backend."""
 
 import json
 import os
@@ -37,7 +37,7 @@ PODS = 500  # that come and go
 
 
 class Backend(BaseHTTPRequestHandler):
-    """Loki, a receiver of remote write and of OTLP, a ruler, and something to scrape."""
+    """A mock of Loki, remote write, OTLP, a ruler and a scrape target."""
 
     protocol_version = "HTTP/1.1"
     lines, series, resources, rules = [], [], [], {}
@@ -104,7 +104,7 @@ def event(message):
 
 
 def objects(port):
-    """A service with one pod, and what asks for its metrics and logs."""
+    """Returns a service with one pod, and the resources that select its metrics and logs."""
     labels = {"app": "web"}
     of_web = {"name": "web", "namespace": "shop", "labels": labels}
     target = {"kind": "Pod", "name": "web-1", "namespace": "shop"}
@@ -273,14 +273,14 @@ class Test:
             return None
 
     def targets(self, component):
-        """The addresses that a component has found."""
+        """Returns the addresses that a component has discovered."""
         exports = json.loads(self.page(f"/api/v0/web/components/discovery.{component}"))["exports"]
         targets = exports[0]["value"]["value"]
         found = ({pair["key"]: pair["value"]["value"] for pair in target["value"]} for target in targets)
         return sorted(target["__address__"] for target in found)
 
     def use(self, token):
-        """Gives the service account another token; the old one counts no more."""
+        """Rotates the service account token and invalidates the old one."""
         self.cluster.tokens = {"admin": "admin system:masters", token: "system:serviceaccount:default:corten"}
         self.cluster.save_tokens()
         with open(f"{self.folder}/token", "w") as file:
@@ -330,7 +330,7 @@ class Test:
         until("the rules are at the ruler", lambda: Backend.rules)
         self.say("before")
 
-        # What was open goes on, and what is asked anew has the new token.
+        # Open watches continue, and new requests use the new token.
         self.use("second")
         self.cluster.stop()
         self.cluster.start()
@@ -354,7 +354,7 @@ class Test:
         print("targets, monitors, rules, logs, events and attributes are right, through a new token and a restart")
 
     def say(self, text):
-        """Something is logged, happens and is sent, and all of it arrives."""
+        """Produces a log line, an event and OTLP data, and waits until all arrive."""
         Kubelet.write("shop/web-1/main", f"web {text}")
         if text == "before":
             Kubelet.write("shop/db-1/main", f"db {text}")

@@ -1,4 +1,4 @@
-"""An API server that runs here, with a kubelet that has logs and pods."""
+"""Runs a local API server and a mock kubelet that serves logs and pods."""
 
 import contextlib
 import datetime
@@ -26,7 +26,7 @@ GLOBAL = ("ClusterRole", "ClusterRoleBinding", "CustomResourceDefinition", "Name
 
 
 def until(what, done, patience=PATIENCE):
-    """Waits for something, and gives it."""
+    """Waits until `done` returns a value, and returns it."""
     deadline = time.time() + patience
     while not (found := done()):
         if time.time() > deadline:
@@ -36,19 +36,19 @@ def until(what, done, patience=PATIENCE):
 
 
 def free():
-    """A port that nobody has."""
+    """Returns an unused port."""
     with socket.socket() as one:
         one.bind(("127.0.0.1", 0))
         return one.getsockname()[1]
 
 
 def now():
-    """As a kubelet writes it."""
+    """Returns the current time in the kubelet's format."""
     return datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%f") + "000Z"
 
 
 class Kubelet(http.server.BaseHTTPRequestHandler):
-    """Logs of containers, `namespace/pod/container`, and the pods of a node."""
+    """Serves container logs by `namespace/pod/container`, and the pods of a node."""
 
     protocol_version = "HTTP/1.1"
     logs = {}
@@ -83,7 +83,7 @@ class Kubelet(http.server.BaseHTTPRequestHandler):
         self.send_header("Content-Type", "text/plain")
         self.send_header("Transfer-Encoding", "chunked")
         self.end_headers()
-        # From the beginning of a second on.
+        # sinceTime has a resolution of one second.
         since, at = query.get("sinceTime", "")[:19], 0
         with contextlib.suppress(OSError):
             while True:
@@ -106,7 +106,7 @@ class Kubelet(http.server.BaseHTTPRequestHandler):
 
 
 class Cluster:
-    """Starts, stops, and starts again with what it had."""
+    """A cluster that can be stopped and restarted with its data."""
 
     def __init__(self, program, etcd, folder, log):
         self.program, self.folder, self.log = program, folder, log
@@ -155,7 +155,7 @@ class Cluster:
             self.running.wait()
 
     def end(self):
-        """Ends all of it."""
+        """Stops all processes."""
         self.stop()
         self.etcd.kill()
         self.etcd.wait()
@@ -174,7 +174,7 @@ class Cluster:
         return json.loads(text) if text.startswith(b"{") else text.decode()
 
     def path(self, thing):
-        """Where an object is, without its name."""
+        """Returns the API path of an object's collection."""
         kind = thing["kind"]
         version = thing.setdefault("apiVersion", VERSIONS.get(kind, "v1"))
         root = f"/apis/{version}" if "/" in version else f"/api/{version}"
@@ -196,7 +196,7 @@ class Cluster:
         self.ask("DELETE", f"{self.path(thing)}/{thing['metadata']['name']}")
 
     def define(self, group, version, *kinds):
-        """Makes custom resources known, whatever they hold."""
+        """Creates custom resource definitions that accept any content."""
         anything = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
         for kind in kinds:
             plural = kind.lower() if kind == "PodLogs" else f"{kind.lower()}s"

@@ -1,7 +1,8 @@
-"""Whether the configurations that Grafana's charts `k8s-monitoring` and `alloy` make start, and all of their components are well.
+"""Checks that the configurations from Grafana's `k8s-monitoring` and `alloy` charts start with all components
+healthy.
 
-Each example of the chart runs in a container of its own, without a network: with the arguments, variables, mounts and
-capabilities that the chart gives Alloy, a small cluster, and somebody who takes what is sent anywhere.
+Each example runs in its own container without a network. It gets the arguments, variables, mounts and capabilities
+that the chart gives Alloy, a small mock cluster, and a backend that accepts everything.
 
 Usage: examples.py PATH_OF_CORTEN FOLDER_OF_THE_CHART [PART_OF_A_NAME]
 """
@@ -34,7 +35,7 @@ ADDRESS = "10.0.0.1"
 REGION = "eu-west-1"
 ACCOUNT = "/run/secrets/kubernetes.io/serviceaccount"
 
-# Alloy refuses the address of a database in the one, too, and a flag of the other.
+# Alloy also rejects these: the first for its database address, and the second for a flag.
 REFUSED = ("features/integrations/mysql/alloy-metrics.alloy", "engine-flags-values.yaml")
 DATABASES = (":3306", ":5432")  # which nobody plays here: that they are missing counts as well
 
@@ -60,7 +61,7 @@ def main(corten, chart, part=""):
 
 
 def documented(chart, part, corten, folder, key):
-    """The examples of `k8s-monitoring` by their names, as its documentation has them."""
+    """Returns the documented examples of `k8s-monitoring`, by name."""
     examples = f"{chart}/docs/examples"
     files = sorted(glob.glob(f"{examples}/**/*.alloy", recursive=True))
     files = [file for file in files if "windows" not in file and part in file]
@@ -70,7 +71,7 @@ def documented(chart, part, corten, folder, key):
 
 
 def rendered(chart, part, corten, folder, key):
-    """What helm makes of the chart `alloy` with each file of values that it is tested with, where that is a configuration."""
+    """Renders the `alloy` chart with each of its test values files that yields a configuration."""
     certify(folder, [])
     jobs = {}
     for values in sorted(glob.glob(f"{chart}/ci/*{part}*-values.yaml")):
@@ -95,7 +96,7 @@ def rendered(chart, part, corten, folder, key):
 
 
 def load(place):
-    """What the chart makes of an example for Alloy: the rest is much, and YAML is slow."""
+    """Parses only the manifests that concern Alloy, because parsing all the YAML is slow."""
     with open(f"{place}/output.yaml") as file:
         texts = re.split(r"^---$", file.read(), flags=re.MULTILINE)
     wanted = re.compile(r"^kind: (Alloy|Secret)$|^  name: .*release-info$", re.MULTILINE)
@@ -103,7 +104,7 @@ def load(place):
 
 
 def certify(folder, files):
-    """A certificate for every host that is named."""
+    """Creates a certificate for every host in the files."""
     hosts = {"kubernetes.default.svc", f"ec2.{REGION}.amazonaws.com"}
     for file in files:
         with open(file) as opened:
@@ -117,7 +118,7 @@ def certify(folder, files):
 
 
 def secrets(text, objects, folder):
-    """The secrets of the chart, and those that it expects."""
+    """Returns the secrets that the chart creates or expects."""
 
     def value(key):
         if key in ("ca", "cert", "key"):
@@ -138,7 +139,7 @@ def secrets(text, objects, folder):
 
 
 def job(file, objects, corten, folder, key):
-    """All that a container needs to know."""
+    """Returns the specification of a container."""
     with open(file) as opened:
         text = opened.read()
     stem = os.path.basename(file).removesuffix(".alloy")
@@ -148,7 +149,7 @@ def job(file, objects, corten, folder, key):
     known = secrets(text, objects, folder)
     fields = {"metadata.name": "corten-0", "metadata.namespace": "default", "spec.nodeName": "one"}
     environment = {"HOSTNAME": "one", "K8S_NODE_NAME": "one", "ALLOY_DEPLOY_MODE": "helm"}
-    # As a pod of EKS has them; and the machine is not asked.
+    # Set the variables of an EKS pod, so that instance metadata is not queried.
     environment |= {"AWS_REGION": REGION, "AWS_ACCESS_KEY_ID": "me", "AWS_SECRET_ACCESS_KEY": "hidden"}
     environment["AWS_EC2_METADATA_DISABLED"] = "true"
     for variable in alloy.get("extraEnv", []):
@@ -182,7 +183,7 @@ def job(file, objects, corten, folder, key):
 
 
 def contained(job):
-    """What is wrong with a configuration, found out in a container."""
+    """Runs a configuration in a container and returns its problems."""
     unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
     command = [*unshare, sys.executable, "-B", __file__, "--inside"]
     done = subprocess.run(command, check=False, input=json.dumps(job), capture_output=True, text=True)
@@ -195,10 +196,10 @@ def contained(job):
 
 
 class Everything(Handler):
-    """The API server, and whoever takes what is sent to him."""
+    """The mock API server and a backend that accepts everything."""
 
     def do_GET(self):
-        # A ruler without rules, and a list without targets.
+        # Return no rules and no targets.
         for end, empty in (("/config/v1/rules", b"{}"), ("/discovery", b"[]")):
             if self.path.endswith(end):
                 return self.answer(200, empty)
@@ -212,7 +213,7 @@ class Everything(Handler):
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
         if b"grant_type=" in body:
             return self.answer(200, b'{"access_token": "1234", "token_type": "Bearer", "expires_in": 3600}')
-        # EC2 wants to say that there is nothing.
+        # An empty EC2 response must still be XML.
         answer = b"<None/>" if body.startswith(b"Action=") else b""
         return self.answer(200, answer, self.headers.get("Content-Type") or "text/plain")
 
@@ -254,7 +255,7 @@ def inside(job):
 
 
 def problems(gateway):
-    """What is wrong with its components when it had time to find out."""
+    """Returns the problems of the components once their health has settled."""
 
     def ask(path):
         with contextlib.suppress(OSError):
@@ -276,7 +277,7 @@ def problems(gateway):
 
 
 def connect():
-    """The loopback interface works, and there is another one that leads nowhere, as a pod has one."""
+    """Brings up loopback and a second, unconnected interface, as in a pod."""
     for command in (
         "link set lo up",
         "link add eth0 type veth peer name nowhere",
@@ -288,7 +289,7 @@ def connect():
 
 
 def furnish(root, job):
-    """A root folder with what the image and the mounts of the chart have."""
+    """Builds a root directory with the contents of the image and the chart's mounts."""
 
     def mount(*arguments):
         subprocess.run(["mount", *arguments], check=True)
@@ -331,7 +332,7 @@ def furnish(root, job):
 
 
 def answer_names():
-    """Every name is this machine's."""
+    """Resolves every name to this machine."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 53))
         while True:
@@ -344,7 +345,7 @@ def answer_names():
 
 
 def cluster(known):
-    """A cluster of one node with one pod, and the secrets."""
+    """Creates a cluster with one node, one pod and the secrets."""
     address = {"type": "InternalIP", "address": "127.0.0.1"}
     endpoint = {"kubeletEndpoint": {"Port": 10250}}
     yield "/api/v1/nodes", {"metadata": {"name": "one"}, "status": {"addresses": [address], "daemonEndpoints": endpoint}}
@@ -357,7 +358,7 @@ def cluster(known):
     metadata = {"name": "web", "namespace": "default", "uid": "1", "labels": {"app": "web"}}
     yield "/api/v1/pods", {"metadata": metadata, "spec": {"nodeName": "one", "containers": [container]}, "status": status}
     for name, data in known.items():
-        # Whichever namespace is asked.
+        # Cover every namespace that the examples use.
         for space in ("default", "monitoring", "mysql", "postgresql", "staging", "tempo"):
             yield "/api/v1/secrets", {"metadata": {"name": name, "namespace": space}, "data": data}
 

@@ -1,4 +1,4 @@
-"""What it costs to follow the pods of a large cluster that come and go: a gateway's processor time and memory.
+"""Measures a gateway's CPU time and memory while it watches the pods of a large cluster with churn.
 
 Usage: pods.py PATH_OF_CORTEN [--pods 5000] [--containers 1] [--restarts 16] [--seconds 60] [--attributes]
 """
@@ -21,7 +21,7 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def pod(number, count, phase="Running"):
-    """A pod with so many containers, and what such a thing has: settings, probes, conditions and who manages it."""
+    """Returns a realistic pod with `count` containers, including settings, probes, conditions and managed fields."""
     name = f"shop-{number // 50}-{number:x}"
     labels = {"app.kubernetes.io/name": f"shop-{number // 50}", "app.kubernetes.io/part-of": "shop", "tier": "web"}
     metadata = {"name": name, "namespace": f"team-{number % 40}", "uid": f"{number:032x}", "labels": labels}
@@ -53,7 +53,7 @@ def pod(number, count, phase="Running"):
 
 
 class Usage:
-    """What a process has used."""
+    """The resource usage of a process."""
 
     def __init__(self, process):
         self.folder = f"/proc/{process.pid}"
@@ -64,7 +64,7 @@ class Usage:
         return (int(fields[11]) + int(fields[12])) / TICKS
 
     def megabytes(self):
-        """At most, since it began."""
+        """Returns the peak memory use."""
         with open(f"{self.folder}/status") as file:
             line = next(line for line in file if line.startswith("VmHWM"))
         return int(line.split()[1]) * 1024 / 1e6
@@ -85,7 +85,7 @@ def kubeconfig(url):
 
 
 def replace(standin, running, number, count):
-    """A pod goes, and another comes in its place, in the steps in which a cluster tells of it."""
+    """Replaces a pod, with the sequence of events that a real cluster sends."""
     old = pod(running.pop(0), count)
     old["metadata"]["deletionTimestamp"] = "2026-01-01T01:00:00Z"
     standin.set(PODS, old)

@@ -1,4 +1,4 @@
-"""An API server without a cluster: it lists, gives and watches what it was told, for whoever asks."""
+"""A mock Kubernetes API server that lists, gets and watches the objects it was given, without authorization."""
 
 import collections
 import http.server
@@ -12,7 +12,7 @@ EVENTS = 50_000  # that are kept for watches
 
 
 def place(path):
-    """The path of a kind of objects in all namespaces; the namespace; what stands behind it."""
+    """Splits a path into the kind's cluster-wide path, the namespace and the remainder."""
     parts = path.strip("/").split("/")
     begin = 2 if parts[0] == "api" else 3
     root, rest, space = parts[:begin], parts[begin:], None
@@ -22,7 +22,7 @@ def place(path):
 
 
 def selected(thing, query, space):
-    """Whether an object is asked for. Of labels only `name=value` counts."""
+    """Returns whether an object matches a query. Only `name=value` label selectors are supported."""
     metadata, spec = thing["metadata"], thing.get("spec", {})
     if space and metadata.get("namespace") != space:
         return False
@@ -40,7 +40,7 @@ def selected(thing, query, space):
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
-    """Answers for the stand-in that `standin` is."""
+    """Handles requests from the state in `standin`."""
 
     protocol_version = "HTTP/1.1"
     standin = None
@@ -90,7 +90,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 
 class Standin:
-    """What the server has. Objects are kept as texts, too: there may be many, and often."""
+    """The server's state. Objects are also cached as JSON, because lists can be large and frequent."""
 
     def __init__(self, address=("127.0.0.1", 0), certificate=None, handler=Handler):
         self.objects = collections.defaultdict(dict)
@@ -111,7 +111,7 @@ class Standin:
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
     def set(self, kind, thing, event=None):
-        """An object comes or changes; with `DELETED` it goes."""
+        """Adds or updates an object, or removes it if `event` is `DELETED`."""
         metadata = thing["metadata"]
         key = f"{metadata.get('namespace', '')}/{metadata['name']}"
         with self.changed:
@@ -127,7 +127,7 @@ class Standin:
             self.changed.notify_all()
 
     def page(self, kind, space, query):
-        """A part of the list of a kind, which goes on as it was when it began."""
+        """Returns one page of a list, from the snapshot taken for its first page."""
         if "continue" in query:
             version, texts = self.rest.pop(query["continue"])
         else:
@@ -143,7 +143,7 @@ class Standin:
         return f'{{"kind":"List","apiVersion":"v1","metadata":{metadata},"items":[{items}]}}'
 
     def since(self, seen, kind, space, query):
-        """Waits for events after a version, and gives them with the last version."""
+        """Waits for events after a resource version, and returns them with the latest version."""
         with self.changed:
             self.changed.wait_for(lambda: self.version > seen, timeout=5)
             new = itertools.takewhile(lambda event: event[0] > seen, reversed(self.events))

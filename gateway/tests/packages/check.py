@@ -1,6 +1,8 @@
-"""What happens to a machine, its configuration and its data from the first installation to the last file.
+"""Tests the packages' effect on a machine, its configuration and its data, from installation to removal.
 
-Usage: check.py ROOT FOLDER, in a network namespace of its own. FOLDER has `packages` and `packages-old`.
+Usage: check.py ROOT FOLDER
+
+Run it in its own network namespace. FOLDER contains `packages` and `packages-old`.
 """
 
 import contextlib
@@ -25,13 +27,13 @@ from machine import Machine, end, until
 ADMIN = "http://127.0.0.1:12345"
 DATA = "/var/lib/corten"
 MARK = "// Edited by the administrator."
-# What watches the machine has to see it from inside the unit.
+# The unix exporter must be able to see the host from inside the unit.
 WATCHING = 'prometheus.exporter.unix "machine" { }\n'
 HOME_BYTES = 64 << 20
-# What a registry keeps of the image.
+# The limit on the image's size in a registry.
 IMAGE_BYTES_MAX = 60_000_000
 
-# What an engine does with an image: $1 is its folder, $2 the user, and what follows is run.
+# Starts an image as a container engine would. $1 is its directory, $2 the user, and the rest the command.
 START = """
 root=$1 user=$2
 shift 2
@@ -42,7 +44,7 @@ exec /usr/sbin/chroot --userspec="$user" "$root" "$@"
 
 
 class Backend(http.server.BaseHTTPRequestHandler):
-    """Takes logs by OTLP over HTTP, and knows how often each line came."""
+    """Accepts OTLP/HTTP logs and counts how often each line arrives."""
 
     lines: ClassVar[Counter[str]] = Counter()
 
@@ -69,7 +71,7 @@ def page(path: str) -> str | None:
 
 
 def send(start: int, end: int, who: str) -> None:
-    """Sends lines as a client does that takes "yes" for an answer."""
+    """Sends lines and, like any client, treats an acknowledgement as final."""
     records = [{"body": {"stringValue": f"line {number} of {who}"}} for number in range(start, end)]
     body = {"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]}
     request = urllib.request.Request("http://127.0.0.1:4318/v1/logs", json.dumps(body).encode())
@@ -79,7 +81,7 @@ def send(start: int, end: int, who: str) -> None:
 
 
 def arrive(count: int, who: str) -> None:
-    """Starts a backend, waits for the lines that it is owed, and ends it."""
+    """Starts a backend, waits for the queued lines, and stops it."""
     backend = http.server.ThreadingHTTPServer(("127.0.0.1", 4000), Backend)
     threading.Thread(target=backend.serve_forever).start()
     wanted = {f"line {number} of {who}" for number in range(count)}
@@ -104,7 +106,7 @@ class Dpkg:
 
 
 class Rpm:
-    """Debian's rpm, which knows nothing of Debian's packages and so cannot find a dependency."""
+    """Debian's rpm, which does not see Debian's packages and so cannot resolve dependencies."""
 
     name = "rpm"
 
@@ -123,7 +125,7 @@ def active(machine: Machine) -> str:
 
 
 def number(machine: Machine) -> str:
-    """That of the service's process."""
+    """Returns the service's process ID."""
     return machine.ask("systemctl", "show", "--property=MainPID", "--value", "corten")
 
 
@@ -134,12 +136,12 @@ def change(file: Path, before: str, after: str) -> None:
 
 
 def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
-    """From the first installation to the removal."""
+    """Tests the lifecycle from installation to removal."""
     root = machine.root
     config, settings = root / "etc/corten/config.alloy", root / "etc/default/corten"
     who = manager.name
 
-    # Installed: nothing runs before somebody has looked at the configuration.
+    # Installation does not start the service before the configuration has been reviewed.
     said = manager.install(old)
     assert "systemctl enable --now corten" in said, said
     assert active(machine) == "inactive"
@@ -153,7 +155,7 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
     assert (root / "usr/share/man/man1/corten-run.1.gz").exists()
     assert "corten" in machine.run("bash", "-c", ". /usr/share/bash-completion/completions/corten; complete -p corten")
 
-    # Runs as its unit says, and takes what its destination cannot have yet.
+    # The service runs as its unit specifies, and queues data while the destination is down.
     change(settings, "#CORTEN_LOGS_ENDPOINT=http://localhost:3100/otlp", "CORTEN_LOGS_ENDPOINT=http://127.0.0.1:4000")
     config.write_text(config.read_text() + WATCHING + MARK + "\n")
     machine.run("mount", "-t", "tmpfs", "-o", f"size={HOME_BYTES}", "tmpfs", "/home")
@@ -166,7 +168,7 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
     machine.run("systemctl", "reload", "corten")
     send(0, 500, who)
 
-    # Whoever starts or reloads it hears of a bad file.
+    # Start and reload report an invalid configuration.
     good = config.read_text()
     config.write_text("nonsense {")
     assert machine.enter("systemctl", "reload", "corten").returncode != 0
@@ -176,7 +178,7 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
     machine.run("systemctl", "restart", "corten")
     process = number(machine)
 
-    # Upgraded: restarted, with the configuration and the data that were there.
+    # An upgrade restarts the service and keeps its configuration and data.
     manager.install(new)
     after = number(machine)
     assert after != process
@@ -190,7 +192,7 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
     if isinstance(manager, Rpm):
         requirements(machine)
 
-    # What is stopped stays so, and who wants to restart it himself can.
+    # A stopped service stays stopped, and the automatic restart can be disabled.
     change(settings, "RESTART_ON_UPGRADE=true", "RESTART_ON_UPGRADE='false'")
     manager.install(new)
     assert number(machine) == after
@@ -199,7 +201,7 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
     manager.install(new)
     assert active(machine) == "inactive"
 
-    # Removed while it runs.
+    # Remove the package while the service runs.
     machine.run("systemctl", "start", "corten")
     manager.remove()
     assert active(machine) != "active"
@@ -210,7 +212,7 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
 
 
 def watch() -> None:
-    """What is measured inside the unit is what is outside of it."""
+    """Checks that metrics measured inside the unit match the host."""
     shown = page("/api/v0/component/prometheus.exporter.unix.machine/metrics") or ""
     assert "\nnode_timex_sync_status " in shown
     size = re.search(r'node_filesystem_size_bytes{.*mountpoint="/home".*} (\S+)', shown)
@@ -226,7 +228,7 @@ def purge(machine: Machine) -> None:
 
 
 def requirements(machine: Machine) -> None:
-    """What the package says of libraries is what RPM itself finds out about the program."""
+    """Checks that the package's library requirements match those that RPM detects."""
     found = machine.run("/usr/lib/rpm/elfdeps", "--requires", "/usr/bin/corten")
     stated = machine.run("rpm", "--query", "--requires", "corten")
     for library in (r"libc\.so\.6\(GLIBC_", r"libstdc\+\+\.so\.6\(GLIBCXX_"):
@@ -236,7 +238,7 @@ def requirements(machine: Machine) -> None:
 
 
 def image(archive: Path, folder: Path) -> None:
-    """What is in the image is started as an engine would, with the arguments that it has."""
+    """Starts the image's entry point with its default arguments, as a container engine would."""
     with tarfile.open(archive) as files:
 
         def read(name: str) -> bytes:
@@ -252,7 +254,7 @@ def image(archive: Path, folder: Path) -> None:
             with tarfile.open(fileobj=files.extractfile(layer)) as content:
                 content.extractall(folder, filter="fully_trusted")
     assert size < IMAGE_BYTES_MAX, size
-    # `loki.source.journal` reads with the first, `pyroscope.java` measures with the other.
+    # `loki.source.journal` needs the first, and `pyroscope.java` the second.
     for program in ("journalctl", "asprof"):
         command = ["/usr/sbin/chroot", folder, f"/usr/bin/{program}", "--version"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)

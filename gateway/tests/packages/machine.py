@@ -1,4 +1,4 @@
-"""A machine with systemd in a folder: its own processes, mounts and control groups, and the network of the caller."""
+"""Boots systemd in a directory, with its own processes, mounts and cgroups and the caller's network."""
 
 import os
 import shutil
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 PATIENCE = 60  # seconds
 
-# What a container engine does before it starts the first process. $1 is the machine's folder.
+# The setup that a container engine does before it starts PID 1. $1 is the machine's directory.
 BOOT = """
 set -e
 mount --bind "$1" "$1"
@@ -40,7 +40,7 @@ exec env -i container=test PATH=/usr/sbin:/usr/bin /lib/systemd/systemd --unit=m
 
 
 class Machine:
-    """Runs until the block ends that it is used in."""
+    """A machine that runs for the duration of a `with` block."""
 
     def __init__(self, root: Path, folder: Path) -> None:
         self.root = folder
@@ -61,7 +61,7 @@ class Machine:
         return self
 
     def find(self) -> int | None:
-        """The number of the machine's first process, once it is systemd."""
+        """Returns the ID of the machine's first process, once that is systemd."""
         first = child(self.running)
         is_up = first and Path(f"/proc/{first}/comm").read_text().strip() == "systemd"
         return first if is_up else None
@@ -83,24 +83,24 @@ class Machine:
         return subprocess.run([*into, *command], capture_output=True, text=True, check=False)
 
     def run(self, *command: str) -> str:
-        """What a command prints. It has to succeed."""
+        """Returns the output of a command that must succeed."""
         done = self.enter(*command)
         assert done.returncode == 0, f"{command}: {done.returncode}\n{done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
     def ask(self, *command: str) -> str:
-        """What a command prints, however it ends."""
+        """Returns the output of a command, whatever its exit status."""
         return self.enter(*command).stdout.strip()
 
 
 def child(running: subprocess.Popen[bytes]) -> int | None:
-    """The number of the process that another one has started."""
+    """Returns the ID of a process's child."""
     children = Path(f"/proc/{running.pid}/task/{running.pid}/children").read_text().split()
     return int(children[0]) if children else None
 
 
 def end(unshare: subprocess.Popen[bytes]) -> None:
-    """Ends the first process of a namespace, with which all others go."""
+    """Stops the first process of a namespace, which stops all the others."""
     first = child(unshare)
     unshare.kill()
     if first:
@@ -109,7 +109,7 @@ def end(unshare: subprocess.Popen[bytes]) -> None:
 
 
 def until(what: str, done: Callable[[], T | None]) -> T:
-    """Waits for something."""
+    """Waits until a condition is true."""
     deadline = time.monotonic() + PATIENCE
     while not (found := done()):
         assert time.monotonic() < deadline, f"waited in vain: {what}"

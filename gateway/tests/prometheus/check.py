@@ -1,7 +1,7 @@
-"""Sends samples through the gateway to Prometheus, kills both on the way, and asks for every sample.
-Then asks for every series that scraped targets expose, of whatever type.
+"""Sends samples through the gateway to Prometheus, kills both meanwhile, and queries every sample. Then checks that
+every series of the scraped targets arrives, for all metric types.
 
-Needs nothing but the standard library.
+Requires only the standard library.
 """
 
 import json
@@ -60,7 +60,7 @@ def free():
 
 
 class Process:
-    """Something that runs, is killed, and runs again."""
+    """A process that can be killed and restarted."""
 
     def __init__(self, command, log, ready):
         self.command, self.log, self.ready = command, log, ready
@@ -89,7 +89,7 @@ class Process:
 
 
 def send(url, body):
-    """Sends until the gateway has it, as a sender of remote write does."""
+    """Retries until the gateway accepts the request, as a remote write client does."""
     for _ in range(PATIENCE * 10):
         post = urllib.request.Request(url, data=snappy(body), method="POST")
         post.add_header("Content-Type", "application/x-protobuf")
@@ -124,7 +124,7 @@ def samples(prometheus, selector, end):
     }
 
 
-# What counts the connection of whoever asks: the gateway reads another number than this script.
+# These metrics count the scraper's own connection, so the gateway and this script see different values.
 OF_CONNECTIONS = re.compile(r"goroutines|open_fds|sockstat|netstat|filefd|connections")
 
 LINE = re.compile(r"([a-zA-Z_:][\w:]*)(?:\{(.*)\})? (\S+)")
@@ -133,7 +133,7 @@ ESCAPES = {"\\n": "\n", '\\"': '"', "\\\\": "\\"}
 
 
 def expose(target):
-    """What a target exposes: the values of its series, and the types of its families."""
+    """Returns the values of a target's series and the types of its families."""
     with urllib.request.urlopen(f"http://{target}/metrics", timeout=10) as answer:
         text = answer.read().decode()
     series, types = {}, set()
@@ -143,17 +143,17 @@ def expose(target):
         elif not line.startswith("#"):
             name, pairs, number = LINE.match(line).groups()
             unescape = lambda text: re.sub(r"\\.", lambda found: ESCAPES[found[0]], text)
-            # An empty label is none.
+            # An empty label is equivalent to no label.
             pairs = {key: unescape(text) for key, text in PAIR.findall(pairs or "") if text}
             for bound in {"le", "quantile"} & pairs.keys():
-                # A scrape writes whole numbers as floats.
+                # A scrape formats integer bounds as floats.
                 pairs[bound] += ".0" if re.fullmatch(r"-?\d+", pairs[bound]) else ""
             series[frozenset({"__name__": name, **pairs}.items())] = float(number)
     return series, types
 
 
 def expose_soon(target):
-    """The same of a target that may have just been started."""
+    """Like `expose`, but waits for a target that is still starting."""
     for _ in range(PATIENCE * 10):
         try:
             return expose(target)
@@ -190,7 +190,7 @@ def compare(prometheus, target, job):
             if same(number, after[key]) and not OF_CONNECTIONS.search(dict(key)["__name__"])
         }
         wrong = [key for key, number in steady.items() if key in found and not same(found[key], number)]
-        # Whether Prometheus was asked before it was ready is chance, in each of its lives.
+        # This series exists only if Prometheus happened to be polled before it was ready.
         is_of_start = lambda key: {("handler", "/-/ready"), ("code", "503")} <= key
         other = [key for key in found if key not in before and key not in after and not is_of_start(key)]
         if lasting and not missing and not wrong and not other:
@@ -384,7 +384,7 @@ def check_targets(remote, node):
 
 
 def check_containers(folder, log, remote, contained):
-    """The same through `discovery.docker`, where there can be an engine."""
+    """Repeats the comparison through `discovery.docker`, if a Docker engine can run."""
     try:
         engine = Engine(folder, log)
     except CannotStart as why:

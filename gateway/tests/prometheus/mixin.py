@@ -1,4 +1,4 @@
-"""Prometheus scrapes a gateway whose backend is away, takes the mixin's alert rules, and answers each query of its dashboards.
+"""Checks the mixin's alert rules and dashboard queries in Prometheus, on a gateway whose backend is down.
 
 Usage: mixin.py CORTEN
 """
@@ -33,7 +33,7 @@ prometheus.remote_write "away" {
 }
 """
 
-# What these panels show has not happened here.
+# This test causes none of the events that these panels show.
 EMPTY = {"Refused", "Dropped", "Dead letters", "Handed to other nodes"}
 
 
@@ -47,7 +47,7 @@ def panels():
 
 
 def unanswered(prometheus):
-    """Queries without a result. One that is wrong is an error."""
+    """Returns the queries without a result. An invalid query raises an error."""
     for title, query in panels():
         with urllib.request.urlopen(f"http://{prometheus}/api/v1/query?{urllib.parse.urlencode({'query': query})}") as answer:
             if not json.load(answer)["data"]["result"] and title not in EMPTY:

@@ -1,7 +1,7 @@
-"""Real senders of syslog and a real journal in front of the gateway, and behind it a Loki that counts.
+"""Tests the gateway with real syslog senders and a real journal, and a mock Loki that counts lines.
 
-The gateway is killed while everything is silent, and what comes while it is away the senders have to keep:
-syslog knows no acknowledgement, so what is under way at that moment would be lost for good.
+The gateway is killed only while no messages are in flight, because syslog has no acknowledgements and they would be
+lost. The senders must buffer the messages written while it is down.
 """
 
 import collections
@@ -27,7 +27,7 @@ BOOT = "4f5b5a0a7e1b4b1a9f0e7f0a1b2c3d4e"
 
 
 class Loki(http.server.BaseHTTPRequestHandler):
-    """Takes push requests, and knows of each line under which labels and how often it came."""
+    """Accepts push requests and counts each line by its labels."""
 
     protocol_version = "HTTP/1.1"
     lines = collections.defaultdict(set)
@@ -39,7 +39,7 @@ class Loki(http.server.BaseHTTPRequestHandler):
             for stream in fields(request, 1):
                 labels = fields(stream, 1)[0].decode()
                 for entry in fields(stream, 2):
-                    # rsyslog puts a blank in front.
+                    # rsyslog adds a leading space.
                     line = (fields(entry, 2) or [b""])[0].decode().strip()
                     if line.startswith("message"):
                         self.lines[labels].add((fields(entry, 1)[0], line))
@@ -79,7 +79,7 @@ class Test:
         self.corten, self.root, self.folder = corten, root, folder
         self.log = open(f"{folder}/log", "w")
         self.running = {}
-        # Each way: who sends, how, and in which format.
+        # The sender, transport and format of each pipeline.
         self.ways = [
             (sender, transport, form)
             for sender in ("rsyslog", "syslogng")
@@ -95,7 +95,7 @@ class Test:
         self.unpacked = dict(os.environ, LD_LIBRARY_PATH=":".join(libraries))
 
     def tool(self, name):
-        """A program that was unpacked, or that the machine has."""
+        """Returns the path of an unpacked or installed program."""
         for folder in ("usr/sbin", "usr/bin", "lib/systemd", "usr/lib/systemd", "bin"):
             path = f"{self.root}/{folder}/{name}"
             if os.path.exists(path):
@@ -108,7 +108,7 @@ class Test:
         )
 
     def start_gateway(self):
-        # Where the machine has no journalctl, the one that was unpacked does.
+        # Fall back to the unpacked journalctl if none is installed.
         environment = dict(os.environ, PATH=f"{os.environ['PATH']}:{self.folder}/bin")
         command = [self.corten, "run", f"{self.folder}/config.alloy"]
         command += [f"--server.http.listen-addr={self.admin}", f"--storage.path={self.folder}/data"]
@@ -122,7 +122,7 @@ class Test:
             return None
 
     def taken(self):
-        """Lines that the gateway has on disk, over all of its lives."""
+        """Returns the number of lines that the gateway has written to disk, across restarts."""
         rows = (self.page("/metrics") or "").splitlines()
         rows = [row for row in rows if row.startswith("corten_ledger_items_total") and "source" in row]
         return sum(int(row.split()[-1]) for row in rows if 'outcome="accepted"' in row)
@@ -199,7 +199,7 @@ loki.write "out" {{
         for (sender, transport, form), port in self.ports.items():
             if sender != "rsyslog":
                 continue
-            # Datagrams that nobody takes are gone, so those go their own way.
+            # UDP messages are lost while the gateway is down, so they use a separate facility.
             facility = "local1" if transport == "udp" else "local0"
             framing = "octet-counted" if form == "rfc5424" else "traditional"
             tls = ""
@@ -247,7 +247,7 @@ log {{ source(local); filter {{ facility({facility}) }}; destination({name}); }}
             until(f"{name} listens", lambda: os.path.exists(f"{self.folder}/{name}"))
 
     def send(self, texts, facility):
-        """Gives messages to both senders, as programs of the machine do."""
+        """Logs messages to both senders, as local programs do."""
         priority = {"local0": 16, "local1": 17}[facility] * 8 + 6
         stamp = time.strftime("%b %e %H:%M:%S")
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as out:
@@ -280,7 +280,7 @@ log {{ source(local); filter {{ facility({facility}) }}; destination({name}); }}
         until("the first half is on disk", lambda: self.taken() >= half * reliable)
         self.running["gateway"].send_signal(signal.SIGKILL)
         self.running["gateway"].wait()
-        # Over TLS syslog-ng notices only by a message that nobody gets. Then both keep what they have.
+        # Over TLS, syslog-ng detects the closed connection only by losing a message. After that, both senders buffer.
         self.send(["nobody hears this"], "local0")
         time.sleep(1)
         self.write_journal(range(half, MESSAGES))

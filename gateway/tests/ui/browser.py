@@ -1,4 +1,4 @@
-"""Headless Chromium, told what to do over a pipe by its own protocol. Needs nothing but the standard library."""
+"""Controls headless Chromium through the DevTools protocol over a pipe. Requires only the standard library."""
 
 import base64
 import json
@@ -28,7 +28,7 @@ class Browser:
         self.folder = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         commands, self.commands = os.pipe()
         self.answers, answers = os.pipe()
-        # The protocol is spoken on descriptors 3 and 4.
+        # The protocol uses file descriptors 3 and 4.
         shell = f'exec "$@" 3<&{commands} 4>&{answers}'
         command = ["bash", "-c", shell, "browser", program, *FLAGS, f"--user-data-dir={self.folder.name}"]
         self.process = subprocess.Popen(
@@ -61,7 +61,7 @@ class Browser:
             self.events.append(answer)
 
     def read(self, deadline):
-        """The next message, none if there is none by then."""
+        """Returns the next message, or None at the deadline."""
         while b"\0" not in self.rest:
             left = deadline - time.monotonic()
             if left <= 0 or not select.select([self.answers], [], [], left)[0]:
@@ -75,7 +75,7 @@ class Browser:
 
 
 class Page:
-    """A tab that notes what goes wrong in it, and what it asks for."""
+    """A tab that records its errors and requests."""
 
     def __init__(self, browser):
         self.browser = browser
@@ -96,8 +96,8 @@ class Page:
         self.call("Emulation.setEmulatedMedia", features=[scheme])
 
     def open(self, url):
-        """Goes there and waits until all of it is loaded."""
-        # A form may have led to a page before, whose end is not that of this one.
+        """Navigates to `url` and waits until the page has loaded."""
+        # Discard the load event of an earlier form submission.
         self.note()
         self.faults, self.asked, self.bytes = [], [], 0
         self.call("Page.navigate", url=url)
@@ -112,7 +112,7 @@ class Page:
             self.browser.events.append(message)
 
     def note(self, awaited=None):
-        """Looks through what happened. Whether the awaited thing did."""
+        """Processes pending events and returns whether `awaited` was among them."""
         events, self.browser.events = self.browser.events, []
         has_come = False
         for event in events:

@@ -1,6 +1,8 @@
-"""Opens every page of a gateway that runs, with a backend that refuses, one that is away, hostile labels and secrets.
+"""Opens every UI page of a gateway that has a rejecting backend, an unreachable backend, hostile labels and
+secrets.
 
-A page fails with an error in its console, a request to elsewhere, a secret in it, or more weight than a page may have.
+A page fails if it logs a console error, makes an external request, contains a secret or exceeds the size limit.
+
 Usage: check.py CORTEN CHROMIUM AXE [FOLDER FOR SCREENSHOTS]
 """
 
@@ -44,7 +46,7 @@ PAGES = {
     "remote": "/remotecfg",
 }
 
-# What tools ask for; no secret may be there either.
+# API paths, which must not reveal secrets either.
 OTHERS = [
     "/metrics",
     "/api/v0/web/components",
@@ -64,7 +66,7 @@ def free(count):
 
 
 class Backend(http.server.BaseHTTPRequestHandler):
-    """Takes everything but what is sent to /refuse."""
+    """Accepts all requests except those to /refuse."""
 
     protocol_version = "HTTP/1.1"
 
@@ -86,7 +88,7 @@ def attribute(name, value):
 
 
 def send(otlp):
-    """A log line and a trace."""
+    """Sends a log line and a trace."""
     resource = {"attributes": [attribute("service.name", "shop")]}
     now = time.time_ns()
     line = {"timeUnixNano": str(now), "severityText": "WARN", "body": {"stringValue": HOSTILE}}
@@ -109,7 +111,7 @@ def send(otlp):
 
 
 def message(*fields):
-    """Numbers and messages of protobuf, each with the number of its field."""
+    """Encodes a protobuf message from (field number, value) pairs."""
     def number(value):
         low = [value >> shift & 127 for shift in range(0, max(value.bit_length(), 1), 7)]
         return bytes(part | 128 for part in low[:-1]) + bytes(low[-1:])
@@ -124,7 +126,7 @@ def message(*fields):
 
 
 def profile(address):
-    """Where 10 ms went, for Pyroscope."""
+    """Sends a profile with 10 ms of samples."""
     texts = ["", "cpu", "nanoseconds", "main", HOSTILE, "write"]
     functions = [(5, message((1, number), (2, number + 2))) for number in (1, 2, 3)]
     locations = [(4, message((1, number), (4, message((1, number))))) for number in (1, 2, 3)]
@@ -142,7 +144,7 @@ def get(admin, path):
 
 
 def bundle(admin):
-    """What the support bundle tells, all of it."""
+    """Returns the complete contents of the support bundle."""
     with urllib.request.urlopen(f"http://{admin}/-/support?duration=1", timeout=20) as answer:
         archive = zipfile.ZipFile(io.BytesIO(answer.read()))
     return "".join(archive.read(name).decode() for name in archive.namelist())
@@ -160,7 +162,7 @@ def wait(what, condition):
 
 
 def look(page, origin, name, path, faults):
-    """Opens a page and says what is wrong with it."""
+    """Opens a page and records its problems."""
     page.open(origin + path)
     page.run("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
     text = page.run("document.documentElement.outerHTML")
@@ -179,7 +181,7 @@ def look(page, origin, name, path, faults):
 
 
 def audit(page, name, axe, faults):
-    """Says what is in the way of people who do not see a page well, or have no mouse."""
+    """Records accessibility problems for users with low vision or without a mouse."""
     page.run(axe + "; 0")
     found = page.run("axe.run().then((found) => found.violations.map((one) => "
                      "`${one.help}: ${one.nodes.map((node) => node.html.slice(0, 200)).slice(0, 3).join(' ')}`))")
@@ -192,7 +194,7 @@ def type_into(page, selector, text):
 
 
 def watch(page, origin, otlp, profiles, see):
-    """Data while they pass: traces, lines, samples and profiles, and filters for them."""
+    """Tests the live view and its filters with traces, logs, samples and profiles."""
     shown = "[...document.querySelectorAll('#batches > li')].filter((batch) => !batch.hidden)"
     page.open(origin + "/live/otelcol.receiver.otlp.apps")
     time.sleep(0.5)
@@ -216,18 +218,18 @@ def watch(page, origin, otlp, profiles, see):
 
 
 def press(page, key, **more):
-    """A key, as a keyboard sends it."""
+    """Sends a key press."""
     for kind in ("rawKeyDown", "keyUp"):
         page.call("Input.dispatchKeyEvent", type=kind, key=key, code=key, **more)
 
 
 def complete(page, see):
-    """Writes an argument by keyboard alone, out of what is offered."""
+    """Enters an argument with completion, using only the keyboard."""
     page.run("(() => { const box = document.querySelector('#block'), at = box.value.indexOf(']') + 1; "
              "box.focus(); box.setSelectionRange(at, at); })()")
     page.call("Input.insertText", text="\n\tmax_c")
     page.until("document.querySelector('#offers [role=option]')?.textContent.includes('max_cache_size')")
-    # Of what was offered before another letter nothing is taken, however late the answer is.
+    # Suggestions for an earlier input must not be applied, however late they arrive.
     page.run("(() => { window.answered = fetch; window.fetch = () => new Promise(() => {}); })()")
     page.call("Input.insertText", text="a")
     page.run("document.querySelector('#offers [role=option]')"
@@ -247,7 +249,7 @@ def complete(page, see):
 
 
 def pause(page, origin, see):
-    """Holds a destination back, and lets it go on."""
+    """Pauses and resumes a destination."""
     def push(deed):
         form = f"form[action*=\"/queues/{deed}?component=otelcol%2Eexporter%2Eotlphttp%2Eloki\"] button"
         page.run(f"document.querySelector({json.dumps(form)}).click()")
@@ -263,7 +265,7 @@ def pause(page, origin, see):
 
 
 def attempt(page, origin, see):
-    """A change of a component beside what it does now."""
+    """Previews a change to a component alongside its current behaviour."""
     page.open(origin + "/try/prometheus.relabel.trim?wait=20")
     page.until("document.querySelector('#input').value.trim() !== ''")
     block = page.run("document.querySelector('#block').value")
@@ -279,7 +281,7 @@ def attempt(page, origin, see):
 
 
 def use(page, origin, otlp, profiles, see):
-    """What people do on the pages."""
+    """Tests the interactive features."""
     page.open(origin + "/graph")
     page.run("document.querySelector('a[href$=\"/graph/pipe.traces\"]') !== null") or sys.exit("no way into the module")
     page.run("(() => { const q = document.querySelector('[name=q]'); q.value = 'mimir'; "
@@ -320,7 +322,7 @@ def main(corten, chromium, axe, pictures):
             for _ in range(3):
                 send(otlp)
             wait("a backend refuses", lambda: "too old" in get(admin, "/api/v0/dead-letters"))
-            # Two rows of the ledger's history, and a destination that is away for a while.
+            # Allow time for two rows of ledger history and a noticeable outage.
             time.sleep(float(os.environ.get("SETTLE", "12")))
             origin, faults, page = f"http://{admin}", [], Page(browser)
             page.show(1280, 900)
@@ -333,7 +335,7 @@ def main(corten, chromium, axe, pictures):
                 page.show(width, 900, dark)
                 for name, path in PAGES.items():
                     page.open(origin + "/ui" + path)
-                    # A phone makes innerWidth as wide as what is on the page.
+                    # On a phone, innerWidth grows to fit the content.
                     if page.run(f"document.documentElement.scrollWidth > {width}"):
                         faults.append(f"{name} is wider than a screen of {width}")
                     audit(page, f"{name}, {kind}", axe, faults)
@@ -345,7 +347,7 @@ def main(corten, chromium, axe, pictures):
                 faults.append("the support bundle tells a secret, or nothing")
 
             def see(name):
-                """What is seen in the middle of something, light and dark."""
+                """Takes light and dark screenshots in the middle of an interaction."""
                 for dark, kind in [(True, "-dark"), (False, "")]:
                     page.show(1280, 900, dark)
                     audit(page, name + kind, axe, faults)

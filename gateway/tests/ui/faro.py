@@ -1,4 +1,4 @@
-"""Faro's own Web SDK in a browser sends one of each kind to `faro.receiver`, from a page of another origin.
+"""Runs Faro's Web SDK in a browser and sends one item of each kind to `faro.receiver` from another origin.
 
 Usage: faro.py CORTEN CHROMIUM NODE_MODULES
 """
@@ -60,7 +60,7 @@ PAGE = """<!doctype html><meta charset="utf-8"><link rel="icon" href="data:,"><t
 <script src="/faro-web-sdk.js"></script><script src="/faro-web-tracing.js"></script><script src="/shop.min.js"></script>
 """
 PROGRAM = 'function p(){throw new TypeError("no cart")}\n//# sourceMappingURL=shop.min.js.map\n'
-# All of the program's first line comes from line 7 of the source.
+# Maps the script's whole first line to line 7 of the source.
 MAP = {"version": 3, "sources": ["cart.ts"], "names": [], "mappings": "AAMA,aAAE,+BAAA"}
 
 SCRIPT = """{
@@ -95,7 +95,7 @@ LINES = [
 
 
 class Site(http.server.ThreadingHTTPServer):
-    """Serves the page, and takes what Corten sends."""
+    """Serves the page and accepts Corten's output."""
 
     def __init__(self, modules: Path) -> None:
         super().__init__(("127.0.0.1", 0), Handler)

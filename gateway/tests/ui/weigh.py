@@ -1,4 +1,4 @@
-"""How soon each page of a gateway with 500 components is painted, and what it weighs: the median of ten visits.
+"""Measures the paint time and size of each page on a gateway with 500 components, as the median of ten visits.
 
 Usage: weigh.py CORTEN CHROMIUM
 """
@@ -16,7 +16,7 @@ COMPONENTS = 500
 VISITS = 10
 PAINT = 100  # milliseconds
 
-# When there was something to see, in milliseconds since the page was asked for.
+# The time of the first paint, in milliseconds since navigation began.
 PAINTED = """new Promise((done) => new PerformanceObserver((list) => {
   const [painted] = list.getEntriesByName("first-contentful-paint");
   if (painted) done(painted.startTime);
@@ -66,7 +66,7 @@ prometheus.relabel "r%(number)d" {
 
 
 def configuration(address):
-    """Scrapes, each with rules of its own, to ten destinations. Nobody listens at the address."""
+    """Returns scrape components, each with its own rules, that write to ten unreachable destinations."""
     destinations = [DESTINATION % (number, address) for number in range(10)]
     scrapes = [
         SCRAPE % {"number": number, "address": address, "to": number % 10} for number in range((COMPONENTS - 10) // 3)

@@ -1,11 +1,11 @@
-"""Sends what this process does to Pyroscope's address with the official Python SDK."""
+"""Profiles this process with the official Python SDK and sends the profiles to a Pyroscope endpoint."""
 
 import sys
 import time
 
 import pyroscope
 
-# Shorter than the work, so that the SDK sends by itself and not only at the end.
+# Shorter than the workload, so that the SDK uploads periodically and not only at exit.
 UPLOAD_SECONDS = 2
 WORK_SECONDS = 5
 

@@ -1,8 +1,8 @@
-"""Sends traces, metrics and logs with the official Python SDK and says whether they were taken.
+"""Sends traces, metrics and logs with the official Python SDK and reports whether they were accepted.
 
-The SDK logs a failed export and drops it, so each exporter is watched: the exit code is 0 only if
-every item of every signal was exported with success. Headers, compression and timeouts are set as
-in any application, by the SDK's own OTEL_EXPORTER_OTLP_* variables.
+The SDK logs a failed export and drops it, so each exporter is wrapped: the exit code is 0 only if every item of
+every signal was exported successfully. Set headers, compression and timeouts with the SDK's OTEL_EXPORTER_OTLP_*
+variables.
 """
 
 import argparse
@@ -38,7 +38,7 @@ NEVER_MS = 3_600_000
 
 
 class Outcome:
-    """How many items of a signal were taken and how many were not."""
+    """The numbers of accepted and failed items of a signal."""
 
     def __init__(self):
         self.taken = 0
