@@ -1,5 +1,5 @@
-# The .deb and the .rpm, for nfpm (https://nfpm.goreleaser.com/docs/configuration). `build` fills in what is in
-# braces; what comes from ${ROOT} lies there as it will on the machine.
+# Defines the .deb and the .rpm for nfpm (https://nfpm.goreleaser.com/docs/configuration). `build` substitutes the
+# variables. The tree under ${ROOT} has the installed layout.
 name: corten
 arch: ${ARCH}
 version: ${VERSION}
@@ -14,7 +14,7 @@ description: |-
 
 contents:
   - {src: "${ROOT}/usr", dst: /usr, type: tree, expand: true}
-  # Passwords may be in these.
+  # These files can contain passwords.
   - {dst: /etc/corten, type: dir, file_info: {mode: 0750, group: corten}}
   - src: examples/default.alloy
     dst: /etc/corten/config.alloy
@@ -39,7 +39,7 @@ overrides:
     depends: ["libc.so.6(GLIBC_${GLIBC})(64bit)", "${CXX_RPM}", "libgcc_s.so.1()(64bit)", ca-certificates, tzdata, /usr/sbin/useradd]
 
 deb:
-  # It makes the user, which has to be there before files that belong to it.
+  # Needed to create the user before the files that it owns are installed.
   predepends: [passwd]
 rpm:
   group: System Environment/Daemons

@@ -1,6 +1,6 @@
-// An API server as Kubernetes' own is made: with its libraries, its storage in etcd, its watch cache, custom resources
-// and roles. What it lacks are the rules that Kubernetes has for each kind, and everything that acts on objects:
-// what is written is kept as it is. Logs and what nodes serve come from a kubelet that is named.
+// A test API server built from the Kubernetes libraries, with etcd storage, the watch cache, custom resources and
+// RBAC. It has no per-kind validation and no controllers, so objects are stored as written. Logs and node endpoints
+// are proxied to a configured kubelet.
 package main
 
 import (
@@ -57,7 +57,7 @@ import (
 	"k8s.io/apiserver/pkg/util/compatibility"
 )
 
-// A kind of objects, and the list of them.
+// An object kind and its list type.
 type kind struct {
 	resource, singular string
 	isNamespaced       bool
@@ -98,7 +98,7 @@ var kinds = map[schema.GroupVersion][]kind{
 	},
 }
 
-// The rules for the objects of a kind: none.
+// A strategy that applies no validation.
 type strategy struct {
 	runtime.ObjectTyper
 	names.NameGenerator
@@ -116,7 +116,7 @@ func (strategy) ValidateUpdate(_ context.Context, _, _ runtime.Object) field.Err
 func (strategy) WarningsOnUpdate(_ context.Context, _, _ runtime.Object) []string      { return nil }
 func (strategy) AllowUnconditionalUpdate(context.Context) bool                         { return true }
 
-// What a field selector can ask for.
+// The fields that selectors can use.
 func attributes(object runtime.Object) (labels.Set, fields.Set, error) {
 	metadata, err := meta.Accessor(object)
 	if err != nil {
@@ -183,7 +183,7 @@ func knownFields(object runtime.Object) (fields.Set, error) {
 	return found, err
 }
 
-// Serves the kinds that are no custom resources.
+// Serves the built-in kinds.
 func (c *cluster) install(to *server.GenericAPIServer, storage *options.EtcdOptions) {
 	versions := []schema.GroupVersion{}
 	for version := range kinds {
@@ -241,7 +241,8 @@ func (c *cluster) install(to *server.GenericAPIServer, storage *options.EtcdOpti
 	}
 }
 
-// Who has a token. The file is read each time, so that tokens can change: on each line a token, a user, its groups.
+// Authenticates tokens from a file, which is reread for each request so that tokens can rotate. Each line has a
+// token, a user and its groups.
 func (c *cluster) authenticate(_ context.Context, token string) (*authenticator.Response, bool, error) {
 	file, err := os.Open(c.tokens)
 	if err != nil {
@@ -333,7 +334,7 @@ func allows(rule rbacv1.PolicyRule, asked authorizer.Attributes) bool {
 	return has(rule.APIGroups, asked.GetAPIGroup()) && has(rule.Resources, resource) && isNamed
 }
 
-// Hands on to the kubelet what it answers in a cluster: logs, and what a node serves.
+// Proxies log and node requests to the kubelet.
 func withKubelet(next http.Handler, kubelet *url.URL) http.Handler {
 	proxy := httputil.ReverseProxy{FlushInterval: -1, Rewrite: func(both *httputil.ProxyRequest) {
 		asked, _ := request.RequestInfoFrom(both.In.Context())
@@ -356,7 +357,7 @@ func withKubelet(next http.Handler, kubelet *url.URL) http.Handler {
 	})
 }
 
-// How long a watch lasts at least, in seconds.
+// The minimum duration of a watch, in seconds.
 var minWatch = 1800
 
 func main() {

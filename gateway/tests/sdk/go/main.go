@@ -1,4 +1,4 @@
-// A process that allocates, and shows its profiles as Go's do.
+// A process that allocates memory and serves Go's pprof endpoints.
 package main
 
 import (

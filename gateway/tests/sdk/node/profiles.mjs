@@ -1,8 +1,8 @@
-// Sends what this process does to Pyroscope's address with the official Node SDK.
+// Profiles this process with the official Node SDK and sends the profiles to a Pyroscope endpoint.
 
 import Pyroscope from "@pyroscope/nodejs";
 
-// Shorter than the work, so that the SDK sends by itself and not only at the end.
+// Shorter than the workload, so that the SDK uploads periodically and not only at exit.
 const UPLOAD_MS = 2_000;
 const WORK_MS = 5_000;
 

@@ -1,4 +1,4 @@
-// Sends traces, metrics and logs with the official Node SDK and says whether they were taken.
+// Sends traces, metrics and logs with the official Node SDK and reports whether they were accepted.
 //
 // The SDK reports a failed export and drops it, so each exporter is watched: the exit code is 0
 // only if every item of every signal was exported with success. Headers, compression and timeouts
@@ -24,7 +24,7 @@ const SCOPE = "corten.sdk.node";
 // Longer than any run: every export is an explicit flush, so that the outcome is known at the end.
 const NEVER_MS = 3_600_000;
 
-// What the SDK's result code is for an export that was taken.
+// The SDK's result code for a successful export.
 const SUCCESS = 0;
 
 // Counts what an exporter exports, by the size of each batch.
