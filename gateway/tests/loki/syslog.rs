@@ -133,9 +133,12 @@ async fn malformed_messages_still_become_lines() {
     let mut lines_of = b"GET / HTTP/1.1\n<999>1 - - - - - - x\n<13>1 never - - - - - x\n".to_vec();
     lines_of.extend_from_slice(b"<13>1 - - - - - - \xffbinary\n");
     let _open = send(&lines_of).await;
-    // A message above the size limit, followed by a valid one.
+    // A message above the size limit, a frame without a syslog header (dropped), and a valid one.
     let long = format!("<13>1 - - - - - - {}", "x".repeat(100));
-    let counted = format!("{} {long}27 <13>1 - - - - - - behind it", long.len());
+    let counted = format!(
+        "{} {long}8 nonsense27 <13>1 - - - - - - behind it",
+        long.len()
+    );
     let _also_open = send(counted.as_bytes()).await;
     // Octet counting and newline framing on one connection, and a truncated message.
     drop(send(b"21 <13>1 - - - - - - one<13>1 - - - - - - two\n99 <13>1 - - - - - - half").await);
@@ -163,7 +166,7 @@ async fn malformed_messages_still_become_lines() {
     assert_eq!(bare, ["GET / HTTP/1.1", "<999>1 - - - - - - x"]);
     let of_udp = lines(&loki, r#"{way="udp"}"#);
     assert_eq!(of_udp, ["no priority\nand two lines"]);
-    let row = "loki_source_syslog_parsing_errors_total{component_id=\"loki.source.syslog.in\"} 4\n";
+    let row = "loki_source_syslog_parsing_errors_total{component_id=\"loki.source.syslog.in\"} 5\n";
     assert!(gateway.says("/metrics", row).await, "{row}");
 }
 

@@ -45,8 +45,8 @@ pub struct Frames {
     may_go_on: bool,
     /// The limit at which the last truncated message was cut.
     cut: Option<usize>,
-    /// Whether the previous message used octet counting. A length prefix is then trusted even if no priority follows, so a
-    /// malformed message does not swallow the next one.
+    /// Whether the previous message used octet counting. A length prefix is then trusted even if no
+    /// priority follows, so a malformed message does not swallow the next one.
     is_counting: bool,
 }
 
@@ -92,6 +92,11 @@ impl Frames {
     /// Whether a buffered line may already be a complete message.
     pub fn may_go_on(&self) -> bool {
         self.may_go_on
+    }
+
+    /// Whether the message that [`Frames::next`] just returned had a length prefix.
+    pub fn is_octet_counted(&self) -> bool {
+        self.is_counting
     }
 
     /// If a message was truncated since the last call, returns the size limit.

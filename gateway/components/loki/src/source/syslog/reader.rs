@@ -64,10 +64,16 @@ impl Reader {
     ) {
         self.times.catch_up();
         while let Some(message) = frames.next(has_more) {
-            self.read(message, peer);
+            if message.starts_with(b"<") {
+                self.read(message, peer, false);
+            } else {
+                // The copy ends the borrow of `frames`.
+                let message = message.to_vec();
+                self.read(&message, peer, frames.is_octet_counted());
+            }
         }
         if is_over && let Some(message) = frames.rest() {
-            self.read(message, peer);
+            self.read(message, peer, false);
         }
         if let Some(bytes_max) = frames.take_cut() {
             self.cut_off(bytes_max);
@@ -82,7 +88,9 @@ impl Reader {
             .cut_off(&listener.component, bytes_max, argument);
     }
 
-    fn read(&mut self, bytes: &[u8], peer: &Peer) {
+    /// Buffers one message. With `needs_header`, it is dropped if it has neither a priority nor a
+    /// timestamp: octet counting frames only syslog messages (RFC 6587), never plain text.
+    fn read(&mut self, bytes: &[u8], peer: &Peer, needs_header: bool) {
         let text = String::from_utf8_lossy(bytes);
         let text = text.trim_end_matches(['\r', '\n', '\0']);
         let block = &self.listener.block;
@@ -96,6 +104,9 @@ impl Reader {
         };
         if !is_raw && !message.is_known {
             self.listener.counts.errors.inc();
+            if needs_header && message.priority.is_none() && message.time.is_none() {
+                return self.dropped("malformed");
+            }
             // Log at debug level only, so that senders cannot flood the log.
             tracing::debug!(
                 peer = peer.address,
