@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use regex::Regex;
+use syntax::pattern::group_name;
 
 /// The attributes of a process that matchers and name templates can use.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -66,7 +67,7 @@ impl Matcher {
                 let groups = pattern.capture_names().zip(captures.iter());
                 captured.extend(groups.filter_map(|(name, group)| {
                     let text = group.map_or("", |group| group.as_str());
-                    Some((name?.to_owned(), text.to_owned()))
+                    Some((group_name(name?).to_owned(), text.to_owned()))
                 }));
             }
         }

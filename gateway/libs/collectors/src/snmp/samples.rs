@@ -235,7 +235,7 @@ impl Sink<'_, '_> {
             let found = extracts.iter().find_map(|extract| {
                 let mut number = String::new();
                 let captures = extract.pattern.captures(text)?;
-                captures.expand(&extract.value, &mut number);
+                syntax::pattern::expand(&extract.pattern, &captures, &extract.value, &mut number);
                 number.parse().ok()
             });
             if let Some(number) = found {

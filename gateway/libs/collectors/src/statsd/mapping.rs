@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use regex::{Captures, Regex, RegexBuilder};
-use syntax::pattern::translate;
+use syntax::pattern::{expand, translate};
 
 use super::{
     file::{Action, Defaults, Entry, File, Match, MetricType, Observer, SummaryOptions},
@@ -136,7 +136,9 @@ impl Mappings {
         match found {
             None => Outcome::Unmapped,
             Some((rule, _)) if rule.is_dropped => Outcome::Dropped,
-            Some((rule, captures)) => Outcome::Mapped(rule.template.filled(&captures)),
+            Some((rule, captures)) => {
+                Outcome::Mapped(rule.template.filled(&rule.pattern, &captures))
+            }
         }
     }
 
@@ -155,10 +157,10 @@ impl Mappings {
 }
 
 impl Mapped {
-    fn filled(&self, captures: &Captures) -> Self {
+    fn filled(&self, pattern: &Regex, captures: &Captures) -> Self {
         let fill = |template: &str| {
             let mut text = String::new();
-            captures.expand(template, &mut text);
+            expand(pattern, captures, template, &mut text);
             text
         };
         let labels = self

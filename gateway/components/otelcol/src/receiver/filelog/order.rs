@@ -6,6 +6,7 @@ use engine::relabel::search;
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
 use regex::Regex;
+use syntax::pattern::group_name;
 
 /// Reads only the first matching files in a given order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -112,6 +113,7 @@ impl OrderingCriteria {
             .iter()
             .flat_map(Regex::capture_names)
             .flatten()
+            .map(group_name)
             .collect();
         let sorts = self.sort_by.iter().map(|sort| {
             let key = sort.regex_key.clone();
@@ -179,8 +181,12 @@ impl Order {
     }
 
     fn part<'p>(&self, name: &str, path: &'p str) -> Option<&'p str> {
-        let found = self.regex.as_ref()?.captures(path)?;
-        Some(found.name(name)?.as_str())
+        let regex = self.regex.as_ref()?;
+        let found = regex.captures(path)?;
+        let mut groups = regex.capture_names().zip(found.iter());
+        let group =
+            groups.find_map(|(other, group)| group.filter(|_| other.map(group_name) == Some(name)));
+        Some(group?.as_str())
     }
 
     fn group(&self, path: &str) -> String {
