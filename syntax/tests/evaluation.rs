@@ -420,7 +420,7 @@ fn limit_errors_name_the_limit() {
     for _ in 0..8 {
         bomb = double(&bomb);
     }
-    let error = eval(&bomb).expect_err("too long a text");
+    let error = eval(&bomb).expect_err("the string is too long");
     assert!(error.contains("limit: text, 16777216 bytes"), "{error}");
     let verbs = [
         "%9999999d",
@@ -436,7 +436,7 @@ fn limit_errors_name_the_limit() {
                 "string.format(\"{}\", {arguments})",
                 verb.repeat(3)
             ));
-            let error = result.expect_err("too long a text");
+            let error = result.expect_err("the string is too long");
             assert!(error.contains("limit: text"), "{verb} {argument}: {error}");
         }
     }

@@ -23,7 +23,7 @@ use crate::{
 
 /// Exit code for corruption. Code 1 means that the WAL could not be inspected, and 2 is a usage
 /// error.
-const DAMAGED: u8 = 3;
+const EXIT_CORRUPT: u8 = 3;
 
 /// Prints the contents of a WAL.
 pub(super) fn list(options: &WalLocation) -> ExitCode {
@@ -91,8 +91,8 @@ pub(super) fn export(options: &ExportOptions) -> ExitCode {
     if damage.is_empty() {
         return ExitCode::SUCCESS;
     }
-    fail(damage_text("unreadable", &damage).trim_end());
-    ExitCode::from(DAMAGED)
+    fail(corruption_text("unreadable", &damage).trim_end());
+    ExitCode::from(EXIT_CORRUPT)
 }
 
 /// Repairs a WAL.
@@ -156,7 +156,7 @@ fn print(
     match write_out(&text) {
         Err(reason) => fail(reason),
         Ok(()) if sound => ExitCode::SUCCESS,
-        Ok(()) => ExitCode::from(DAMAGED),
+        Ok(()) => ExitCode::from(EXIT_CORRUPT),
     }
 }
 
@@ -169,7 +169,7 @@ fn report_open_error(storage: &Path, error: OfflineError) -> ExitCode {
         fail(format!(
             "to repair it, run `corten wal repair --storage.path={path}`"
         ));
-        return ExitCode::from(DAMAGED);
+        return ExitCode::from(EXIT_CORRUPT);
     }
     code
 }
@@ -238,7 +238,7 @@ fn check_text(check: &Check) -> String {
             "torn write from a crash, with no acknowledged data: {torn}"
         );
     }
-    text.push_str(&damage_text("corrupt", &check.damage));
+    text.push_str(&corruption_text("corrupt", &check.damage));
     let _ = writeln!(text, "intact: {}", counts(&check.whole));
     if check.is_sound() {
         text.push_str("all acknowledged data is intact\n");
@@ -257,7 +257,7 @@ fn check_text(check: &Check) -> String {
 }
 
 fn repaired_text(repaired: &Repaired) -> String {
-    let mut text = damage_text("corrupt", &repaired.recovery.damage);
+    let mut text = corruption_text("corrupt", &repaired.recovery.damage);
     let _ = writeln!(
         text,
         "recovered: {}\nalready delivered: {} records\npermanently lost: {} records",
@@ -280,12 +280,12 @@ fn adopted_text(adopted: &Adopted) -> String {
         true => repaired_text(&adopted.repaired),
         false => String::new(),
     };
-    text.push_str(&damage_text("unreadable", &adopted.damage));
+    text.push_str(&corruption_text("unreadable", &adopted.damage));
     let _ = writeln!(text, "adopted: {}", counts(&adopted.taken));
     text
 }
 
-fn damage_text(what: &str, damage: &[Corruption]) -> String {
+fn corruption_text(what: &str, damage: &[Corruption]) -> String {
     damage.iter().fold(String::new(), |mut text, damage| {
         let _ = writeln!(text, "{what}: {damage}");
         text
@@ -384,8 +384,8 @@ fn contents_json(contents: &Contents) -> Value {
 fn check_json(check: &Check) -> Value {
     json!({
         "sound": check.is_sound(),
-        "damage": check.damage.iter().map(damage_json).collect::<Vec<_>>(),
-        "torn": check.torn.iter().map(damage_json).collect::<Vec<_>>(),
+        "damage": check.damage.iter().map(corruption_json).collect::<Vec<_>>(),
+        "torn": check.torn.iter().map(corruption_json).collect::<Vec<_>>(),
         "whole": counts_json(&check.whole),
         "lost": counts_json(&check.lost),
         "missing": check.missing,
@@ -396,7 +396,7 @@ fn check_json(check: &Check) -> Value {
 fn repaired_json(repaired: &Repaired) -> Value {
     let damage = repaired.recovery.damage.iter();
     json!({
-        "damage": damage.map(damage_json).collect::<Vec<_>>(),
+        "damage": damage.map(corruption_json).collect::<Vec<_>>(),
         "putBack": counts_json(&repaired.salvaged),
         "deliveredBefore": repaired.settled,
         "lost": repaired.lost,
@@ -408,11 +408,11 @@ fn adopted_json(adopted: &Adopted) -> Value {
     json!({
         "takenOver": counts_json(&adopted.taken),
         "repaired": repaired_json(&adopted.repaired),
-        "damage": adopted.damage.iter().map(damage_json).collect::<Vec<_>>(),
+        "damage": adopted.damage.iter().map(corruption_json).collect::<Vec<_>>(),
     })
 }
 
-fn damage_json(damage: &Corruption) -> Value {
+fn corruption_json(damage: &Corruption) -> Value {
     let sequences = damage
         .sequences
         .map(|(first, last)| json!({ "first": first, "last": last }));

@@ -59,7 +59,7 @@ const WIDTH_FITTED: f64 = 1700.0;
 
 /// Approximate character limits for a node's label with and without a rate, and for its type.
 /// Wide fonts are clipped.
-const BESIDE_RATE_MAX: usize = 19;
+const LABEL_WITH_RATE_MAX: usize = 19;
 const LABEL_MAX: usize = 25;
 const NAME_MAX: usize = 31;
 
@@ -286,7 +286,7 @@ impl Node {
             _ => None,
         };
         let (room, clip) = match self.rate {
-            Some(_) => (BESIDE_RATE_MAX, "url(#s)"),
+            Some(_) => (LABEL_WITH_RATE_MAX, "url(#s)"),
             None => (LABEL_MAX, "url(#l)"),
         };
         let is_good = self.state == State::Good;

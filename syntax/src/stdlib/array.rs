@@ -67,7 +67,7 @@ pub(super) fn concat(arguments: &Arguments<'_>) -> Call {
 /// Joins two lists of objects on the given keys. Fields of the right object take precedence.
 fn combine_maps(arguments: &Arguments<'_>) -> Call {
     let (left, right) = (objects(arguments, 0)?, objects(arguments, 1)?);
-    let keys = texts(arguments, 2)?;
+    let keys = strings(arguments, 2)?;
     if keys.is_empty() {
         return Err(FunctionError::argument(
             2,
@@ -173,7 +173,7 @@ fn array<'a>(
 }
 
 /// Returns an array's strings. Unlike elsewhere, numbers are not converted.
-fn texts(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Arc<str>>, FunctionError> {
+fn strings(arguments: &Arguments<'_>, index: usize) -> Result<Vec<Arc<str>>, FunctionError> {
     let values = array(arguments, index)?.iter().enumerate();
     let text = |(at, value): (usize, &Value)| match value {
         Value::String(text) => Ok(Arc::clone(text)),
