@@ -175,7 +175,7 @@ impl Missing {
     fn answer(&self) -> Markup {
         let (state, sentence) = self.sentence();
         let more = html! {
-            p { (self.looked) " components were searched." }
+            p { (self.looked) @if self.looked == 1 { " component was" } @else { " components were" } " searched." }
             @if self.found.is_empty() && self.relabelled.is_empty() && self.asked.is_empty() && self.recent.is_empty() {
                 p { "For a target or file, check the discovery component's settings and \
                      permissions. Metrics and services are found only in sampled batches, so \

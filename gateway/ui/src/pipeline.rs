@@ -89,7 +89,7 @@ impl Pipeline {
                 div.graph tabindex="0" role="group" aria-label="Data flow between components" {
                     (self.draw(frame))
                 }
-                h2 { "All " (self.nodes.len()) }
+                h2 { "Components (" (self.nodes.len()) ")" }
                 @if found > FEW {
                     details { summary { "Show the list" } (self.list(frame)) }
                 } @else {
@@ -223,9 +223,9 @@ impl Pipeline {
                                     a.id href=(frame.component(&node.id)) { (name(&node.local)) }
                                     @match node.modules.as_slice() {
                                         [] => {},
-                                        [module] => { " " a.inside href=(frame.module(module)) { "inside" } },
+                                        [module] => { " " a.inside href=(frame.module(module)) { "(open module)" } },
                                         // The component's page lists them.
-                                        modules => { " " a.inside href=(frame.component(&node.id)) { (modules.len()) " inside" } },
+                                        modules => { " " a.inside href=(frame.component(&node.id)) { "(" (modules.len()) " modules)" } },
                                     }
                                 }
                                 td.number { (node.rate.map(units::short).unwrap_or_default()) }
@@ -390,7 +390,7 @@ mod tests {
         let page = pipeline.render(&frame());
         assert_eq!(page.matches("/ui/graph/one\"").count(), 2, "{page}");
         assert!(
-            page.contains("2 inside") && !page.contains("/ui/graph/all"),
+            page.contains("(2 modules)") && !page.contains("/ui/graph/all"),
             "{page}"
         );
     }

@@ -232,7 +232,7 @@ impl Queue {
                 td {
                     (self.signal)
                     @if self.can_be_paused && self.items > 0 {
-                        br; a href=(manage_queue::link(frame, &self.destination, &self.signal, &self.tenant)) { "Manage" }
+                        " " br; a href=(manage_queue::link(frame, &self.destination, &self.signal, &self.tenant)) { "Manage" }
                     }
                 }
                 @if has_tenants { td { (self.tenant) } }
