@@ -311,7 +311,7 @@ mod tests {
                 LOGS,
                 "set(body, ParseJSON(body))",
                 Some("log"),
-                "fails 2 times",
+                "failed 2 times",
             ),
             ("{}", "set(body, 1)", Some("log"), "resourceLogs"),
             ("\u{1}", "set(name, 1)", Some("scope"), "--signal"),
