@@ -545,6 +545,6 @@ mod tests {
         }
         assert!(decode::<Arguments>(&(job("ec2", "") + tags)).is_ok());
         let said = warnings::<Arguments>(&job("ec2", ""));
-        assert!(said.concat().contains("write \"AWS/EC2\""), "{said:?}");
+        assert!(said.concat().contains("use \"AWS/EC2\""), "{said:?}");
     }
 }

@@ -282,7 +282,7 @@ mod tests {
             ),
             (BLOCK.repeat(2), "twice"),
             (BLOCK.replace("\"a\"", "\" \""), "needs a name"),
-            (BLOCK.replace("/s", ":1"), "lacks the service"),
+            (BLOCK.replace("/s", ":1"), "has no service"),
             (format!("query_timeout = 0\n{BLOCK}"), "at least 1"),
         ] {
             let error = arguments(&text).unwrap_err();
