@@ -9,7 +9,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("relabel", &[]),
     ("telemetry", &[]),
     ("trail", &["batch"]),
-    ("net", &["batch"]),
+    ("net", &["batch", "telemetry"]),
     ("cluster", &["batch", "net", "telemetry"]),
     ("ledger", &["batch", "telemetry"]),
     ("storage", &["telemetry"]),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ui::{RecentData, Relabelled, Statement, Step, Value};
 
 use super::value::statements;
-use crate::{admin::redact, app::App, components::otelcol::statements::pattern, usage::Kind};
+use crate::{admin::redact, app::App, relabel::search, usage::Kind};
 
 /// Returns the services and metrics that reached a destination and whose `label=name` pair passes
 /// `matches`, largest first.
@@ -114,7 +114,7 @@ fn is_match(rule: &[Statement], labels: &BTreeMap<&str, &str>) -> Option<bool> {
 
 fn matches_regex(rule: &[Statement], value: &str) -> Option<bool> {
     let regex = text(rule, "regex").unwrap_or("(.*)");
-    Some(pattern(&format!("^(?s:{regex})$")).ok()?.is_match(value))
+    Some(search(&format!("^(?s:{regex})$")).ok()?.is_match(value))
 }
 
 fn attribute<'a>(body: &'a [Statement], wanted: &str) -> Option<&'a Value> {
