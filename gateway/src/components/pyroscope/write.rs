@@ -197,7 +197,7 @@ mod tests {
             ),
             (
                 "endpoint {\n url = \"http://a\"\n}\nendpoint {\n url = \"http://b\"\n name = \"x\"\n}\nendpoint {\n url = \"http://c\"\n name = \"x\"\n}",
-                "twice",
+                "duplicated",
             ),
             ("external_labels = {\"a-b\" = \"c\"}", "external_labels"),
         ] {

@@ -364,6 +364,18 @@ impl Progress {
         &self.losses
     }
 
+    /// Makes dead letters of the items that would be counted as `replayed`.
+    pub(crate) fn keep_replayed(&mut self) {
+        for loss in self
+            .losses
+            .iter_mut()
+            .filter(|loss| loss.reason == REPLAYED)
+        {
+            loss.reason = UNCONFIRMED;
+            loss.message = Some("the backend rejected a retry as out of order".to_owned());
+        }
+    }
+
     /// Counts the would-be dead letters as dropped, because they cannot be stored.
     pub(crate) fn discard_dead_letters(&mut self) {
         for loss in &mut self.losses {

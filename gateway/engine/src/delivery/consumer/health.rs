@@ -31,6 +31,7 @@ struct State {
     completed: u64,
     poison_seen: Option<Instant>,
     flakiness_seen: Option<Instant>,
+    has_reordered: bool,
     /// Since the last accepted request: failures, and what was rejected for an unknown reason.
     failures: u32,
     rejected_records: HashSet<wal::Position>,
@@ -98,6 +99,16 @@ impl BackendHealth {
     /// Records that the backend accepts other data than the data that is failing.
     pub(super) fn suspect_poison(&self) {
         self.lock().poison_seen = Some(Instant::now());
+    }
+
+    /// Records that the search for poison data let newer items overtake older ones.
+    pub(super) fn record_reordering(&self) {
+        self.lock().has_reordered = true;
+    }
+
+    /// Whether a retry that is rejected as out of order may have been overtaken, and not stored.
+    pub(super) fn has_reordered(&self) -> bool {
+        self.lock().has_reordered
     }
 
     /// Assumes an outage until a probe succeeds. Returns whether poison data was suspected.

@@ -223,6 +223,9 @@ impl QueueConsumer {
             // The rejection is handled when the item is sent with its request.
             return Some(());
         }
+        if chosen.overtakes {
+            sender.health.record_reordering();
+        }
         progress.last = Some(request.last());
         progress.remove_item(item);
         if progress.is_done() {

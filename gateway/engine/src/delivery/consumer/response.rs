@@ -135,6 +135,9 @@ impl RequestSender {
                 if !situation.backend.has_poison {
                     self.health.suspect_poison();
                 }
+                if action == Action::Isolate {
+                    self.health.record_reordering();
+                }
                 search_poison(action, accepted, request, progress, sub);
                 return Step::Poison(failure);
             }

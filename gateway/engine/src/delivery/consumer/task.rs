@@ -213,6 +213,9 @@ impl QueueConsumer {
     /// Finalises the losses of a request that has nothing pending, and stores its dead letters.
     pub(super) async fn complete(&self, request: &MergedRequest, progress: &mut Progress) {
         progress.finish_verification(|| request.samples());
+        if self.context.health.has_reordered() {
+            progress.keep_replayed();
+        }
         self.learn(request, progress);
         self.write_dead_letters(request, progress).await;
     }
@@ -294,21 +297,23 @@ impl QueueConsumer {
         }
     }
 
-    /// Builds one dead letter for each record, reason and error message.
+    /// Builds one dead letter for each record and range of lost items. Unconfirmed items are
+    /// scattered over all series, so those of a record share one.
     async fn dead_letters(
         &self,
         request: &MergedRequest,
         progress: &Progress,
     ) -> Result<Vec<DeadLetter>, CodecError> {
-        let mut groups: BTreeMap<(&str, &str), Vec<u64>> = BTreeMap::new();
+        let mut groups: BTreeMap<(Option<u64>, &str, &str), Vec<u64>> = BTreeMap::new();
         for loss in progress.losses() {
             if let Some(message) = &loss.message {
-                let group = groups.entry((loss.reason, message)).or_default();
+                let start = (loss.reason != UNCONFIRMED).then_some(loss.range.start);
+                let group = groups.entry((start, loss.reason, message)).or_default();
                 group.extend(progress.items(&loss.range));
             }
         }
         let mut letters = Vec::new();
-        for ((reason, message), mut lost) in groups {
+        for ((_, reason, message), mut lost) in groups {
             lost.sort_unstable();
             for ((record, span), (position, _)) in request.spans().zip(&request.entries) {
                 let items = within(&lost, &span);
