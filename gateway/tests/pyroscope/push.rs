@@ -362,7 +362,7 @@ async fn invalid_profiles_are_refused_and_counted() {
             &[PROTO][..],
             push(b"main;work 1", &CPU),
             400,
-            "the profile is cut off",
+            "the profile is truncated",
         ),
         (PUSH, &[PROTO], push(&bomb, &CPU), 400, "larger than"),
         (

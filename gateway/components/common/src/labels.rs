@@ -328,7 +328,7 @@ mod tests {
             ("{a}", "expected ="),
             (r#"{a="b"#, "no closing quote"),
             (r#"{a="b" c="d"}"#, "expected }"),
-            (r#"{a="b",a="c"}"#, "twice"),
+            (r#"{a="b",a="c"}"#, "duplicate label"),
             (r#"{a="\q"}"#, "invalid escape"),
             (r#"{a="\x4"}"#, "digits"),
             (r#"{a="b"} x"#, "unexpected text"),
