@@ -247,7 +247,13 @@ async fn invalid_push_is_refused_with_reason() {
     let push = "/loki/api/v1/push";
     let snappy = |plain: &[u8]| snap::raw::Encoder::new().compress_vec(plain).unwrap();
     for (path, headers, body, status, words) in [
-        (push, &[JSON][..], b"{".to_vec(), 400, "not JSON"),
+        (
+            push,
+            &[JSON][..],
+            b"{".to_vec(),
+            400,
+            "not valid Loki push JSON",
+        ),
         (push, &[], b"\xff\xff\xff".to_vec(), 400, "not snappy"),
         (push, &[], snappy(b"\x0a\x05x"), 400, "truncated"),
         (
