@@ -236,7 +236,7 @@ mod tests {
             sources(folder.path())
                 .read()
                 .unwrap_err()
-                .contains("folder")
+                .contains("is a directory")
         );
     }
 

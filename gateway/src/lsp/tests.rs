@@ -167,7 +167,7 @@ fn hover_shows_the_reference() {
     for (text, expected) in [
         (
             "otelcol.expor|ter.otlp \"x\" { }",
-            "Sends telemetry to a backend by OTLP over gRPC",
+            "Sends telemetry to a backend with OTLP over gRPC",
         ),
         (
             "otelcol.exporter.otlp \"x\" {\n\tclient {\n\t\tend|point = 1\n\t}\n}",

@@ -414,7 +414,7 @@ mod tests {
         many.push(row("down"));
         let page = tables(&many, "").into_string();
         assert_eq!(page.matches("<tr>").count(), SHOWN_MAX + 1);
-        assert!(page.contains("The first 200 of 10,001 rows"), "{page}");
+        assert!(page.contains("the first 200 of 10,001 rows"), "{page}");
         let page = tables(&many, "Down").into_string();
         assert_eq!(page.matches("<tr>").count(), 2, "{page}");
         assert!(page.contains("name=\"q\" value=\"Down\""), "{page}");
