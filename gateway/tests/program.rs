@@ -84,7 +84,10 @@ fn convert_output_is_valid() {
     assert_eq!(refused.status.code(), Some(1));
     assert!(refused.stdout.is_empty());
     let said = text(&refused.stderr);
-    assert!(said.contains("(Error) line 2: `wall`"), "{said}");
+    assert!(
+        said.contains("(Error) line 2: unknown key `wall`"),
+        "{said}"
+    );
     let converted = corten(&["convert", "-f", "promtail", "-b"], source);
     assert!(converted.status.success(), "{}", text(&converted.stderr));
     let found = corten(&["validate", "-"], &text(&converted.stdout));
@@ -732,7 +735,7 @@ async fn heap_profiling_is_enabled_by_environment_variable() {
     let (mut unpacked, mut profile) = (GzDecoder::new(&answer[head + 4..]), Vec::new());
     unpacked.read_to_end(&mut profile).unwrap();
     let profile = String::from_utf8_lossy(&profile);
-    for word in ["inuse_space", "alloc_objects", "wal::log::Log"] {
+    for word in ["inuse_space", "alloc_objects", "wal::log::Wal"] {
         assert!(profile.contains(word), "{word}");
     }
 }

@@ -154,7 +154,7 @@ async fn unreachable_repository_keeps_cached_module() {
         &engine,
         import,
         ill,
-        "the module that was read before goes on",
+        "the previous version of the module keeps running",
     )
     .await;
     assert_eq!(seen("lib.pipe.g3/test.sink.s").stopped, 0);

@@ -67,7 +67,7 @@ async fn http_module_is_polled() {
     let (id, import) = ("lib.pipe.h1/test.sink.s", "import.http.lib");
     assert_eq!(seen(id).notes, ["one"]);
     *content.lock().unwrap() = (503, "away".to_owned());
-    becomes(&engine, import, HealthState::Unhealthy, "answered 503").await;
+    becomes(&engine, import, HealthState::Unhealthy, "returned 503").await;
     *content.lock().unwrap() = (200, "declare \"pipe\" {".to_owned());
     becomes(
         &engine,
@@ -115,7 +115,7 @@ async fn unavailable_http_module_fails_the_load() {
         ),
         (
             "url = \"http://x\"\n method = \"a b\"",
-            "method is no method",
+            "not a valid HTTP method",
         ),
         (
             "url = \"http://x\"\n headers = { \"a b\" = \"\" }",

@@ -41,7 +41,7 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     let (user, source) = ("test.sink.user1", "remote.http.v1");
     assert_eq!(seen(user).notes, ["one\n/a"]);
     *answer.lock().unwrap() = (503, "");
-    becomes(&engine, source, HealthState::Unhealthy, "answered 503").await;
+    becomes(&engine, source, HealthState::Unhealthy, "returned 503").await;
     assert_eq!(seen(user).built, 1);
     *answer.lock().unwrap() = (200, "two");
     eventually(async || seen(user).notes.len() == 2).await;

@@ -60,7 +60,7 @@ impl Held {
             }
             Err(reason) => {
                 tracing::error!(component = %self.ctx.id(), "{reason}");
-                let message = format!("{reason}; the module that was read before goes on");
+                let message = format!("{reason}; the previous version of the module keeps running");
                 self.ctx.report(Health::unhealthy(message));
             }
         }
