@@ -323,7 +323,7 @@ fn ignored_arguments_warn_with_reason() {
         ),
         (
             "prometheus.remote_write \"w\" {\n\tendpoint {\n\t\turl = \"\"\n\t}\n}\n".to_owned(),
-            &["3 warning url is no URL"],
+            &["3 warning url is not a valid URL"],
         ),
     ] {
         expect(&text, expected);

@@ -119,7 +119,7 @@ async fn redirects_are_limited_and_can_be_disabled() {
     let server = Server::start(|_| redirect("/again")).await;
     for (label, arguments, words) in [
         ("endless", "", "redirected more than 10 times"),
-        ("refused", "follow_redirects = false", "answered 302"),
+        ("refused", "follow_redirects = false", "returned 302"),
     ] {
         let graph = Graph::run(&format!(
             "discovery.http \"{label}\" {{\n url = \"{}\"\n {arguments}\n}}",
