@@ -15,10 +15,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use tokio::sync::Notify;
-
 use super::{
     payload_format::{Passing, PayloadFormat},
+    sender::OpenedQueues,
     settings::{CatchUp, QueueSettings},
 };
 use crate::{
@@ -58,7 +57,7 @@ pub(super) struct QueuePair {
     catch_up: CatchUp,
     state: Mutex<State>,
     /// Notified when the second queue is opened.
-    opened: Arc<Notify>,
+    opened: Arc<OpenedQueues>,
     /// Queues inherited from a removed endpoint. They are drained first if order matters.
     elders: Mutex<Vec<Arc<Self>>>,
 }
@@ -124,7 +123,7 @@ impl QueuePair {
         key: &QueueKey,
         payload_format: PayloadFormat,
         settings: Option<&QueueSettings>,
-        opened: Arc<Notify>,
+        opened: Arc<OpenedQueues>,
     ) -> Result<Self, wal::Error> {
         let limits = settings.map_or_else(wal::QueueLimits::default, QueueSettings::limits);
         let open = |place| open_queue(log, component, key, place, limits);
@@ -262,7 +261,7 @@ impl QueuePair {
         if let Some(second) = made {
             state.first.share_budget(&second)?;
             state.second = Some(second);
-            self.opened.notify_one();
+            self.opened.push((self.component.clone(), self.key.clone()));
         }
         state.current = place.other();
         Ok(())

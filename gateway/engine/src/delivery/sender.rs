@@ -9,11 +9,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{sync::Notify, time::sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-pub(super) use self::supervisor::CROWDED_QUEUES;
 use self::supervisor::Supervisor;
+pub(super) use self::supervisor::{CROWDED_QUEUES, OpenedQueues};
 use super::{
     Destination, Family, QueueSettings, Refused, Request, Settings, Verdict,
     arrivals::Arrivals,
@@ -61,7 +61,7 @@ pub struct Sender {
     /// This destination's queues, and those inherited from a removed endpoint.
     queues: Mutex<HashMap<Owned, Arc<QueuePair>>>,
     /// Notified when a queue is opened.
-    opened: Arc<Notify>,
+    opened: Arc<OpenedQueues>,
     pauses: Arc<Pauses>,
 }
 
@@ -231,8 +231,8 @@ impl Sender {
             // A concurrent request opened it first. Both pairs refer to the same queues.
             return Ok(pair.clone());
         }
-        queues.insert(of, pair.clone());
-        self.opened.notify_one();
+        queues.insert(of.clone(), pair.clone());
+        self.opened.push(of);
         Ok(pair)
     }
 

@@ -99,6 +99,22 @@ struct Round {
 impl AdaptiveConcurrency {
     /// Creates the limit of a signal and tenant, and registers its metric.
     pub(crate) fn of(metrics: &Metrics, component: &str, key: &QueueKey, ceiling: usize) -> Self {
+        let (family, labels) = Self::metric(metrics, component, key);
+        let gauge = family.get_or_create(&labels).clone();
+        Self::new(ceiling, gauge)
+    }
+
+    /// Removes the series of a queue that no longer exists.
+    pub(crate) fn remove_metric(metrics: &Metrics, component: &str, key: &QueueKey) {
+        let (family, labels) = Self::metric(metrics, component, key);
+        family.remove(&labels);
+    }
+
+    fn metric(
+        metrics: &Metrics,
+        component: &str,
+        key: &QueueKey,
+    ) -> (Family<Labels, Gauge>, Labels) {
         let family: Family<Labels, Gauge> = metrics.family(
             "corten_queue_concurrency_limit",
             "Number of requests that a queue may have in flight, adapted to the destination's \
@@ -109,7 +125,7 @@ impl AdaptiveConcurrency {
             signal: key.signal.as_str(),
             tenant: key.tenant.to_string(),
         };
-        Self::new(ceiling, family.get_or_create(&labels).clone())
+        (family, labels)
     }
 
     fn new(ceiling: usize, gauge: Gauge) -> Self {

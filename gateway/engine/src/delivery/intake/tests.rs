@@ -244,3 +244,46 @@ fn large_body_is_copied_only_if_it_would_retain_more_memory() {
         assert_eq!(own.as_ptr() != address, is_copied, "{before} {behind}");
     }
 }
+
+#[tokio::test]
+async fn source_that_cannot_wait_skips_only_the_destination_whose_share_is_full() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut options = wal::Options::new(folder.path());
+    options.budget_bytes = Some(4096);
+    let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+    services.open(wal::Wal::open(options).unwrap());
+    let [down, up] = ["a.b.down", "a.b.up"].map(|name| {
+        let queue = services
+            .log()
+            .queue(&format!("{name}/logs/"), wal::QueueLimits::default());
+        let queue = queue.unwrap();
+        queue
+            .join_pool(wal::Pool::Destination(name.into()))
+            .unwrap();
+        queue
+    });
+    let intake = Intake::new(&ComponentContext::alone("a.b.source", services.clone()));
+    while intake
+        .submit(&Keeping(down.clone()), batch("one"))
+        .await
+        .is_ok()
+    {}
+    let (full, both) = (
+        down.pending_records(),
+        Both(Keeping(down.clone()), Keeping(up.clone())),
+    );
+
+    let refusal = intake.submit(&both, batch("two")).await.unwrap_err();
+    assert_eq!((refusal.reason, up.pending_records()), ("log_full", 0));
+    intake
+        .without_backpressure()
+        .submit(&both, batch("two"))
+        .await
+        .unwrap();
+    assert_eq!((down.pending_records(), up.pending_records()), (full, 1));
+    let missed =
+        r#"component="a.b.down",signal="logs",tenant="",outcome="dropped",reason="log_full"} 3"#;
+    let metrics = services.metrics().encode().unwrap();
+    assert!(metrics.contains(missed), "{metrics}");
+    services.log().clone().close();
+}

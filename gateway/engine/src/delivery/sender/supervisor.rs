@@ -1,9 +1,16 @@
 //! Runs one consumer for each queue of a destination, and removes the queues of idle tenants.
 
-use std::{collections::HashMap, panic::AssertUnwindSafe, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    panic::AssertUnwindSafe,
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures::FutureExt;
 use tokio::{
+    sync::Notify,
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
@@ -33,6 +40,21 @@ const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Queues removed in one round. Each removal is an fsync, and new consumers start between rounds.
 const REMOVALS_PER_ROUND: usize = 64;
+
+/// The pairs with a queue that has no consumer yet. Listing them keeps the cost of a new tenant
+/// independent of the number of tenants.
+#[derive(Debug, Default)]
+pub(crate) struct OpenedQueues {
+    pairs: Mutex<Vec<Owned>>,
+    notify: Notify,
+}
+
+impl OpenedQueues {
+    pub(crate) fn push(&self, pair: Owned) {
+        lock(&self.pairs).push(pair);
+        self.notify.notify_one();
+    }
+}
 
 /// The consumers of one [`Sender`].
 pub(super) struct Supervisor<'a> {
@@ -74,13 +96,17 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Runs until the stop token is cancelled and all consumers have ended.
-    pub(super) async fn run(mut self, rescan: &tokio::sync::Notify) -> Result<(), String> {
+    pub(super) async fn run(mut self, rescan: &Notify) -> Result<(), String> {
         let (sender, stop) = (self.sender, self.stop.clone());
         let mut next_round = Instant::now() + RESCAN_INTERVAL;
+        let all = lock(&sender.queues).keys().cloned().collect();
+        self.start_consumers(all);
         loop {
-            self.start_consumers();
             tokio::select! {
-                () = sender.opened.notified() => {}
+                () = sender.opened.notify.notified() => {
+                    let opened = std::mem::take(&mut *lock(&sender.opened.pairs));
+                    self.start_consumers(opened);
+                }
                 () = rescan.notified() => sender.open_leftovers().await?,
                 () = stop.cancelled() => break,
                 () = sleep_until(next_round) => {
@@ -96,11 +122,14 @@ impl<'a> Supervisor<'a> {
         Ok(())
     }
 
-    fn start_consumers(&mut self) {
+    fn start_consumers(&mut self, pairs: Vec<Owned>) {
         while self.tasks.try_join_next().is_some() {}
         let sender = self.sender;
         let (name, metrics) = (sender.name(), sender.ctx.services().metrics());
-        for (owned, pair) in lock(&sender.queues).iter() {
+        for owned in pairs {
+            let Some(pair) = lock(&sender.queues).get(&owned).cloned() else {
+                continue;
+            };
             let running = self.running.entry(owned.clone()).or_insert_with(|| {
                 let stop = self.stop.child_token();
                 Running {
@@ -168,6 +197,7 @@ impl<'a> Supervisor<'a> {
             // If data arrived in the meantime, the queue is still there and is opened again.
             lock(&self.sender.queues).remove(owned);
             self.limits.remove(&owned.1);
+            AdaptiveConcurrency::remove_metric(services.metrics(), &self.sender.name(), &owned.1);
         }
         idle.len()
     }
