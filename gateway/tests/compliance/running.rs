@@ -94,9 +94,10 @@ fn check_metrics(
         let (name, labels) = row.split_once('{').unwrap_or((row, ""));
         let labels = labels.split("\",").filter_map(|pair| pair.split_once('='));
         let labels: Vec<String> = labels.map(|(name, _)| name.to_owned()).collect();
-        let is_owned = labels
-            .iter()
-            .any(|name| name.starts_with("component") || name == "controller_id");
+        // Listeners belong to the node and outlive reloads, so their address identifies them.
+        let is_owned = labels.iter().any(|name| {
+            name.starts_with("component") || name == "controller_id" || name == "listener"
+        });
         require(!is_new || is_owned, || {
             format!("{row} has no component label")
         })?;
