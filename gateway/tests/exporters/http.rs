@@ -443,7 +443,7 @@ fn unsupported_http_arguments_are_rejected() {
         ),
         (
             "client { endpoint = \"tempo:4318\" }",
-            "use http://host:port",
+            "write http://host:port",
         ),
         (
             "client { endpoint = \"ftp://tempo\" }",

@@ -269,10 +269,13 @@ fn invalid_remote_write_arguments_are_rejected() {
             &["headers", "not a valid HTTP header name"],
         ),
         ("protobuf_message = \"x\"", &["protobuf_message"]),
-        ("remote_timeout = \"0s\"", &["remote_timeout", "above zero"]),
+        (
+            "remote_timeout = \"0s\"",
+            &["remote_timeout", "greater than zero"],
+        ),
         (
             "queue_config { max_shards = 0 }",
-            &["max_shards", "above zero"],
+            &["max_shards", "greater than zero"],
         ),
         (
             "queue_config { min_shards = 60 }",
