@@ -525,13 +525,12 @@ mod tests {
 
     #[test]
     fn ignored_flags_are_accepted_with_a_warning() {
-        for (flag, reason) in [(
-            "--cluster.discover-peers=provider=aws",
-            "--cluster.join-addresses",
-        )] {
-            let warnings = read(flag).unwrap().warnings;
-            assert!(warnings[0].contains(reason), "{flag}: {warnings:?}");
-        }
+        let flag = "--cluster.discover-peers=provider=aws";
+        let warnings = read(flag).unwrap().warnings;
+        assert!(
+            warnings[0].contains("--cluster.join-addresses"),
+            "{warnings:?}"
+        );
         for flag in [
             "--cluster.enabled=false",
             "--cluster.enabled=True",

@@ -1,6 +1,8 @@
 //! Runs data through converted configurations and compares it with the source program's documented
 //! behaviour.
 
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+
 use std::{fs, process::Command};
 
 /// Converts `source` on load and runs `corten test` with the given test body.
