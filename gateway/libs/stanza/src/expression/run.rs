@@ -22,7 +22,7 @@ pub(super) struct Scope<'e> {
 
 struct Binding<'e> {
     value: &'e Value,
-    outer: Option<&'e Binding<'e>>,
+    outer: Option<&'e Self>,
 }
 
 impl<'e> Scope<'e> {
