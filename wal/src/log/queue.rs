@@ -23,6 +23,8 @@ use crate::options::QueueLimits;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub(crate) u64);
 
+type PositionedRecord = (Position, Record);
+
 impl Position {
     /// The record's sequence number. It is unique in the WAL and never reused, so it can serve as
     /// an idempotency key.
@@ -146,6 +148,24 @@ impl Queue {
         from: Position,
         bytes: usize,
     ) -> Result<(Vec<Record>, Option<Position>), Error> {
+        let (entries, next) = self.peek_with_positions(from, bytes)?;
+        Ok((
+            entries.into_iter().map(|(_, record)| record).collect(),
+            next,
+        ))
+    }
+
+    /// The position after all records that have been committed so far.
+    pub fn end(&self) -> Position {
+        Position(self.shared.index().visible)
+    }
+
+    /// Like [`Queue::peek`], with the position of each record.
+    pub fn peek_with_positions(
+        &self,
+        from: Position,
+        bytes: usize,
+    ) -> Result<(Vec<PositionedRecord>, Option<Position>), Error> {
         let index = self.shared.index();
         let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
         let reading = Reading {
@@ -161,8 +181,10 @@ impl Queue {
         let chunk = fetch::read(&self.shared, &reading)?;
         let index = self.shared.index();
         let queue = index.queues.get(&self.id).ok_or_else(|| self.gone())?;
-        let is_owed = |stored: &&Stored| queue.window.known(stored.place.sequence) != Known::Done;
-        let records = chunk.records.iter().filter(is_owed).map(Stored::record);
+        let is_pending =
+            |stored: &&Stored| queue.window.known(stored.place.sequence) != Known::Done;
+        let records = chunk.records.iter().filter(is_pending);
+        let records = records.map(|stored| (Position(stored.place.sequence), stored.record()));
         let next = (chunk.end < reading.to).then_some(Position(chunk.end));
         Ok((records.collect(), next))
     }

@@ -177,6 +177,8 @@ fn take_over(
             appends.push(append);
         }
         if appends.is_empty() {
+            // Counters wrap, so this resets it for a later adoption from the same WAL.
+            boundary.add(boundary.get().wrapping_neg());
             return Ok(());
         }
         let counted = vec![

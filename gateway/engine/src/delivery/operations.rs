@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::time::Instant;
+
 use super::record;
 use crate::{
     batch::{QueueKey, QueuePlace, Signal, Tenant, component_of},
@@ -15,6 +17,10 @@ const STEP_RECORDS: usize = 1000;
 
 /// How long to wait for a record before checking whether it was evicted in the meantime.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long and how often a move retries while its target is full.
+const FULL_TARGET_TIMEOUT: Duration = Duration::from_secs(30);
+const FULL_TARGET_POLL: Duration = Duration::from_millis(100);
 
 /// The component types whose queues hold requests for a backend. Records can move between
 /// destinations that match the same entry.
@@ -58,6 +64,8 @@ pub struct QueueContents {
     pub key: QueueKey,
     /// The amounts, and the age of the oldest record.
     pub stats: wal::QueueStats,
+    /// Only records before this position are meant, so that later data is never affected.
+    end: wal::Position,
 }
 
 /// Why a queue operation failed.
@@ -72,6 +80,11 @@ pub enum QueueOperationError {
     /// The target of a move expects another payload format.
     #[error("cannot move data from {from} to {to}: they use different protocols")]
     IncompatibleTarget { from: String, to: String },
+    /// Each endpoint of a component has a copy of the same data.
+    #[error(
+        "several endpoints match, and moving all would duplicate the data; select one as ID#NAME"
+    )]
+    SeveralSources,
     /// The data would stay where it is.
     #[error("the source and the target are the same queue: {0}")]
     SameQueue(String),
@@ -142,12 +155,14 @@ impl QueueAdmin {
         let selected = queues.filter_map(|stats| {
             let (destination, key) = QueueKey::parse(&stats.name)?;
             let destination = destination.to_owned();
+            let end = self.services.log().find_queue(&stats.name)?.end();
             selector
                 .matches(&destination, &key)
                 .then_some(QueueContents {
                     destination,
                     key,
                     stats,
+                    end,
                 })
         });
         let mut list: Vec<_> = selected.collect();
@@ -180,14 +195,18 @@ impl QueueAdmin {
             return Err(QueueOperationError::NoMatch);
         }
         sources.retain(|source| source.stats.records > 0);
+        let is_mixed = sources
+            .iter()
+            .any(|source| source.destination != sources[0].destination);
+        if is_mixed && matches!(operation, QueueOperation::Move { .. }) {
+            return Err(QueueOperationError::SeveralSources);
+        }
         for source in &mut sources {
             self.check_target(source, operation)?;
             if let QueueOperation::Skip { records } = *operation {
-                let queues = self.oldest_first(source);
-                let measured = tokio::task::spawn_blocking(move || measure_head(&queues, records));
-                let stats = &mut source.stats;
-                (stats.records, stats.items, stats.bytes) =
-                    measured.await.unwrap_or(Err(wal::Error::Closed))?;
+                let (queues, whole) = (self.oldest_first(source), source.clone());
+                let head = tokio::task::spawn_blocking(move || head(whole, &queues, records));
+                *source = head.await.unwrap_or(Err(wal::Error::Closed))?;
             }
         }
         Ok(sources)
@@ -210,11 +229,10 @@ impl QueueAdmin {
                 Some((destination, key)) => Some(self.open(&destination, &key).await?),
                 None => None,
             };
-            let limit = std::mem::take(&mut source.stats.records);
-            (source.stats.items, source.stats.bytes) = (0, 0);
+            (source.stats.records, source.stats.items, source.stats.bytes) = (0, 0, 0);
             for queue in self.oldest_first(source) {
                 let _guard = self.services.queues().lock_of(queue.name()).preempt().await;
-                self.consume(&queue, limit, operation, target.as_ref(), source)
+                self.consume(&queue, operation, target.as_ref(), source)
                     .await?;
             }
             tracing::warn!(
@@ -226,31 +244,28 @@ impl QueueAdmin {
         Ok(sources)
     }
 
-    /// Takes records from the head of `queue` until `done` has counted `limit` or the queue is empty.
+    /// Takes records from the head of `queue` up to `done.end`, and counts them in `done`.
     async fn consume(
         &self,
         queue: &wal::Queue,
-        limit: u64,
         operation: &QueueOperation,
         target: Option<&wal::Queue>,
         done: &mut QueueContents,
     ) -> Result<(), QueueOperationError> {
         let mut reader = queue.reader()?;
-        while done.stats.records < limit && queue.pending_records() > 0 {
+        while queue.pending_records() > 0 {
             let Ok(first) = tokio::time::timeout(READ_TIMEOUT, reader.next()).await else {
                 continue;
             };
-            let mut step = vec![first?];
-            let mut bytes = step[0].record.payload.len();
-            let records_max = (limit - done.stats.records).min(STEP_RECORDS as u64);
-            while (step.len() as u64) < records_max
-                && bytes < STEP_BYTES
-                && let Some(entry) = reader.try_next()?
-            {
+            let (mut step, mut bytes, mut next) = (Vec::new(), 0, Some(first?));
+            while let Some(entry) = next.take_if(|entry| entry.position < done.end) {
                 bytes += entry.record.payload.len();
                 step.push(entry);
+                if step.len() < STEP_RECORDS && bytes < STEP_BYTES {
+                    next = reader.try_next()?;
+                }
             }
-            if let Some(target) = target {
+            if let Some(target) = target.filter(|_| !step.is_empty()) {
                 let append = |entry: &wal::Entry| {
                     let record = match operation {
                         QueueOperation::Retag { tenant } => {
@@ -265,7 +280,7 @@ impl QueueAdmin {
                 };
                 let appends: Result<_, String> = step.iter().map(append).collect();
                 let appends = appends.map_err(QueueOperationError::UnreadableRecord)?;
-                self.services.log().commit(appends).await?;
+                self.commit(appends).await?;
             }
             for entry in step {
                 let reason = operation.reason();
@@ -274,8 +289,24 @@ impl QueueAdmin {
                 done.stats.items += entry.record.items;
             }
             done.stats.bytes += bytes as u64;
+            if next.is_some() {
+                break;
+            }
         }
         Ok(())
+    }
+
+    /// Commits to a target queue, and waits for a while if it is full.
+    async fn commit(&self, appends: Vec<wal::Append>) -> Result<(), wal::CommitError> {
+        let deadline = Instant::now() + FULL_TARGET_TIMEOUT;
+        loop {
+            match self.services.log().commit(appends.clone()).await {
+                Err(error) if error.is_retryable() && Instant::now() < deadline => {
+                    tokio::time::sleep(FULL_TARGET_POLL).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     fn check_target(
@@ -314,7 +345,7 @@ impl QueueAdmin {
         queues
     }
 
-    /// Opens a target queue. Its limits do not apply, because the source frees the same space.
+    /// Opens a target queue, and makes its destination read it.
     async fn open(&self, destination: &str, key: &QueueKey) -> Result<wal::Queue, wal::Error> {
         let (log, name) = (
             self.services.log().clone(),
@@ -329,29 +360,33 @@ impl QueueAdmin {
             .unwrap_or(Err(wal::Error::Closed))?;
         queue.join_pool(wal::Pool::Destination(Arc::from(destination)))?;
         self.services.queues().rescan();
-        Ok(queue.unlimited())
+        Ok(queue.for_transfer())
     }
 }
 
-/// The records, items and payload bytes of the oldest `limit` records. Blocks.
-fn measure_head(queues: &[wal::Queue], limit: u64) -> Result<(u64, u64, u64), wal::Error> {
-    let (mut records, mut items, mut bytes) = (0, 0, 0);
+/// Narrows `contents` to the oldest `limit` records of its queues. Blocks.
+fn head(
+    mut contents: QueueContents,
+    queues: &[wal::Queue],
+    limit: u64,
+) -> Result<QueueContents, wal::Error> {
+    let QueueContents { stats, end, .. } = &mut contents;
+    (stats.records, stats.items, stats.bytes, *end) = (0, 0, 0, wal::Position::default());
     for queue in queues {
         let mut next = Some(wal::Position::default());
-        while let Some(from) = next.filter(|_| records < limit) {
-            let (chunk, after) = queue.peek(from, wal::READ_CHUNK_BYTES_MIN)?;
-            for record in chunk
-                .iter()
-                .take(usize::try_from(limit - records).unwrap_or(usize::MAX))
-            {
-                records += 1;
-                items += record.items;
-                bytes += record.payload.len() as u64;
+        while let Some(from) = next.filter(|_| stats.records < limit) {
+            let (chunk, after) = queue.peek_with_positions(from, wal::READ_CHUNK_BYTES_MIN)?;
+            let wanted = usize::try_from(limit - stats.records).unwrap_or(usize::MAX);
+            for (position, record) in chunk.into_iter().take(wanted) {
+                stats.records += 1;
+                stats.items += record.items;
+                stats.bytes += record.payload.len() as u64;
+                *end = wal::Position::from_sequence(position.sequence() + 1);
             }
             next = after;
         }
     }
-    Ok((records, items, bytes))
+    Ok(contents)
 }
 
 /// The type of exporter that a destination's name belongs to. It also works for a component that is

@@ -3,12 +3,16 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::Duration,
 };
 
 use futures::FutureExt;
 use tokio::sync::{Notify, OwnedMutexGuard};
 
 use crate::batch::{QueueKey, component_of};
+
+/// How often a waiting command asks the holder of a queue to release it.
+const PREEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Lets an operator's command take a queue from its consumer, and find the running destinations.
 #[derive(Debug, Default)]
@@ -48,8 +52,13 @@ impl QueueLock {
         if let Some(guard) = (&mut acquired).now_or_never() {
             return guard;
         }
-        self.preempted.notify_one();
-        acquired.await
+        // Repeated, because the consumer of a replacing instance may be ahead in the mutex's queue.
+        loop {
+            self.preempted.notify_one();
+            if let Ok(guard) = tokio::time::timeout(PREEMPT_INTERVAL, &mut acquired).await {
+                return guard;
+            }
+        }
     }
 
     /// Completes when the holder should release the queue.

@@ -189,7 +189,7 @@ impl<'a> Supervisor<'a> {
                 continue;
             };
             for (_, queue) in pair.queues() {
-                let _stopped = services.queues().lock_of(queue.name()).acquire().await;
+                let _stopped = services.queues().lock_of(queue.name()).preempt().await;
                 if !queue.is_removed() {
                     services.ledger().retire_queue(queue.name()).await;
                 }
