@@ -193,3 +193,18 @@ async fn login_determines_the_tenant() {
         gateway.stop().await;
     }
 }
+
+#[tokio::test]
+async fn single_shared_login_is_not_a_tenant() {
+    let setup = Setup {
+        http: "auth = otelcol.auth.basic.shared.handler\ninclude_metadata = true",
+        components: "otelcol.auth.basic \"shared\" {\nusername = \"bob\"\npassword = \"sesame\"\n}",
+        ..Setup::default()
+    };
+    let gateway = Gateway::start("shared_login", setup).await;
+    let headers = [("authorization", "Basic Ym9iOnNlc2FtZQ==")];
+    let response = post(gateway.http, "/v1/logs", &headers, request(Signal::Logs, 1)).await;
+    assert_eq!(response.status, 200);
+    assert_eq!(gateway.arrived()[0].context.tenant.as_str(), "");
+    gateway.stop().await;
+}

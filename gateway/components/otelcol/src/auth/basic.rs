@@ -65,9 +65,11 @@ pub struct Arguments {
     #[attr]
     username: Option<String>,
     /// Whether the user name is the tenant of the data that a client sends. If false, a login only
-    /// grants access, and the tenant comes from the tenant header alone. Specific to Corten.
-    #[attr(default = true)]
-    users_are_tenants: bool,
+    /// grants access, and the tenant comes from the tenant header alone. The default is true with
+    /// `htpasswd` or `delegates`, and false for the single shared login of `username`. Specific to
+    /// Corten.
+    #[attr]
+    users_are_tenants: Option<bool>,
     /// The credentials that exporters send.
     #[block]
     client_auth: Option<ClientBlock>,
@@ -142,7 +144,7 @@ impl Arguments {
             htpasswd,
             ..
         } = self;
-        if self.delegates.is_some() && !self.users_are_tenants {
+        if self.delegates.is_some() && self.users_are_tenants == Some(false) {
             let reason = "has no effect with users_are_tenants = false; remove one of them";
             return Err(("delegates", reason.to_owned()));
         }
@@ -195,7 +197,9 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
         let client = Client::new(&arguments)?.map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
         let rules = TenantRules {
-            users_are_tenants: arguments.users_are_tenants,
+            users_are_tenants: arguments
+                .users_are_tenants
+                .unwrap_or(arguments.htpasswd.is_some() || arguments.delegates.is_some()),
             delegates: arguments.delegates.clone(),
         };
         let users = Arc::new(Users::new(ctx.id().clone(), rules));
