@@ -329,7 +329,7 @@ async fn imports_module_over_ssh() {
     assert_eq!(refused.status.code(), Some(1));
     let said = self::text(&refused.stderr);
     assert!(
-        said.contains("ssh says \"git@host: Permission denied"),
+        said.contains("ssh reported \"git@host: Permission denied"),
         "{said}"
     );
     text(

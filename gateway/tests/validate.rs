@@ -219,7 +219,10 @@ otelcol.processor.transform \"t\" {
 #[test]
 fn excluded_components_give_the_reason() {
     let text = "prometheus.exporter.windows \"w\" { }\nprometheus.exporter.snowflake \"s\" { }\n";
-    expect(text, &["1 error only Windows", "2 error a paid service"]);
+    expect(
+        text,
+        &["1 error requires Windows", "2 error a paid service"],
+    );
 }
 
 #[test]
@@ -272,7 +275,7 @@ a.pipe \"x\" {
             "3 error poll_frequency must be at least \"10s\"",
             "4 error unknown attribute \"atributes\"",
             "11 error repository cannot be reached by git",
-            "16 error revision cannot be one of git's own references",
+            "16 error revision cannot be a special Git reference",
             "19 error missing required attribute \"path\"",
             "23 error component \"otelcol.exporter.debug.absent.input\" does not exist",
         ],
@@ -359,7 +362,7 @@ discovery.azure \"e\" { }
         .map(ToString::to_string)
         .collect();
     let expected = [
-        "t.alloy:1: loki.source.file.a: better: the place",
+        "t.alloy:1: loki.source.file.a: better: read positions",
         "t.alloy:6: loki.process.b: the same",
         "t.alloy:11: prometheus.scrape.d: different: unknown attribute",
         "t.alloy:18: discovery.azure.e: missing: serve the targets",

@@ -1,4 +1,4 @@
-//! Lets the admin API show the data that flow through components.
+//! Enables streaming of the data that flows through components over the admin API.
 //!
 //! ```alloy
 //! livedebugging {
@@ -15,16 +15,16 @@ use crate::graph::{self, ComponentContext};
 /// The `livedebugging` block.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Whether the data may be watched.
+    /// Enables live debugging.
     #[attr(default = false)]
     enabled: bool,
 }
 
-/// Nothing can be referred to.
+/// This block has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The permission, given while it runs.
+/// Enables live debugging while it runs.
 #[derive(Debug)]
 pub struct Component {
     enabled: bool,

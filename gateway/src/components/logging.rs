@@ -1,4 +1,5 @@
-//! Sets the level and the format of Corten's own logs, and where they go besides standard error.
+//! Configures the level and format of Corten's own logs, and their destinations in addition to
+//! standard error.
 //!
 //! ```alloy
 //! logging {
@@ -19,26 +20,26 @@ use crate::{
     telemetry::{Format, Level, LogSettings, OwnLine, SERVICE_NAME, WantedLines},
 };
 
-/// Lines that are handed on together.
+/// Maximum number of lines per forwarded batch.
 const LINES_AT_ONCE: usize = 512;
 
-/// The label that tells whose lines these are.
+/// The label that identifies the source of the lines.
 const LABEL: &str = "component";
 
 /// The `logging` block.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// The least severe lines that are written.
+    /// The minimum level to log.
     #[attr(default = "info")]
     level: Level,
-    /// How a line is written.
+    /// The log line format.
     #[attr(default = "logfmt")]
     format: Format,
-    /// Where the lines go first; `stderr` is the only place there is, for Corten does not run on
-    /// Windows and so knows no `windows_event_log`.
+    /// The primary log destination. Only `stderr` is supported; `windows_event_log` is not, because
+    /// Corten does not run on Windows.
     #[attr(default = "stderr")]
     destination: Destination,
-    /// Who gets the lines besides, as a stream with the label `component="corten"`.
+    /// Receivers that also get the log lines, as a stream with the label `component="corten"`.
     #[attr(default)]
     write_to: Vec<LogsReceiver>,
 }
@@ -49,11 +50,11 @@ enum Destination {
     StandardError,
 }
 
-/// Nothing can be referred to.
+/// This block has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The settings, applied when it runs.
+/// Applies the log settings while it runs.
 #[derive(Debug)]
 pub struct Component {
     settings: LogSettings,
@@ -97,7 +98,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Hands the lines on until told to stop, and then what waits still.
+    /// Forwards lines until stopped, then flushes the remaining ones.
     async fn forward(&self, wanted: &WantedLines, stop: &CancellationToken) {
         loop {
             let lines = tokio::select! {
@@ -106,7 +107,7 @@ impl Component {
                 lines = wanted.take(LINES_AT_ONCE) => lines,
             };
             if lines.is_empty() {
-                // Somebody else has them now.
+                // Another subscriber has taken over.
                 return stop.cancelled().await;
             }
             self.hand_on_once(wanted, lines, stop).await;

@@ -1,5 +1,5 @@
-//! The components: one file each, and a file's path is its component's name. The large families are crates of their
-//! own, each with a table.
+//! The components. Each has its own file, whose path is the component's name. The large families
+//! are separate crates with their own tables.
 
 pub mod alloy;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
@@ -26,13 +26,13 @@ use crate::{
     graph::{self, ComponentRegistry, Definition, Stability, block, component},
 };
 
-/// What a configuration may consist of.
+/// The registry of blocks that a configuration can use.
 pub static VOCABULARY: LazyLock<ComponentRegistry> = LazyLock::new(|| ComponentRegistry {
     definitions: &TABLE,
     alloy: alloy::BLOCKS,
 });
 
-/// Every component there is, by name.
+/// All components, sorted by name.
 pub static TABLE: LazyLock<Vec<Definition>> = LazyLock::new(|| {
     let families = [
         common::table::TABLE,
@@ -46,7 +46,7 @@ pub static TABLE: LazyLock<Vec<Definition>> = LazyLock::new(|| {
     all
 });
 
-/// Those that are here.
+/// The components defined in this crate.
 static OTHERS: &[Definition] = &[
     #[cfg(feature = "mysql")]
     component::<database_observability::mysql::Component>("database_observability.mysql"),
@@ -85,7 +85,7 @@ static OTHERS: &[Definition] = &[
     block::<tracing::Component>("tracing"),
 ];
 
-/// A batch in words, for people who watch what flows.
+/// Formats a batch as text for live debugging.
 pub fn describe(batch: &Batch) -> String {
     match &batch.payload {
         Payload::Otlp(otlp) => otelcol::exporter::debug::describe(otlp),
@@ -109,10 +109,10 @@ mod tests {
 
     use super::*;
 
-    /// Files that hold what several components share, and are none themselves.
+    /// Shared modules that are not components.
     const SHARED: &[&str] = &["lib", "mod"];
 
-    /// Folders with components, and what their names begin with.
+    /// Component directories and their name prefixes.
     const FOLDERS: [(&str, &str); 5] = [
         ("src/components", ""),
         ("components/common/src", ""),
@@ -122,7 +122,7 @@ mod tests {
     ];
 
     #[test]
-    fn the_tables_are_sorted_and_have_a_row_for_each_file() {
+    fn tables_are_sorted_and_list_every_component_file() {
         let families = [
             common::table::TABLE,
             loki::table::TABLE,
@@ -149,7 +149,7 @@ mod tests {
         }
     }
 
-    /// How a file begins a component.
+    /// Source fragments that mark a component definition.
     const BEGINNINGS: [&str; 6] = [
         "impl AggregationArguments for",
         "impl graph::Component for",
@@ -159,7 +159,7 @@ mod tests {
         "impl TargetSource for",
     ];
 
-    /// A file is a component if it defines one.
+    /// Collects the files that define a component.
     fn walk(folder: &Path, prefix: &str, files: &mut Vec<String>) {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();

@@ -1,4 +1,4 @@
-//! Hands Corten's own telemetry to the pipelines that are to have it.
+//! Forwards Corten's own telemetry to the configured pipelines.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,11 +11,11 @@ use crate::{
     telemetry::quietly,
 };
 
-/// Pause before a batch that nobody could take is offered again. What comes meanwhile waits in its
-/// bounded buffer.
+/// Backoff before a refused batch is retried. New telemetry accumulates in a bounded buffer
+/// meanwhile.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The way from Corten's own telemetry to its receivers.
+/// Forwards Corten's own telemetry to its receivers.
 #[derive(Debug)]
 pub(super) struct Own {
     id: Arc<str>,
@@ -24,7 +24,7 @@ pub(super) struct Own {
 }
 
 impl Own {
-    /// The way from the block that stands here.
+    /// Creates a forwarder for the block that `ctx` belongs to.
     pub(super) fn new(ctx: &ComponentContext, to: Fanout) -> Self {
         Self {
             id: ctx.id().clone(),
@@ -33,13 +33,13 @@ impl Own {
         }
     }
 
-    /// Whether it leads nowhere.
+    /// Whether there are no receivers.
     pub(super) fn is_empty(&self) -> bool {
         self.to.is_empty()
     }
 
-    /// Hands a payload on, again and again until it is taken; false if it can never be, or the
-    /// block stops first.
+    /// Forwards a payload, retrying until it is accepted. Returns false on a permanent error or if
+    /// the block stops first.
     pub(super) async fn forward(&self, payload: Payload, stop: &CancellationToken) -> bool {
         let context = Context {
             own: true,
@@ -52,7 +52,9 @@ impl Own {
                 Err(refusal) => refusal,
             };
             if !refusal.is_retryable() {
-                let report = async { tracing::warn!(block = &*self.id, "not taken: {refusal}") };
+                let report = async {
+                    tracing::warn!(block = &*self.id, "dropping internal telemetry: {refusal}")
+                };
                 quietly(report).await;
                 return false;
             }

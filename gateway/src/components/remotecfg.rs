@@ -1,7 +1,7 @@
-//! Fetches a second configuration from a server, and runs it beside the one from the files.
+//! Fetches a second configuration from a server and runs it alongside the local one.
 //!
-//! The two know nothing of each other: what is wrong with the one from the server is reported to the
-//! server, and takes nothing away from what runs.
+//! The two configurations are isolated. Errors in the remote configuration are reported to the
+//! server and do not affect running components.
 //!
 //! ```alloy
 //! remotecfg {
@@ -33,33 +33,34 @@ use crate::{
     services::BesideHold,
 };
 
-/// The least time between two polls, as in Alloy.
+/// Minimum poll interval, as in Alloy.
 const POLL_FREQUENCY_MIN: Duration = Duration::from_secs(10);
 
-/// What attributes that the gateway tells by itself begin with.
+/// Prefix reserved for the attributes that the gateway sets itself.
 const RESERVED: &str = "collector.";
 
 /// The `remotecfg` block.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// What the server decides by, beside `collector.os` and `collector.version`, which are added.
+    /// Attributes that the server uses to select a configuration. `collector.os` and
+    /// `collector.version` are added automatically.
     #[attr(default)]
     attributes: BTreeMap<String, String>,
-    /// Who this gateway is. By default an identifier that is made up once and kept under the
-    /// storage path.
+    /// The unique ID of this gateway. Defaults to a random ID that is generated once and saved
+    /// under the storage path.
     #[attr]
     id: Option<String>,
-    /// What this gateway is called.
+    /// A human-readable name for this gateway.
     #[attr(default)]
     name: String,
-    /// How often to ask, ten seconds at least.
+    /// How often to poll the server. Must be at least 10 seconds.
     #[attr(default = "1m")]
     poll_frequency: Duration,
-    /// Address of a server of the alloy-remote-config API; without it nothing happens.
+    /// The URL of an alloy-remote-config API server. If unset, remote configuration is disabled.
     #[attr(default)]
     url: String,
-    /// How it is asked.
+    /// HTTP client settings.
     #[squash]
     client: HttpClientArguments,
 }
@@ -84,11 +85,11 @@ impl Arguments {
         Ok(())
     }
 
-    /// All that the server decides by.
+    /// The configured attributes plus the built-in ones.
     fn all_attributes(&self) -> BTreeMap<String, String> {
         let mut all = self.attributes.clone();
         let os = match std::env::consts::OS {
-            // The server's rules name systems as Go does.
+            // The server's rules use Go's operating system names.
             "macos" => "darwin",
             os => os,
         };
@@ -99,11 +100,11 @@ impl Arguments {
     }
 }
 
-/// Nothing can be referred to.
+/// This block has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The settings, applied when it runs.
+/// Polls the server while it runs.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -117,7 +118,8 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Whoever comes next holds it before this one lets go, so a reload stops nothing.
+        // The new instance acquires its hold before the old one releases it, so a reload does not
+        // stop the remote configuration.
         let wants = !arguments.url.is_empty();
         let beside = wants.then(|| Arc::new(ctx.services().beside().hold()));
         Ok(Self {
@@ -139,7 +141,7 @@ impl graph::Component for Component {
         };
         let (follower, ctx) = (self.follower(beside)?, &self.ctx);
         let report = |polled: Result<(), &str>| match polled {
-            Ok(()) => ctx.report(Health::healthy("the server's configuration runs")),
+            Ok(()) => ctx.report(Health::healthy("the remote configuration is running")),
             Err(error) => {
                 tracing::error!(block = "remotecfg", "{error}");
                 ctx.report(Health::unhealthy(error));
@@ -162,7 +164,7 @@ impl Component {
         let services = self.ctx.services();
         let storage = services
             .storage()
-            .ok_or("there is no folder to keep anything in")?;
+            .ok_or("remotecfg requires a storage directory (--storage.path)")?;
         let id = match id.as_deref() {
             None | Some("") => identifier(storage)?,
             Some(id) => id.to_owned(),
@@ -174,7 +176,7 @@ impl Component {
             attributes,
             poll_frequency: *poll_frequency,
         };
-        // The version changes with each upgrade, and what ran before it is still good.
+        // The version is excluded so that the cached configuration survives upgrades.
         let properties = format!("{url}\n{}\n{:?}", identity.id, self.arguments.attributes);
         Ok(Follower::new(
             Api::new(self.client.clone(), url),

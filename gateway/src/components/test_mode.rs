@@ -1,5 +1,4 @@
-//! Components in a test of a configuration: what each of them does there, and who stands in for those that would ask
-//! somebody or send something.
+//! How components behave in configuration tests, and the stubs that replace those with network I/O.
 
 pub(crate) mod text;
 
@@ -15,23 +14,23 @@ use crate::{
     graph::{ConsumerHandle, Definition, Engine, Fanout, Part, Port},
 };
 
-/// What a component of this kind does in a test.
+/// The role of this kind of component in a test.
 pub(crate) fn part(name: &str) -> Part {
     VOCABULARY
         .definition(name)
         .map_or(Part::Stands, |definition| definition.part)
 }
 
-/// Whether a component of this kind can be tried out alone, with data that are written down.
+/// Whether this kind of component can be tested in isolation with literal input.
 pub(crate) fn stands_alone(definition: &Definition) -> bool {
     definition.part == Part::Runs && Family::of(definition).is_some()
 }
 
-/// What takes the data of a component that is tried out alone.
+/// Sinks for the output of a component that is tested in isolation.
 pub(crate) const SINKS: &str = "loki.echo \"next\" { }\n\nprometheus.echo \"next\" { }\n\notelcol.exporter.debug \
                                 \"next\" { }\n\npyroscope.relabel \"next\" { forward_to = [] }\n";
 
-/// What refers to one of these, in place of a handle of this type.
+/// The expression that refers to the sink for this handle type.
 pub(crate) fn sink(type_name: &str) -> Option<&'static str> {
     match type_name {
         "loki.LogsReceiver" => Some("loki.echo.next.receiver"),
@@ -42,7 +41,7 @@ pub(crate) fn sink(type_name: &str) -> Option<&'static str> {
     }
 }
 
-/// What telemetry a component deals with.
+/// The kind of telemetry that a component handles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
     /// Streams of log lines.
@@ -56,7 +55,7 @@ pub(crate) enum Family {
 }
 
 impl Family {
-    /// What a component takes, or hands on if it takes nothing.
+    /// The kind that a component receives or, if it receives nothing, the kind it forwards.
     pub(crate) fn of(definition: &Definition) -> Option<Self> {
         let takes = |handle: &str| {
             let mut exports = (definition.exports)().fields.iter();
@@ -82,7 +81,7 @@ impl Family {
     }
 }
 
-/// Hands on what it gets as it is, to where the component leads in whose place it stands.
+/// Replaces a component and forwards its input unchanged to that component's outputs.
 #[derive(Debug)]
 pub(crate) struct StandIn {
     /// In the order of [`Signal::ALL`].
@@ -90,7 +89,7 @@ pub(crate) struct StandIn {
 }
 
 impl StandIn {
-    /// For the component of this id.
+    /// Creates a stub for the component with this ID.
     pub(crate) async fn new(engine: &Engine, id: &str) -> Self {
         let all = engine.argument(id, &["forward_to"]).await;
         let mut ways = Vec::new();
@@ -111,7 +110,7 @@ impl Consumer for StandIn {
     }
 }
 
-/// A handle of this type, as a component exports it that takes data.
+/// Wraps `port` in a receiver handle of this type, as a component would export it.
 pub(crate) fn handle(type_name: &str, port: &Arc<Port>) -> Option<Value> {
     let port = || port.clone();
     match type_name {
@@ -127,7 +126,7 @@ pub(crate) fn handle(type_name: &str, port: &Arc<Port>) -> Option<Value> {
     }
 }
 
-/// The ways into the components that a list has handles of.
+/// The input ports behind a list of receiver handles.
 fn ports(handles: &Value) -> Vec<Arc<Port>> {
     let port = |handle: &Value| {
         let Value::Capsule(handle) = handle else {
@@ -152,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_component_deals_with_is_in_its_arguments() {
+    fn family_is_derived_from_the_schema() {
         for (name, family) in [
             ("loki.process", Some(Family::Loki)),
             ("loki.source.file", Some(Family::Loki)),

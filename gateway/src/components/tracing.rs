@@ -1,4 +1,4 @@
-//! Sets which of Corten's own traces are kept, and where they go.
+//! Configures the sampling and the destinations of Corten's own traces.
 //!
 //! ```alloy
 //! tracing {
@@ -38,45 +38,45 @@ use crate::{
     telemetry::{Sampling, is_sampled, resource},
 };
 
-/// Spans that are handed on together.
+/// Maximum number of spans per forwarded batch.
 const SPANS_AT_ONCE: usize = 2048;
 
-/// How long the first of them waits for others.
+/// Maximum time to wait for a batch to fill.
 const GATHER: Duration = Duration::from_secs(1);
 
 /// The `tracing` block.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// The share of traces that are kept: all from 1 on, none at 0.
+    /// The fraction of traces to sample. 1 or more keeps all traces; 0 keeps none.
     #[attr(default = 0.1)]
     sampling_fraction: f64,
     /// Whether requests to other services carry `traceparent`.
     #[attr(
         default = false,
-        unused = "requests are sent from the WAL, when the trace that brought the data has ended"
+        unused = "requests are sent from the WAL after the trace that received the data has ended"
     )]
     send_traceparent: bool,
-    /// Who gets the spans.
+    /// The consumers to send spans to.
     #[attr(default)]
     write_to: Vec<ConsumerHandle>,
-    /// Decides instead of `sampling_fraction` which traces are kept.
+    /// A sampler to use instead of `sampling_fraction`.
     #[block]
     sampler: Option<Sampler>,
 }
 
-/// Decides which traces are kept.
+/// Decides which traces are sampled.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Sampler {
-    /// As a server says that speaks Jaeger's protocol for it.
+    /// Fetches sampling strategies from a Jaeger remote sampling server.
     #[block]
     jaeger_remote: Option<JaegerRemote>,
 }
 
-/// Nothing can be referred to.
+/// This block has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// The settings, applied when it runs.
+/// Applies the tracing settings while it runs.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -108,7 +108,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         if self.own.is_empty() && self.endpoint.is_none() {
-            // Nobody wants them, so none are made.
+            // There is no destination, so no spans are recorded.
             stop.cancelled().await;
             return Ok(());
         }
@@ -139,7 +139,7 @@ impl Arguments {
 }
 
 impl Component {
-    /// Makes spans and hands them on until told to stop, and then what waits still.
+    /// Records and forwards spans until stopped, then flushes the remaining ones.
     async fn forward(&self, sampling: Box<Sampling>, stop: &CancellationToken) {
         let spans = self.ctx.services().logs().spans();
         let mut wanted = spans.want(sampling);

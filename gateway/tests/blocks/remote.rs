@@ -363,8 +363,8 @@ async fn hanging_or_invalid_server_keeps_configuration_running() {
     server.told(Status::Applied).await;
     for (mood, words) in [
         (Mood::Endless, "larger than"),
-        (Mood::Garbled, "what cannot be read"),
-        (Mood::Page, "no server of the alloy-remote-config API"),
+        (Mood::Garbled, "failed to decode the response"),
+        (Mood::Page, "not an alloy-remote-config API server"),
     ] {
         server.mood(mood);
         let other = block(&server.url, words, "secret");

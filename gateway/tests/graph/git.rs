@@ -170,7 +170,7 @@ async fn unreachable_repository_keeps_cached_module() {
         &engine,
         import,
         ill,
-        "the files that were pulled last are used",
+        "using the files from the last successful pull",
     )
     .await;
     let id = "lib.pipe.g3/test.sink.s";
@@ -192,7 +192,7 @@ async fn oversized_or_invalid_git_response_is_reported() {
     let engine = keeping(folder.path());
     let answers: [(&str, crate::server::Answer); 5] = [
         (
-            "sends more than",
+            "response has more than",
             (200, vec![kind.clone()], vec![b'0'; 65 << 20]),
         ),
         ("cannot fetch", (200, vec![kind.clone()], b"zzzz".to_vec())),
@@ -219,18 +219,18 @@ fn invalid_git_arguments_are_reported() {
             "repository = \"ssh://h/a\"\n ssh_key { username = \"u\" }",
             "",
         ),
-        ("repository = \"git://h/a.git\"", "cannot be reached by git"),
+        ("repository = \"git://h/a.git\"", "unsupported scheme git"),
         (
             "repository = \"https://h/a\"\n ssh_key { username = \"u\" }",
             "ssh_key has no effect",
         ),
         (
             "repository = \"https://h/a\"\n revision = \"HEAD\"",
-            "git's own references",
+            "special Git reference",
         ),
         (
             "repository = \"https://h/a\"\n revision = \"a..b\"",
-            "no branch, tag or commit",
+            "not a valid branch, tag or commit",
         ),
         (
             "repository = \"/srv/a\"\n basic_auth { username = \"u\"\n password = \"p\" }",

@@ -1,4 +1,4 @@
-//! The arguments of Alloy's blocks, and which of them are not honoured here.
+//! The arguments of Alloy's blocks, and which of them Corten does not support.
 
 use syntax::{
     Diagnostic, Diagnostics, FieldKind, Schema, SourceFile, Span,
@@ -7,15 +7,15 @@ use syntax::{
 
 use crate::{components::VOCABULARY, graph::Definition};
 
-/// Lines of a component, a block's path in it, and the names of its attributes.
+/// Each line holds a component name, a block path and that block's attribute names.
 const TABLE: &str = include_str!("arguments.txt");
 
-/// Blocks whose bodies are configurations again.
+/// Blocks whose bodies are nested configurations.
 pub(super) const NESTING: &[&str] = &["declare", "foreach", "template"];
 
-/// A block of Alloy's.
+/// An Alloy block.
 struct Row {
-    /// The names of the blocks on the way to it; none for the component itself.
+    /// The block's path within the component; empty for the component itself.
     path: Vec<&'static str>,
     attributes: Vec<&'static str>,
 }
@@ -35,8 +35,8 @@ fn rows(component: &str) -> impl Iterator<Item = Row> {
     })
 }
 
-/// The arguments and blocks that Alloy's block of this name has and ours has not: `client > tls`.
-/// None if what Alloy's has is not listed here.
+/// Lists the arguments and blocks that Alloy supports for this component and Corten does not, such
+/// as `client > tls`. Returns `None` if the component is not in the table.
 pub fn missing(definition: &Definition) -> Option<Vec<String>> {
     let mut rows = rows(definition.name).peekable();
     rows.peek()?;
@@ -48,7 +48,7 @@ pub fn missing(definition: &Definition) -> Option<Vec<String>> {
                 let unknown = attributes.into_iter().filter(unknown);
                 missing.extend(unknown.map(|name| join(&path, name)));
             }
-            // What is in a block that is missing is missing with it.
+            // Report only the outermost missing block, not its contents.
             None => {
                 let (last, above) = path.split_last()?;
                 if descend((definition.arguments)(), above).is_some() {
@@ -74,7 +74,8 @@ fn descend(schema: &'static Schema, path: &[&str]) -> Option<&'static Schema> {
         })
 }
 
-/// Where a finding is that a name is unknown, and Alloy knows it, says that instead of a guess.
+/// For unknown names that exist in Alloy, replaces the spelling suggestion with a note that they
+/// are not supported yet.
 pub fn note(files: &[SourceFile], diagnostics: Diagnostics) -> Diagnostics {
     if diagnostics.is_empty() {
         return diagnostics;
@@ -113,7 +114,7 @@ fn components<'f>(source: &'f SourceFile, body: &Body, places: &mut Vec<(&'f Sou
     }
 }
 
-/// The names in a body that Alloy knows at this place and the schema does not.
+/// Finds the names in a body that are valid in Alloy but missing from the schema.
 fn unknown(body: &Body, schema: &Schema, rows: &[Row], path: &mut Vec<String>) -> Vec<Span> {
     let mut found = Vec::new();
     for statement in &body.statements {
@@ -153,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_of_blocks_that_alloy_has() {
+    fn table_is_sorted_and_lists_only_alloy_blocks() {
         let lines: Vec<(&str, &str)> = TABLE
             .lines()
             .filter(|line| !line.starts_with('#'))
@@ -169,11 +170,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_found_by_its_path() {
+    fn missing_arguments_are_found_by_path() {
         #[derive(syntax::Arguments)]
         struct Arguments {
             #[attr]
-            #[expect(dead_code, reason = "only its name counts")]
+            #[expect(dead_code, reason = "only the field name is used")]
             filename: Option<String>,
         }
         let file = VOCABULARY.definition("local.file").unwrap();

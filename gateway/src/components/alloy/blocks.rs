@@ -1,15 +1,15 @@
-//! The blocks that Alloy v1.19 has at the top level of a configuration. A name that stands here and
-//! not in the table of components is one that Corten does not have yet.
+//! The top-level blocks of Alloy v1.19. A name listed here but not in the component table is not
+//! implemented in Corten yet.
 
 use crate::graph::{
     Known,
     Stability::{Experimental, GenerallyAvailable, PublicPreview},
 };
 
-const PAID: &str = "only a paid service can show whether it is right";
-const WINDOWS: &str = "only Windows has what it reads, and Corten runs on Linux";
+const PAID: &str = "it can only be tested against a paid service";
+const WINDOWS: &str = "it requires Windows, and Corten runs on Linux";
 
-/// By name, with the stability that Alloy's source gives each.
+/// Sorted by name, with the stability level from Alloy's source.
 pub(in crate::components) static BLOCKS: &[Known] = &[
     Known::new("argument", GenerallyAvailable),
     Known::new("beyla.ebpf", GenerallyAvailable),
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_stands_once_and_in_order() {
+    fn names_are_unique_and_sorted() {
         let names: Vec<&str> = BLOCKS.iter().map(|known| known.name).collect();
         assert!(names.is_sorted_by(|a, b| a < b), "{names:?}");
         // 184 components and 13 configuration blocks, as Alloy v1.19 registers them.

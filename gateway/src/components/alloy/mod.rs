@@ -1,4 +1,4 @@
-//! What Alloy has, so that what is missing here can be called by its name.
+//! An inventory of Alloy's components and arguments, used to report unsupported ones by name.
 
 mod arguments;
 mod blocks;

@@ -1,4 +1,4 @@
-//! What is other than in Alloy for each component of a configuration, for those who come from there.
+//! Migration report: how each component of a configuration differs from its Alloy counterpart.
 
 use std::fmt;
 
@@ -7,12 +7,12 @@ use syntax::{Diagnostics, SourceFile, ast};
 use super::arguments::NESTING;
 use crate::components::VOCABULARY;
 
-/// A component of a configuration, and what becomes of it.
+/// A configured component and its compatibility status.
 #[derive(Debug, PartialEq)]
 pub struct Finding {
-    /// The name of its file, and its line there.
+    /// File name and line number.
     place: String,
-    /// Its name and its label.
+    /// Component name and label.
     id: String,
     fate: Fate,
 }
@@ -20,21 +20,21 @@ pub struct Finding {
 #[derive(Debug, PartialEq)]
 enum Fate {
     Same,
-    /// What it does that Alloy's does not.
+    /// An improvement over Alloy's component.
     Better(&'static str),
-    /// What is said about its arguments.
+    /// Diagnostics about its arguments.
     Different(Vec<String>),
-    /// What to do instead.
+    /// A suggested alternative.
     Missing(&'static str),
 }
 
 const ON_DISK: &str =
-    "what was taken for the backend is on disk until it has it, for as long as that is away";
-const ANSWERED: &str = "a client is answered when its data is on disk";
+    "data is queued on disk until the backend acknowledges it, however long the outage lasts";
+const ANSWERED: &str = "requests are acknowledged only after their data is on disk";
 const POSITIONS: &str =
-    "the place that was reached is in one commit with the lines: none is lost or read twice";
+    "read positions are committed atomically with the lines, so none are lost or duplicated";
 
-/// By the beginnings of names.
+/// Improvements over Alloy, by component name prefix.
 const BETTER: &[(&str, &str)] = &[
     ("faro.receiver", ANSWERED),
     ("loki.source.api", ANSWERED),
@@ -46,7 +46,7 @@ const BETTER: &[(&str, &str)] = &[
     ("loki.source.podlogs", POSITIONS),
     (
         "loki.source.syslog",
-        "messages that are malformed are counted and kept, and their connection stays open",
+        "malformed messages are counted and kept, and the connection stays open",
     ),
     ("loki.write", ON_DISK),
     ("otelcol.exporter.loadbalancing", ON_DISK),
@@ -60,36 +60,33 @@ const BETTER: &[(&str, &str)] = &[
     ("pyroscope.write", ON_DISK),
 ];
 
-/// What to do about what there is not, by the beginnings of names.
+/// Alternatives to unsupported components, by component name prefix.
 const INSTEAD: &[(&str, &str)] = &[
-    ("beyla.", "let Beyla run by itself, and send OTLP here"),
+    ("beyla.", "run Beyla standalone and send OTLP to Corten"),
     (
         "database_observability.",
-        "leave it to Alloy, and let that send to a `loki.source.api` and a `prometheus.receive_http`",
+        "keep it in Alloy and forward to `loki.source.api` and `prometheus.receive_http`",
     ),
     (
         "discovery.",
-        "serve the targets for a `discovery.http`, or write them for a `discovery.file`",
+        "serve the targets to `discovery.http`, or write them to a file for `discovery.file`",
     ),
-    (
-        "loki.",
-        "leave it to Alloy, and let that send to a `loki.source.api`",
-    ),
+    ("loki.", "keep it in Alloy and forward to `loki.source.api`"),
     (
         "otelcol.",
-        "leave it to Alloy, and let the two send OTLP to each other",
+        "keep it in Alloy and connect Alloy and Corten over OTLP",
     ),
     (
         "prometheus.exporter.",
-        "let the exporter run by itself, and scrape it",
+        "run the exporter standalone and scrape it",
     ),
     (
         "prometheus.",
-        "leave it to Alloy, and let that write to a `prometheus.receive_http`",
+        "keep it in Alloy and remote-write to `prometheus.receive_http`",
     ),
     (
         "pyroscope.",
-        "leave it to Alloy, and let that push to a `pyroscope.receive_http`",
+        "keep it in Alloy and push to `pyroscope.receive_http`",
     ),
 ];
 
@@ -98,7 +95,7 @@ fn about(table: &'static [(&str, &str)], name: &str) -> Option<&'static str> {
     found.map(|(_, words)| *words)
 }
 
-/// All components of a configuration in the order of its text, with what a check of it has found.
+/// Lists the components of a configuration in source order, with their validation diagnostics.
 pub fn report(files: &[SourceFile], found: &Diagnostics) -> Vec<Finding> {
     let mut findings = Vec::new();
     for source in files {
@@ -128,9 +125,9 @@ fn body(source: &SourceFile, body: &ast::Body, found: &Diagnostics, findings: &m
                 (true, None) => Fate::Same,
             }
         } else if VOCABULARY.known(&name).is_some() {
-            Fate::Missing(about(INSTEAD, &name).unwrap_or("leave it out"))
+            Fate::Missing(about(INSTEAD, &name).unwrap_or("remove it"))
         } else {
-            // A component of the configuration's own, or a mistake, which is named by itself.
+            // A custom component, or an unknown name that is reported separately.
             continue;
         };
         findings.push(Finding {

@@ -1,4 +1,4 @@
-//! Imports a module from a file or a folder, and keeps up with its changes.
+//! Imports a module from a file or directory and reloads it when it changes.
 //!
 //! ```alloy
 //! import.file "library" {
@@ -14,18 +14,18 @@ use tokio_util::sync::CancellationToken;
 use super::Held;
 use crate::graph::{self, ComponentContext, Module};
 
-/// The file, and how to see its changes.
+/// The file to import and how to detect changes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// How changes are noticed: `fsnotify` listens to the file system and polls besides, `poll`
+    /// How to detect changes: `fsnotify` uses file system events in addition to polling; `poll`
     /// only polls.
     #[attr(default = Detector::FileSystem)]
     detector: Detector,
-    /// Path of the file, or of a folder whose `*.alloy` files are one module.
+    /// Path of a file, or of a directory whose `*.alloy` files form one module.
     #[attr(file)]
     filename: String,
-    /// How often to look whether something has changed.
+    /// How often to poll for changes.
     #[attr(default = "1m")]
     poll_frequency: Duration,
 }
@@ -43,10 +43,10 @@ impl Arguments {
     }
 }
 
-/// The module that a file or a folder is.
+/// Reads a module from a file or directory.
 ///
 /// # Errors
-/// If it cannot be read.
+/// Fails if the path cannot be read.
 pub fn module(path: &Path) -> Result<Module, String> {
     let files = super::read(path, |path| path.display().to_string())?;
     let folder = match path.is_dir() {
@@ -64,7 +64,7 @@ pub fn module(path: &Path) -> Result<Module, String> {
     })
 }
 
-/// Reads the module again and again.
+/// Reloads the module when it changes.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,

@@ -1,7 +1,7 @@
-//! Imports a module from a git repository, and pulls again and again.
+//! Imports a module from a Git repository and pulls it periodically.
 //!
-//! Only the one commit is fetched, without its history, and its files are put into a folder under
-//! the storage path: that is the module's `module_path`.
+//! Only the selected commit is fetched, without history. It is checked out to a directory under the
+//! storage path, which becomes the module's `module_path`.
 //!
 //! ```alloy
 //! import.git "library" {
@@ -36,13 +36,13 @@ use self::{
 use super::Held;
 use crate::graph::{self, ComponentContext, Health, Module};
 
-/// Where the repositories are under the storage path.
+/// Subdirectory of the storage path that holds the repositories.
 const FOLDER: &str = "import.git";
 
-/// How long one pull may take. A commit of modules is small; what is slower is down.
+/// Timeout for one pull. Module repositories are small, so a slower server is considered down.
 const PULL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// References that git moves by itself, so that they mean something else to each who has them.
+/// References that Git updates implicitly, so their meaning differs between clones.
 const SPECIAL: [&str; 5] = [
     "HEAD",
     "FETCH_HEAD",
@@ -51,55 +51,57 @@ const SPECIAL: [&str; 5] = [
     "CHERRY_PICK_HEAD",
 ];
 
-/// The repository, and what of it.
+/// The repository, revision and path to import.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The path in the repository: a file, or a folder whose `*.alloy` files are one module.
+    /// Path within the repository: a file, or a directory whose `*.alloy` files form one module.
     #[attr]
     path: String,
-    /// How often to pull; `"0s"` is once.
+    /// How often to pull. `"0s"` pulls only once.
     #[attr(default = "1m")]
     pull_frequency: Duration,
-    /// The repository: a URL with `https`, `http`, `ssh` or `file`, `user@host:path`, or a path of this
-    /// machine.
+    /// The repository address: an `https`, `http`, `ssh` or `file` URL, `user@host:path`, or a
+    /// local path.
     #[attr]
     repository: String,
-    /// A tag, a branch, or a commit (at least its first four digits), looked for in this order.
+    /// A tag, branch or commit hash (at least four characters), resolved in that order.
     #[attr(default = "main")]
     revision: String,
-    /// Name and password, for a repository on a web server.
+    /// Basic authentication for an HTTP or HTTPS repository.
     #[block]
     basic_auth: Option<BasicAuth>,
-    /// A key, for a repository behind SSH.
+    /// Key authentication for an SSH repository.
     #[block]
     ssh_key: Option<SshKey>,
 }
 
-/// Name and password.
+/// Basic authentication credentials.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct BasicAuth {
-    /// The password, or a token.
+    /// The password or access token.
     #[attr]
     password: Secret,
-    /// The name.
+    /// The username.
     #[attr]
     username: String,
 }
 
-/// A key for SSH. The program `ssh` must be installed, and the server be one of its known hosts.
+/// SSH key authentication. The `ssh` binary must be installed, and the server must be in
+/// `known_hosts`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct SshKey {
-    /// The key itself. Without it and `key_file` those of the agent, or of the user that Corten runs as.
+    /// The private key. If neither `key` nor `key_file` is set, the keys of the SSH agent or of the
+    /// user running Corten are used.
     #[attr]
     key: Option<Secret>,
-    /// Path of the key, if `key` is not set.
+    /// Path of the private key, used if `key` is not set.
     #[attr(file, default)]
     key_file: String,
-    /// What the key is locked with.
+    /// The passphrase of the private key.
     #[attr]
     passphrase: Option<Secret>,
-    /// The name on the server.
+    /// The SSH username.
     #[attr]
     username: String,
 }
@@ -108,27 +110,27 @@ impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
         let revision = self.revision.as_str();
         if SPECIAL.contains(&revision) {
-            let why = "cannot be one of git's own references: name a branch, a tag or a commit";
+            let why = "cannot be a special Git reference such as HEAD: use a branch, tag or commit";
             return Err(("revision", why.to_owned()));
         }
         if gix::validate::reference::name_partial(revision.as_bytes().as_bstr()).is_err() {
-            let why = format!("is {revision:?}, which no branch, tag or commit can be called");
+            let why = format!("is {revision:?}, which is not a valid branch, tag or commit name");
             return Err(("revision", why));
         }
         let place = Place::of(&self.repository).map_err(|why| ("repository", why))?;
         if self.basic_auth.is_some() && !matches!(place, Place::Web(..)) {
-            let why = "has no effect for a repository that is not on a web server";
+            let why = "has no effect unless the repository uses HTTP or HTTPS";
             return Err(("basic_auth", why.to_owned()));
         }
         if let Some(key) = &self.ssh_key {
             if !matches!(place, Place::Ssh(_)) {
-                let why = "has no effect for a repository that is not reached by ssh";
+                let why = "has no effect unless the repository uses SSH";
                 return Err(("ssh_key", why.to_owned()));
             }
             if key.username.starts_with('-') {
                 return Err((
                     "ssh_key",
-                    "has a username that ssh would take for an option".to_owned(),
+                    "has a username that ssh would interpret as an option".to_owned(),
                 ));
             }
         }
@@ -137,8 +139,8 @@ impl Arguments {
             .map_err(|why| ("path", why))
     }
 
-    /// The repository, with its files in a folder of its own under `storage`: another revision that
-    /// cannot be loaded must not take away the files of the one before.
+    /// Returns the repository, with a separate directory under `storage` per revision so that a
+    /// revision that fails to load does not remove the previous one's files.
     fn repository(&self, storage: PathBuf, id: &str) -> Result<Repository, String> {
         let place = Place::of(&self.repository)?;
         let sum = Sha256::digest(format!("{place}\n{}", self.revision));
@@ -147,7 +149,7 @@ impl Arguments {
             .take(4)
             .map(|byte| format!("{byte:02x}"))
             .collect();
-        // Ids have slashes, and nothing else that a file's name could not have.
+        // The slash is the only character in a component ID that is invalid in a file name.
         let folder = format!("{}-{sum}", id.replace('/', "+"));
         let account = self.basic_auth.as_ref().map(|auth| Account {
             username: auth.username.clone(),
@@ -162,7 +164,7 @@ impl Arguments {
         })
     }
 
-    /// Reads the module from the files that are there.
+    /// Reads the module from the current checkout.
     fn module(&self, repository: &Repository) -> Result<Module, String> {
         let files = repository.files();
         let inside = files.join(checkout::inside(&self.path)?);
@@ -178,12 +180,12 @@ impl Arguments {
     }
 }
 
-/// Pulls the module again and again.
+/// Pulls the module periodically.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
     held: Held,
-    /// Why the files of an earlier run had to do, if they had to.
+    /// Why a checkout from an earlier run is in use, if it is.
     stale: Mutex<Option<String>>,
 }
 
@@ -212,7 +214,7 @@ impl graph::Component for Component {
             stop.cancelled().await;
             return Ok(());
         }
-        // It was pulled just before.
+        // The initial pull has just happened.
         let mut pull = tokio::time::interval_at(Instant::now() + frequency, frequency);
         pull.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -240,7 +242,7 @@ impl graph::Fetch for Component {
             Ok(module) => module,
             Err(reason) => {
                 let module = self.kept().ok_or_else(|| reason.clone())?;
-                let why = format!("{reason}; the files that were pulled last are used");
+                let why = format!("{reason}; using the files from the last successful pull");
                 tracing::error!(component = %self.held.ctx.id(), "{why}");
                 *self.stale() = Some(why);
                 module
@@ -252,11 +254,11 @@ impl graph::Fetch for Component {
 }
 
 impl Component {
-    /// Pulls, and reads the module.
+    /// Pulls the repository and reads the module.
     async fn pull(&self) -> Result<Module, String> {
         let (arguments, repository) = (self.arguments.clone(), self.repository()?);
         let stop = CancellationToken::new();
-        // Whoever does not wait for it any more gives it up.
+        // Dropping this future cancels the pull.
         let _guard = stop.clone().drop_guard();
         let pulled = tokio::task::spawn_blocking(move || {
             repository.pull(&stop)?;
@@ -266,12 +268,12 @@ impl Component {
             Ok(Ok(pulled)) => pulled,
             Ok(Err(error)) => Err(format!("pulling the repository failed: {error}")),
             Err(_) => Err(format!(
-                "the repository was not pulled within {PULL_TIMEOUT:?}"
+                "pulling the repository timed out after {PULL_TIMEOUT:?}"
             )),
         }
     }
 
-    /// The module that was pulled before, perhaps by an earlier run.
+    /// Reads the module from the last successful pull, possibly of an earlier run.
     fn kept(&self) -> Option<Module> {
         let repository = self.repository().ok()?;
         repository.present()?;
@@ -281,8 +283,7 @@ impl Component {
     fn repository(&self) -> Result<Repository, String> {
         let ctx = &self.held.ctx;
         let storage = ctx.services().storage();
-        let storage =
-            storage.ok_or("a repository needs a folder to be kept in (--storage.path)")?;
+        let storage = storage.ok_or("import.git requires a storage directory (--storage.path)")?;
         self.arguments.repository(storage.to_owned(), ctx.id())
     }
 

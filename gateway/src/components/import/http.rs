@@ -1,4 +1,4 @@
-//! Imports a module from a web server, and asks again and again whether it is another.
+//! Imports a module from an HTTP server and polls it for changes.
 //!
 //! ```alloy
 //! import.http "library" {
@@ -15,17 +15,17 @@ use tokio_util::sync::CancellationToken;
 use super::Held;
 use crate::graph::{self, ComponentContext, Module};
 
-/// Bytes of an answer that are read: what the parser takes, and some white space around it.
+/// Maximum response size: the parser's limit plus room for surrounding whitespace.
 const ANSWER_BYTES_MAX: usize = syntax::FILE_BYTES_MAX + 1024;
 
-/// What is asked, and how.
+/// The URL to poll and the request settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
     #[squash]
     source: PolledUrl,
 }
 
-/// Asks for the module again and again.
+/// Polls the URL for the module.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,

@@ -1,4 +1,4 @@
-//! Imports of modules: files of `declare` and `import` blocks, from this machine and from elsewhere.
+//! Module imports: local or remote files of `declare` and `import` blocks.
 
 pub mod file;
 pub mod git;
@@ -16,14 +16,15 @@ use syntax::SourceFile;
 
 use crate::graph::{ComponentContext, Health, Module};
 
-/// Files that are read of a folder. The engine has the same limit for all modules together, and
-/// says so; here it keeps a wrong folder from being read.
+/// Maximum number of files read from a directory. The engine enforces and reports the limit across
+/// all modules; this only avoids reading a huge directory by mistake.
 const FOLDER_FILES_MAX: usize = 257;
 
-/// Bytes of a file that are read: one more than the parser takes, which refuses the file then.
+/// Maximum number of bytes read from a file: one more than the parser's limit, so that the parser
+/// rejects it.
 const FILE_BYTES_MAX: u64 = syntax::FILE_BYTES_MAX as u64 + 1;
 
-/// The module that an import has at this moment.
+/// The current module of an import.
 #[derive(Debug)]
 struct Held {
     ctx: ComponentContext,
@@ -41,7 +42,7 @@ impl Held {
         module.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Keeps a module; whether it is another than before.
+    /// Stores a module and returns whether it changed.
     fn replace(&self, new: Module) -> bool {
         let mut module = self.module.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = *module != new;
@@ -49,7 +50,7 @@ impl Held {
         changed
     }
 
-    /// Keeps what came of fetching the module again, and tells the engine of it.
+    /// Stores the result of a refresh and reports it to the engine.
     fn take(&self, fetched: Result<Module, String>) {
         match fetched {
             Ok(module) => {
@@ -67,7 +68,8 @@ impl Held {
     }
 }
 
-/// Reads a module: a file, or all `*.alloy` files of a folder, under the names that `shown` gives.
+/// Reads a module from a file or from all `*.alloy` files in a directory. `shown` returns each
+/// file's display name.
 fn read(path: &Path, shown: impl Fn(&Path) -> String) -> Result<Vec<SourceFile>, String> {
     let unreadable = |error| format!("cannot read {}: {error}", shown(path));
     if !fs::metadata(path).map_err(unreadable)?.is_dir() {
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_its_alloy_files_by_name() {
+    fn directory_import_reads_alloy_files_in_name_order() {
         let folder = tempfile::tempdir().unwrap();
         for name in ["b.alloy", "a.alloy", "c.txt"] {
             fs::write(folder.path().join(name), name).unwrap();

@@ -1,4 +1,4 @@
-//! Imports a module from a text, most often one that another component exports.
+//! Imports a module from a string, typically one exported by another component.
 //!
 //! ```alloy
 //! import.string "library" {
@@ -14,7 +14,7 @@ use crate::graph::{self, ComponentContext, Module};
 /// The module.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// The text of the module. If it is a secret, not a line of it is shown where it is wrong.
+    /// The module source. If it is a secret, diagnostics do not quote it.
     #[attr]
     content: OptionalSecret,
 }
@@ -29,7 +29,7 @@ impl Arguments {
     }
 }
 
-/// Has the module.
+/// Holds the module.
 #[derive(Debug)]
 pub struct Component {
     held: Held,

@@ -1,4 +1,4 @@
-//! Exposes what a web server answers to other components, and asks again and again whether it is another.
+//! Polls a URL and exposes the response body to other components.
 //!
 //! ```alloy
 //! remote.http "targets" {
@@ -16,29 +16,30 @@ use tokio_util::sync::CancellationToken;
 use super::Kept;
 use crate::graph::{self, ComponentContext};
 
-/// Bytes of an answer: secrets, lists of targets and configurations are far below, and each change is
-/// evaluated in memory.
+/// Maximum response size. Secrets, target lists and configurations are much smaller, and every
+/// change is evaluated in memory.
 const CONTENT_BYTES_MAX: usize = 8 << 20;
 
-/// What is asked, and how.
+/// The URL to poll and the request settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Whether the content is a secret, which is never shown and only fits where secrets do.
+    /// Marks the content as a secret, which is never displayed and can only be used where secrets
+    /// are accepted.
     #[attr(default = false)]
     is_secret: bool,
     #[squash]
     source: PolledUrl,
 }
 
-/// What can be referred to.
+/// The exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// The body of the last answer, without white space around it.
+    /// The body of the last response, with surrounding whitespace trimmed.
     #[attr]
     content: OptionalSecret,
 }
 
-/// Asks again and again.
+/// Polls the URL.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -88,7 +89,8 @@ impl Component {
         let source = &self.arguments.source;
         let body = source.ask(&self.client, CONTENT_BYTES_MAX).await?;
         let text = std::str::from_utf8(&body);
-        let text = text.map_err(|_| format!("{} answered with no UTF-8 text", source.url()))?;
+        let text =
+            text.map_err(|_| format!("the response from {} is not valid UTF-8", source.url()))?;
         Ok(text.trim().to_owned())
     }
 }

@@ -1,4 +1,4 @@
-//! Values that are elsewhere: what was fetched last is what other components can refer to.
+//! Components that fetch remote values and export the most recent one.
 
 pub mod http;
 pub mod kubernetes;
@@ -16,10 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::graph::{ComponentContext, Health};
 
-/// How long to wait at most until something is asked for again that could not be fetched.
+/// Maximum delay before a failed fetch is retried.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// What was fetched last.
+/// The last successfully fetched value.
 #[derive(Debug)]
 struct Kept<T> {
     ctx: ComponentContext,
@@ -41,8 +41,7 @@ impl<T: Clone + Default + PartialEq> Kept<T> {
         *self.value.lock().unwrap_or_else(PoisonError::into_inner) = new;
     }
 
-    /// Fetches at each poll, and publishes what is another than before. What was there stays where nothing
-    /// can be fetched.
+    /// Fetches on every tick and publishes changes. The previous value is kept if a fetch fails.
     async fn follow<F: Future<Output = Result<T, String>>, E: syntax::Exports>(
         &self,
         mut polls: Interval,
@@ -68,7 +67,7 @@ impl<T: Clone + Default + PartialEq> Kept<T> {
                     }
                 }
                 Err(why) => {
-                    tracing::error!(component = %self.ctx.id(), "cannot fetch: {why}; what was there stays");
+                    tracing::error!(component = %self.ctx.id(), "cannot fetch: {why}; keeping the previous value");
                     self.ctx.report(Health::unhealthy(why));
                     polls.reset_after(polls.period().min(AGAIN));
                 }

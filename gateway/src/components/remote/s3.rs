@@ -1,5 +1,7 @@
-//! Exposes a file that is kept in S3, or where that is spoken, to other components, and asks again and again whether it
-//! is another.
+//! Polls a file in S3 or S3-compatible storage and exposes its content to other components.
+//!
+//! If `client` has no key, credentials come from the environment, a profile or the instance. Until
+//! the first successful fetch, the content is empty and the component reports the error.
 //!
 //! ```alloy
 //! remote.s3 "token" {
@@ -11,9 +13,6 @@
 //!     }
 //! }
 //! ```
-//!
-//! Without a key in `client` it is asked with what the environment, a profile, or the machine has. Until the file is
-//! there for the first time, the content is empty, and the component says what is missing.
 
 use std::{
     sync::{
@@ -38,19 +37,20 @@ use tokio_util::sync::CancellationToken;
 use super::Kept;
 use crate::graph::{self, ComponentContext};
 
-/// Bytes of a file: secrets, lists of targets and configurations are far below, and each change is evaluated in memory.
+/// Maximum file size. Secrets, target lists and configurations are much smaller, and every change
+/// is evaluated in memory.
 const CONTENT_BYTES_MAX: usize = 8 << 20;
 
-/// How long the storage may take.
+/// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The shortest time between two questions, as in Alloy.
+/// Lower limit of the poll interval, as in Alloy.
 const POLL_MIN: Duration = Duration::from_secs(30);
 
-/// The region of those who speak as S3 does and have none.
+/// Default region for S3-compatible services that have no regions.
 const USUAL_REGION: &str = "us-east-1";
 
-/// What stands in the path of a URL as it is.
+/// Characters to percent-encode in a URL path.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -58,48 +58,50 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~')
     .remove(b'/');
 
-/// Which file, and how it is asked for.
+/// The file to read and how to poll it.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The file: `s3://bucket/folder/file`.
+    /// The file's location, as `s3://bucket/folder/file`.
     #[attr]
     path: String,
-    /// Whether the content is a secret, which is never shown and only fits where secrets do.
+    /// Marks the content as a secret, which is never displayed and can only be used where secrets
+    /// are accepted.
     #[attr(default = false)]
     is_secret: bool,
-    /// How often it is asked for; more than 30 s.
+    /// How often to poll the file. Must be greater than 30 seconds.
     #[attr(default = "10m")]
     poll_frequency: Duration,
-    /// How it is asked for.
+    /// S3 client settings.
     #[block]
     client: Option<ClientBlock>,
 }
 
-/// How a file is asked for.
+/// S3 client settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ClientBlock {
-    /// Whether any server is believed to be the right one: whoever is on the way can then read and change what is sent.
-    /// For none at all, let `endpoint` begin with `http://`.
+    /// Disables verification of the server certificate. This allows man-in-the-middle attacks. To
+    /// disable TLS entirely, use an `http://` endpoint.
     #[attr(default = false)]
     disable_ssl: bool,
-    /// Who is asked in place of AWS: `https://host:port`.
+    /// A custom endpoint to use instead of AWS, as `https://host:port`.
     #[attr(default)]
     endpoint: String,
-    /// Name of the key.
+    /// The access key ID.
     #[attr(default)]
     key: String,
     /// Region of the bucket.
     #[attr(default)]
     region: String,
-    /// The key.
+    /// The secret access key.
     #[attr]
     secret: Option<Secret>,
-    /// The region that requests are signed for, if not that of the bucket.
+    /// The region used to sign requests, if it differs from the bucket's.
     #[attr(default)]
     signing_region: String,
-    /// Whether the bucket stands in the path of URLs and not before the host, as most others than AWS want it.
+    /// Puts the bucket in the URL path instead of the host name, as most S3-compatible services
+    /// require.
     #[attr(default = false)]
     use_path_style: bool,
 }
@@ -127,7 +129,7 @@ impl Arguments {
         self.place().map(drop).map_err(|why| ("path", why))
     }
 
-    /// The bucket, and the file in it.
+    /// Splits the path into bucket and object key.
     fn place(&self) -> Result<(&str, &str), String> {
         let place = self.path.strip_prefix("s3://");
         let place = place.and_then(|place| place.split_once('/'));
@@ -147,7 +149,7 @@ impl Arguments {
         let key = key.filter(|(name, _)| !name.is_empty());
         let signer = Signer::of(region, "s3", key);
         match signer {
-            // Who is not AWS mostly has no regions.
+            // Most S3-compatible services have no regions.
             Err(_) if region.is_empty() && !client.endpoint.is_empty() => {
                 Signer::of(USUAL_REGION, "s3", key)
             }
@@ -155,7 +157,7 @@ impl Arguments {
         }
     }
 
-    /// Where the file is.
+    /// The URL of the object.
     fn url(&self, region: &str) -> Result<Uri, String> {
         let (bucket, file) = self.place()?;
         let file = utf8_percent_encode(file, PATH);
@@ -169,7 +171,8 @@ impl Arguments {
         };
         let in_path = client.is_some_and(|client| client.use_path_style);
         let address = match endpoint.split_once("://") {
-            // A certificate is for one name below, so a bucket with a point does not stand there.
+            // A wildcard certificate covers only one label, so bucket names with a dot need path
+            // style.
             Some((scheme, host)) if !in_path && !bucket.contains('.') => {
                 format!("{scheme}://{bucket}.{host}/{file}")
             }
@@ -179,7 +182,7 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// The exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
     /// The file's content.
@@ -187,7 +190,7 @@ pub struct Exports {
     content: OptionalSecret,
 }
 
-/// Asks again and again.
+/// Polls the file.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -195,7 +198,7 @@ pub struct Component {
     signer: Signer,
     client: HttpClient,
     content: Kept<String>,
-    /// Whether it was there at the start.
+    /// Whether the initial fetch succeeded.
     is_there: AtomicBool,
 }
 
@@ -250,7 +253,7 @@ impl graph::Component for Component {
 
 impl graph::Fetch for Component {
     async fn fetch(&self) -> Result<(), String> {
-        // Nobody waits for it at the start: that is over when the storage is not there, either.
+        // Startup does not fail if the storage is unavailable.
         if let Ok(content) = self.ask().await {
             self.content.set(content);
             self.is_there.store(true, Ordering::Relaxed);
@@ -270,17 +273,17 @@ impl Component {
         if status != StatusCode::OK {
             let said = String::from_utf8_lossy(answer.body());
             return Err(format!(
-                "{path}: {} answers {status}{}",
+                "{path}: {} returned {status}{}",
                 self.url,
                 why(&said)
             ));
         }
         let text = String::from_utf8(answer.into_body().to_vec());
-        text.map_err(|_| format!("{path} is no UTF-8 text"))
+        text.map_err(|_| format!("{path} is not valid UTF-8"))
     }
 }
 
-/// What the storage says of a refusal.
+/// Extracts the code and message from an S3 error response.
 fn why(said: &str) -> String {
     let part = |name: &str| {
         let (_, rest) = said.split_once(&format!("<{name}>"))?;
@@ -304,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_an_address() {
+    fn builds_object_urls() {
         for (text, expected) in [
             (
                 "path = \"s3://settings/a b/c.txt\"",
@@ -337,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_told_in_the_words_of_the_storage() {
+    fn errors_include_the_s3_code_and_message() {
         let said = "<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>";
         assert_eq!(why(said), ": AccessDenied, Access Denied");
         assert_eq!(why("<html>"), "");

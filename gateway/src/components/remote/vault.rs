@@ -1,7 +1,7 @@
-//! Exposes a secret of a HashiCorp Vault to other components.
+//! Exposes a HashiCorp Vault secret to other components.
 //!
-//! It is read from a key-value engine of version 2. The file of certificate authorities that `VAULT_CACERT`
-//! names in the environment is honoured, as by Vault's own clients.
+//! The secret is read from a KV version 2 secrets engine. As in Vault's own clients, the
+//! `VAULT_CACERT` environment variable sets the CA file.
 //!
 //! ```alloy
 //! remote.vault "credentials" {
@@ -33,61 +33,61 @@ use tokio_util::sync::CancellationToken;
 use super::Kept;
 use crate::graph::{self, ComponentContext};
 
-/// Bytes of an answer: a secret has at most 1 MiB in Vault.
+/// Maximum response size. Vault limits a secret to 1 MiB.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
 
-/// Which secret, and in whose name it is asked for.
+/// The secret to read and how to authenticate.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// The secret's name. Without it, `path` ends with it.
+    /// The name of the secret. If unset, `path` must end with the name.
     #[attr(default)]
     key: String,
-    /// The namespace, in Vault Enterprise.
+    /// The Vault Enterprise namespace.
     #[attr(default)]
     namespace: String,
-    /// Where the engine is mounted.
+    /// The mount path of the secrets engine.
     #[attr]
     path: String,
-    /// How often the secret is read again; `"0s"` is never.
+    /// How often to reread the secret. `"0s"` disables rereading.
     #[attr(default = "0s")]
     reread_frequency: Duration,
     /// The URL of the server.
     #[attr]
     server: String,
-    /// How the server is asked.
+    /// Timeout and retry settings.
     #[block(default)]
     client_options: ClientOptions,
-    /// Who asks: there must be one of these.
+    /// The authentication method. Exactly one is required.
     #[stages(prefix = "auth")]
     auth: Vec<Auth>,
 }
 
-/// How the server is asked.
+/// Timeout and retry settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ClientOptions {
-    /// How often a request is repeated that the server could not answer.
+    /// Maximum number of retries after a server error.
     #[attr(default = 2)]
     max_retries: u32,
-    /// The longest pause before that.
+    /// Maximum backoff between retries.
     #[attr(default = "1500ms")]
     max_retry_wait: Duration,
-    /// The first pause before that.
+    /// Initial backoff between retries.
     #[attr(default = "1s")]
     min_retry_wait: Duration,
-    /// How long an answer may take.
+    /// Request timeout.
     #[attr(default = "60s")]
     timeout: Duration,
 }
 
-/// What can be referred to.
+/// The exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// The texts in the secret by their names.
+    /// The secret's string values, by key.
     #[attr]
     data: BTreeMap<String, Secret>,
 }
@@ -119,14 +119,14 @@ impl Arguments {
             "" => self
                 .path
                 .split_once('/')
-                .ok_or("must be that of an engine and a secret where there is no key")?,
+                .ok_or("must have the form mount/secret if key is not set")?,
             key => (self.path.trim_matches('/'), key),
         };
         Ok(format!("{mount}/data/{name}"))
     }
 }
 
-/// Reads the secret again and again.
+/// Reads the secret periodically.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -192,20 +192,20 @@ impl Component {
         let answer = self.ask(Method::GET, &place, &token, None).await?;
         let Some(data) = answer["data"]["data"].as_object() else {
             return Err(format!(
-                "{place} has no data: is the engine one of version 2?"
+                "{place} has no data: check that the secrets engine is KV version 2"
             ));
         };
         let text = |(name, value): (&String, &Json)| match value.as_str() {
             Some(value) => Some((name.clone(), Secret::new(value))),
             None => {
-                tracing::warn!("{place} has {name:?}, which is no text and is left out");
+                tracing::warn!("skipping {name:?} in {place}: the value is not a string");
                 None
             }
         };
         Ok(data.iter().filter_map(text).collect())
     }
 
-    /// Asks for something below `/v1`, again if the server cannot answer now.
+    /// Sends a request to a path under `/v1`, retrying transient failures.
     async fn ask(
         &self,
         method: Method,
@@ -221,10 +221,11 @@ impl Component {
             let why = match asked {
                 Ok(answer) if answer.status().is_success() => {
                     let answer = serde_json::from_slice(answer.body());
-                    return answer.map_err(|_| format!("the answer to {path} is no JSON"));
+                    return answer
+                        .map_err(|_| format!("the response from {path} is not valid JSON"));
                 }
                 Ok(answer) if answer.status().is_server_error() => {
-                    format!("{path} was answered with {}", answer.status())
+                    format!("{path} returned {}", answer.status())
                 }
                 Ok(answer) => return Err(refusal(path, &answer)),
                 Err(why) => why,
@@ -248,7 +249,7 @@ impl Component {
         let server = self.arguments.server.trim_end_matches('/');
         let place: Uri = format!("{server}/v1/{path}")
             .parse()
-            .map_err(|_| format!("{path:?} is no path"))?;
+            .map_err(|_| format!("{path:?} is not a valid path"))?;
         let mut request =
             Request::new(body.map_or_else(Bytes::new, |body| body.to_string().into()));
         *request.method_mut() = method;
@@ -259,7 +260,7 @@ impl Component {
         ] {
             if !value.is_empty() {
                 let mut value = HeaderValue::from_str(value.trim())
-                    .map_err(|_| format!("the value of {name} cannot stand in a header"))?;
+                    .map_err(|_| format!("the value of {name} is not a valid HTTP header value"))?;
                 value.set_sensitive(true);
                 request.headers_mut().insert(name, value);
             }
@@ -271,14 +272,10 @@ impl Component {
     }
 }
 
-/// What the server says about a request that it does not take.
+/// Formats Vault's error response.
 fn refusal(path: &str, answer: &Response<Bytes>) -> String {
     let said: Json = serde_json::from_slice(answer.body()).unwrap_or_default();
     let errors = said["errors"].as_array().into_iter().flatten();
     let errors: Vec<&str> = errors.filter_map(Json::as_str).collect();
-    format!(
-        "{path} was answered with {} {}",
-        answer.status(),
-        errors.join("; ")
-    )
+    format!("{path} returned {} {}", answer.status(), errors.join("; "))
 }

@@ -1,4 +1,4 @@
-//! Calls of the API: Connect's unary protocol, which is a POST with a protobuf body.
+//! The API client. It uses Connect's unary protocol: a POST with a protobuf body.
 
 use std::time::Duration;
 
@@ -13,31 +13,31 @@ use super::messages::{
     UnregisterCollectorRequest,
 };
 
-/// How long the server may take to answer.
+/// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes of an answer: far more than a configuration has that people can still oversee.
+/// Maximum response size, far above that of any realistic configuration.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of an error's words that are repeated.
+/// Maximum number of bytes of a server's error message to include in an error.
 const WORDS_MAX: usize = 512;
 
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/proto");
 
-/// Connect's own header, which says which version of its protocol is spoken.
+/// The Connect protocol version header.
 const VERSION: (HeaderName, HeaderValue) = (
     HeaderName::from_static("connect-protocol-version"),
     HeaderValue::from_static("1"),
 );
 
-/// The service at one address. Cheap to clone.
+/// A client for one server. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Api {
     client: HttpClient,
     base: String,
 }
 
-/// Why a call failed, in Connect's JSON.
+/// A Connect JSON error.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Failure {
@@ -53,10 +53,10 @@ impl Api {
         }
     }
 
-    /// Asks for the configuration.
+    /// Fetches the configuration.
     ///
     /// # Errors
-    /// A sentence that says what the server did.
+    /// Returns a message that describes the failed request.
     pub(super) async fn get_config(
         &self,
         request: &GetConfigRequest,
@@ -64,19 +64,19 @@ impl Api {
         self.call("GetConfig", request).await
     }
 
-    /// Introduces this gateway.
+    /// Registers this gateway.
     ///
     /// # Errors
-    /// As [`Api::get_config`].
+    /// See [`Api::get_config`].
     pub(super) async fn register(&self, request: &RegisterCollectorRequest) -> Result<(), String> {
         let Nothing {} = self.call("RegisterCollector", request).await?;
         Ok(())
     }
 
-    /// Takes leave.
+    /// Unregisters this gateway.
     ///
     /// # Errors
-    /// As [`Api::get_config`].
+    /// See [`Api::get_config`].
     pub(super) async fn unregister(&self, id: &str) -> Result<(), String> {
         let request = UnregisterCollectorRequest { id: id.to_owned() };
         let Nothing {} = self.call("UnregisterCollector", &request).await?;
@@ -91,7 +91,7 @@ impl Api {
         let address = format!("{}/collector.v1.CollectorService/{method}", self.base);
         let url: Uri = address
             .parse()
-            .map_err(|error| format!("url {:?} is none: {error}", self.base))?;
+            .map_err(|error| format!("invalid url {:?}: {error}", self.base))?;
         let (name, value) = VERSION;
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, PROTOBUF), (name, value)]);
         let mut request = Request::new(Bytes::from(request.encode_to_vec()));
@@ -115,16 +115,16 @@ impl Api {
                 .and_then(|kind| kind.to_str().ok())
                 .unwrap_or("nothing");
             return Err(format!(
-                "{address} answers with {kind} instead of application/proto: it is no server of \
-                 the alloy-remote-config API"
+                "{address} returned {kind} instead of application/proto: it is not an \
+                 alloy-remote-config API server"
             ));
         }
         A::decode(answer.body().clone())
-            .map_err(|error| format!("{address} answers with what cannot be read: {error}"))
+            .map_err(|error| format!("failed to decode the response from {address}: {error}"))
     }
 }
 
-/// What an answer that is no success says, and what to look for.
+/// Formats an error response, with a troubleshooting hint.
 fn failure(status: StatusCode, body: &[u8]) -> String {
     let failure: Failure = serde_json::from_slice(body).unwrap_or_default();
     let mut words = match (failure.code.as_str(), failure.message) {
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_says_what_the_server_said_and_what_to_look_for() {
+    fn failure_includes_server_message_and_hint() {
         for (status, body, expected) in [
             (401, "", "answers 401 Unauthorized: check the credentials"),
             (

@@ -1,4 +1,4 @@
-//! What is kept on disk: who this gateway is, and the last configuration that ran.
+//! Persistent state: the gateway's ID and the last successfully loaded configuration.
 
 use std::{
     fs, io,
@@ -9,10 +9,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// The folder of the configurations under the storage path, as Alloy has it.
+/// Subdirectory of the storage path for cached configurations, as in Alloy.
 const FOLDER: &str = "remotecfg";
 
-/// The file with the identifier that was made up, as Alloy's `alloy_seed.json`.
+/// The file that holds the generated ID, like Alloy's `alloy_seed.json`.
 const SEED: &str = "corten_seed.json";
 
 #[derive(Serialize, Deserialize)]
@@ -23,10 +23,10 @@ struct Seed {
     version: String,
 }
 
-/// The identifier of this gateway, the same after each restart.
+/// Returns the gateway's ID, which is stable across restarts.
 ///
 /// # Errors
-/// If it cannot be kept.
+/// Fails if a new ID cannot be saved.
 pub(super) fn identifier(storage: &Path) -> Result<String, String> {
     let path = storage.join(SEED);
     if let Ok(text) = fs::read(&path)
@@ -43,7 +43,7 @@ pub(super) fn identifier(storage: &Path) -> Result<String, String> {
     let text = serde_json::to_vec(&seed).map_err(|error| error.to_string())?;
     write(&path, &text).map_err(|error| {
         let path = path.display();
-        format!("cannot keep the gateway's identifier in {path}: {error}; set id instead")
+        format!("cannot save the gateway's identifier to {path}: {error}; set id instead")
     })?;
     Ok(seed.id)
 }
@@ -65,15 +65,15 @@ fn random_identifier() -> String {
     parts.join("-")
 }
 
-/// Where the last good configuration is kept.
+/// The on-disk cache of the last good configuration.
 #[derive(Clone, Debug)]
 pub(super) struct Cache {
     path: PathBuf,
 }
 
 impl Cache {
-    /// The place for what a server says to a gateway of these properties: another server or another
-    /// gateway has another.
+    /// Derives the cache path from `properties`, so that each combination of server and gateway has
+    /// its own file.
     pub(super) fn new(storage: &Path, properties: &str) -> Self {
         let sum = Sha256::digest(properties);
         let name: String = sum
@@ -86,10 +86,10 @@ impl Cache {
         }
     }
 
-    /// The configuration that was kept, if there is one.
+    /// Reads the cached configuration, if any.
     ///
     /// # Errors
-    /// If there is one and it cannot be read.
+    /// Fails if the file exists but cannot be read.
     pub(super) async fn read(&self) -> Result<Option<String>, String> {
         match tokio::fs::read_to_string(&self.path).await {
             Ok(text) => Ok(Some(text)),
@@ -101,10 +101,10 @@ impl Cache {
         }
     }
 
-    /// Keeps a configuration that runs.
+    /// Caches a successfully loaded configuration.
     ///
     /// # Errors
-    /// If it cannot be written; the one before is still there.
+    /// Fails if the file cannot be written. The previous one is left intact.
     pub(super) async fn write(&self, text: String) -> Result<(), String> {
         let path = self.path.clone();
         let written = tokio::task::spawn_blocking(move || write(&path, text.as_bytes())).await;
@@ -113,7 +113,7 @@ impl Cache {
     }
 }
 
-/// Writes a file whole, or not at all. Only its owner may read it.
+/// Writes a file atomically, readable only by its owner.
 fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
 
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gateway_keeps_its_identifier() {
+    fn identifier_is_persistent() {
         let folder = tempfile::tempdir().unwrap();
         let first = identifier(folder.path()).unwrap();
         assert_eq!(identifier(folder.path()).unwrap(), first);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_server_and_gateway_has_a_place_of_its_own() {
+    async fn cache_is_separate_per_server_and_gateway() {
         let folder = tempfile::tempdir().unwrap();
         let (one, other) = (
             Cache::new(folder.path(), "a"),

@@ -1,4 +1,4 @@
-//! Follows what the server says: fetches, loads, keeps what runs, and reports how it went.
+//! The poll loop: fetches, loads and caches the remote configuration, and reports its status.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
@@ -18,17 +18,17 @@ use super::{
 };
 use crate::services::BesideHold;
 
-/// Polls are spread by so much, so that a fleet that started together does not ask together.
+/// Poll jitter, so that gateways that started together do not poll in lockstep.
 const JITTER: Duration = Duration::from_millis(100);
 
-/// How long taking leave may take while the gateway stops.
+/// Timeout for unregistering during shutdown.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the first answer is waited for before the configuration that was kept runs. What a server
-/// says comes first, so that it can replace a configuration that makes a gateway fall over.
+/// How long to wait for the first response before loading the cached configuration. The server
+/// takes priority so that it can replace a configuration that crashes the gateway.
 const FIRST_PATIENCE: Duration = Duration::from_secs(3);
 
-/// What is told to the server once, and again only when it has changed or did not arrive.
+/// A value that is sent to the server only when it has changed or the last send failed.
 #[derive(Debug, Default)]
 struct Told<T> {
     now: Option<T>,
@@ -40,7 +40,7 @@ impl<T: Clone + PartialEq> Told<T> {
         self.now.is_some() && self.now != self.sent
     }
 
-    /// What is to be sent, taken as sent.
+    /// Returns the value if it needs sending, and marks it as sent.
     fn send(&mut self) -> Option<T> {
         if !self.is_new() {
             return None;
@@ -49,13 +49,13 @@ impl<T: Clone + PartialEq> Told<T> {
         self.now.clone()
     }
 
-    /// What was taken as sent did not arrive.
+    /// Marks the value as unsent after a failed request.
     fn lost(&mut self) {
         self.sent = None;
     }
 }
 
-/// Who asks, and how often.
+/// The gateway's identity and poll interval.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) id: String,
@@ -64,18 +64,18 @@ pub(super) struct Identity {
     pub(super) poll_frequency: Duration,
 }
 
-/// A configuration that came and could not be loaded.
+/// A received configuration that failed to load.
 #[derive(Debug)]
 struct Refused {
     text: String,
     mistakes: String,
 }
 
-/// What the server said when it was asked.
+/// The result of one poll.
 struct Answer {
     registered: Result<(), String>,
     fetched: Result<GetConfigResponse, String>,
-    /// How long it took to say it.
+    /// The request duration.
     after: Duration,
 }
 
@@ -88,12 +88,12 @@ pub(super) struct Follower {
     beside: Arc<BesideHold>,
     meters: Meters,
     is_registered: bool,
-    /// The server's own sum of the last configuration that it sent.
+    /// The server's hash of the last configuration it sent.
     remote_hash: String,
-    /// Sums of the last one that came, and of the one that runs.
+    /// Hashes of the last received configuration and of the running one.
     received: Option<String>,
     loaded: Option<String>,
-    /// The last one that came, if it could not be loaded.
+    /// The last received configuration, if it failed to load.
     refused: Option<Refused>,
     status: Told<RemoteConfigStatus>,
     effective: Told<EffectiveConfig>,
@@ -127,7 +127,7 @@ impl Follower {
         }
     }
 
-    /// Polls until told to stop, then takes leave. Says how it goes whenever that has changed.
+    /// Polls until stopped, then unregisters. Calls `report` whenever the outcome changes.
     pub(super) async fn run(mut self, stop: &CancellationToken, report: impl Fn(Result<(), &str>)) {
         let mut is_first = true;
         let mut last = None;
@@ -148,7 +148,7 @@ impl Follower {
                 () = tokio::time::sleep(self.identity.poll_frequency + jitter) => {}
             }
         }
-        // Who comes next goes on in this one's place.
+        // After a reload, the new instance keeps the registration.
         if self.beside.is_last() {
             self.leave().await;
         }
@@ -160,11 +160,11 @@ impl Follower {
         if self.is_registered
             && let Ok(Err(error)) = leave.await
         {
-            tracing::warn!(block = "remotecfg", "cannot take leave: {error}");
+            tracing::warn!(block = "remotecfg", "failed to unregister: {error}");
         }
     }
 
-    /// Introduces the gateway if that has not been done, then fetches and loads.
+    /// Registers the gateway if necessary, then fetches and loads the configuration.
     async fn poll(&mut self, is_first: bool) -> Result<(), String> {
         let Answer {
             registered,
@@ -200,8 +200,8 @@ impl Follower {
         }
     }
 
-    /// Asks the server. The first time, the configuration that ran last runs if it takes long to
-    /// answer, or cannot.
+    /// Queries the server. On the first poll, loads the cached configuration if the server is slow
+    /// or fails.
     async fn ask(&mut self, is_first: bool) -> Answer {
         let (api, id) = (self.api.clone(), &self.identity);
         let register = (!self.is_registered).then(|| RegisterCollectorRequest {
@@ -237,7 +237,7 @@ impl Follower {
         asked.await
     }
 
-    /// Asks for the configuration, and tells what is new.
+    /// Builds a configuration request that includes any status changes.
     fn request(&mut self) -> GetConfigRequest {
         GetConfigRequest {
             id: self.identity.id.clone(),
@@ -248,7 +248,8 @@ impl Follower {
         }
     }
 
-    /// Tells what is new and does not wait for the next poll. What the answer says will be said again.
+    /// Reports status changes without waiting for the next poll. The response is ignored; the next
+    /// poll fetches it again.
     async fn tell(&mut self) {
         let request = self.request();
         let since = Instant::now();
@@ -265,7 +266,7 @@ impl Follower {
 
     async fn not_modified(&mut self) {
         if let Some(Refused { text, .. }) = self.refused.take() {
-            // Why it could not be loaded may have been elsewhere, as a module that could not be fetched.
+            // The failure may have been transient, such as a module that could not be fetched.
             self.load_received(text).await;
         } else if self.loaded == self.received
             && let Some(sum) = &self.loaded
@@ -275,7 +276,7 @@ impl Follower {
         }
     }
 
-    /// Runs what has come, unless it is known.
+    /// Loads a received configuration unless it is unchanged.
     async fn take(&mut self, response: GetConfigResponse) {
         if !response.hash.is_empty() {
             self.remote_hash = response.hash;
@@ -288,7 +289,7 @@ impl Follower {
         self.refused = None;
         self.meters.received(&sum);
         if self.loaded.as_ref() == Some(&sum) {
-            // A mistake was taken back, or it was kept: what is there already runs.
+            // Already running: a bad change was reverted, or it was loaded from the cache.
             self.meters.loaded(&sum);
             return self.becomes(Status::Applied, "");
         }
@@ -299,7 +300,7 @@ impl Follower {
     async fn load_received(&mut self, text: String) {
         match self.load(&text).await {
             Ok(()) => {
-                tracing::info!(block = "remotecfg", "the remote configuration runs");
+                tracing::info!(block = "remotecfg", "loaded the remote configuration");
                 self.becomes(Status::Applied, "");
                 if let Err(error) = self.cache.write(text).await {
                     tracing::error!(block = "remotecfg", "{error}");
@@ -313,7 +314,7 @@ impl Follower {
         }
     }
 
-    /// Runs the configuration that ran last, if one was kept.
+    /// Loads the cached configuration, if any.
     async fn load_kept(&mut self) {
         let text = match self.cache.read().await {
             Ok(Some(text)) => text,
@@ -323,16 +324,16 @@ impl Follower {
         match self.load(&text).await {
             Ok(()) => tracing::warn!(
                 block = "remotecfg",
-                "the server cannot be asked: the configuration that it sent last runs"
+                "the server is unavailable; running the cached remote configuration"
             ),
             Err(error) => tracing::error!(
                 block = "remotecfg",
-                "the configuration that the server sent last was not loaded: {error}"
+                "failed to load the cached remote configuration: {error}"
             ),
         }
     }
 
-    /// Runs a text in place of the present one. As in Alloy, an empty one changes nothing.
+    /// Replaces the running configuration. As in Alloy, an empty one changes nothing.
     async fn load(&mut self, text: &str) -> Result<(), String> {
         if !text.is_empty() {
             self.beside.run(text.to_owned()).await?;
@@ -352,7 +353,7 @@ impl Follower {
     }
 }
 
-/// A sum that tells one configuration from another.
+/// A short hash that identifies a configuration.
 fn sum(text: &str) -> String {
     let sum = Sha256::digest(text);
     sum.iter()

@@ -1,56 +1,56 @@
-//! The messages of the public alloy-remote-config API, `collector.v1`, as far as they are used.
+//! The subset of the public alloy-remote-config API messages (`collector.v1`) that Corten uses.
 
 use std::collections::BTreeMap;
 
-/// Asks for the configuration of a collector, and says how the last one fared.
+/// Requests a collector's configuration and reports the status of the previous one.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetConfigRequest {
-    /// Who asks.
+    /// The collector ID.
     #[prost(string, tag = "1")]
     pub id: String,
-    /// The sum that came with the configuration that is known.
+    /// The hash of the last received configuration.
     #[prost(string, tag = "3")]
     pub hash: String,
-    /// What the server decides by.
+    /// Attributes that the server uses to select a configuration.
     #[prost(btree_map = "string, string", tag = "4")]
     pub local_attributes: BTreeMap<String, String>,
-    /// What became of the last configuration; left out while it has not changed.
+    /// The status of the last configuration; omitted if unchanged.
     #[prost(message, optional, tag = "5")]
     pub remote_config_status: Option<RemoteConfigStatus>,
-    /// What runs; left out while it has not changed.
+    /// The running configuration; omitted if unchanged.
     #[prost(message, optional, tag = "6")]
     pub effective_config: Option<EffectiveConfig>,
 }
 
-/// What became of a configuration.
+/// The outcome of loading a configuration.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RemoteConfigStatus {
-    /// In a word.
+    /// The status code.
     #[prost(enumeration = "Status", tag = "1")]
     pub status: i32,
-    /// Why, if it failed.
+    /// The error message, if loading failed.
     #[prost(string, tag = "2")]
     pub error_message: String,
 }
 
-/// What became of a configuration, in a word.
+/// The status code of a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum Status {
-    /// Nothing has come yet.
+    /// No configuration has been received yet.
     Unset = 0,
-    /// It runs.
+    /// The configuration is running.
     Applied = 1,
-    /// It is being loaded.
+    /// The configuration is being loaded.
     Applying = 2,
-    /// It could not be fetched or loaded.
+    /// The configuration could not be fetched or loaded.
     Failed = 3,
 }
 
-/// What runs.
+/// The running configuration.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct EffectiveConfig {
-    /// Its files.
+    /// The configuration files.
     #[prost(message, optional, tag = "1")]
     pub config_map: Option<AgentConfigMap>,
 }
@@ -58,18 +58,18 @@ pub struct EffectiveConfig {
 /// Files by name.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AgentConfigMap {
-    /// The files; one without a name where there is only one.
+    /// The files by name. A single file has an empty name.
     #[prost(btree_map = "string, message", tag = "1")]
     pub config_map: BTreeMap<String, AgentConfigFile>,
 }
 
-/// A file.
+/// A configuration file.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AgentConfigFile {
-    /// Its content.
+    /// The file content.
     #[prost(bytes = "vec", tag = "1")]
     pub body: Vec<u8>,
-    /// What the content is.
+    /// The MIME type of the content.
     #[prost(string, tag = "2")]
     pub content_type: String,
 }
@@ -77,44 +77,44 @@ pub struct AgentConfigFile {
 /// The configuration of a collector.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetConfigResponse {
-    /// All of it.
+    /// The full configuration text.
     #[prost(string, tag = "1")]
     pub content: String,
-    /// A sum to ask with the next time.
+    /// The hash to send with the next request.
     #[prost(string, tag = "2")]
     pub hash: String,
-    /// Whether it is the one that is known, and left out here.
+    /// Whether the configuration is unchanged, in which case `content` is omitted.
     #[prost(bool, tag = "3")]
     pub not_modified: bool,
 }
 
-/// Introduces a collector.
+/// Registers a collector.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RegisterCollectorRequest {
-    /// Who it is.
+    /// The collector ID.
     #[prost(string, tag = "1")]
     pub id: String,
-    /// What it is called.
+    /// The collector's human-readable name.
     #[prost(string, tag = "3")]
     pub name: String,
-    /// What the server decides by.
+    /// Attributes that the server uses to select a configuration.
     #[prost(btree_map = "string, string", tag = "4")]
     pub local_attributes: BTreeMap<String, String>,
 }
 
-/// Takes leave.
+/// Unregisters a collector.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UnregisterCollectorRequest {
-    /// Who goes.
+    /// The collector ID.
     #[prost(string, tag = "1")]
     pub id: String,
 }
 
-/// The answers that say nothing.
+/// An empty response.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Nothing {}
 
-/// What runs, if it is this.
+/// Wraps configuration text in an [`EffectiveConfig`].
 pub fn effective(text: &str) -> EffectiveConfig {
     let file = AgentConfigFile {
         body: text.as_bytes().to_vec(),

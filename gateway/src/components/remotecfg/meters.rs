@@ -1,4 +1,4 @@
-//! How following the server goes, under Alloy's names.
+//! Remote configuration metrics, named as in Alloy.
 
 use std::{
     fmt,
@@ -12,7 +12,7 @@ use prometheus_client::{
 
 use crate::telemetry::Metrics;
 
-/// The bounds of a request's duration, in seconds: those that Prometheus's clients use by default.
+/// Request duration buckets in seconds: the defaults of the Prometheus client libraries.
 const BOUNDS: [f64; 11] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 ];
@@ -22,7 +22,7 @@ struct Sum {
     hash: String,
 }
 
-/// The meters. Cheap to clone.
+/// The metrics. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Meters {
     hash: Family<Sum, Gauge>,
@@ -40,10 +40,10 @@ impl Meters {
         let gauge = |name, help: &str| metrics.single(name, help, Gauge::default);
         let counter = |name, help: &str| metrics.single(name, help, Counter::default);
         Self {
-            hash: metrics.family("remotecfg_hash", "The remote configuration that runs"),
+            hash: metrics.family("remotecfg_hash", "Hash of the running remote configuration"),
             received: metrics.family(
                 "remotecfg_last_received_hash",
-                "The remote configuration that came last",
+                "Hash of the last received remote configuration",
             ),
             successful: gauge(
                 "remotecfg_last_load_successful",
@@ -51,20 +51,23 @@ impl Meters {
             ),
             not_modified: gauge(
                 "remotecfg_last_load_not_modified",
-                "Whether the server said last that nothing has changed",
+                "Whether the last poll found the remote configuration unchanged",
             ),
             succeeded_at: gauge(
                 "remotecfg_last_load_success_timestamp_seconds",
-                "When the server last sent a configuration",
+                "Unix time at which a remote configuration was last received",
             ),
             failures: counter(
                 "remotecfg_load_failures",
-                "Remote configurations that could not be fetched",
+                "Number of failed attempts to fetch the remote configuration",
             ),
-            attempts: counter("remotecfg_load_attempts", "Times that the server was asked"),
+            attempts: counter(
+                "remotecfg_load_attempts",
+                "Number of attempts to fetch the remote configuration",
+            ),
             duration: metrics.single(
                 "remotecfg_request_duration_seconds",
-                "Time that the server took to answer",
+                "Duration of requests to the remote configuration server",
                 || Histogram::new(BOUNDS),
             ),
         }
@@ -72,12 +75,12 @@ impl Meters {
 }
 
 impl Meters {
-    /// The server answered, after this time.
+    /// Records the duration of a request.
     pub(super) fn answered(&self, after: Duration) {
         self.duration.observe(after.as_secs_f64());
     }
 
-    /// The server was asked, and sent a configuration or said that nothing has changed.
+    /// Records a successful poll.
     pub(super) fn attempted(&self, not_modified: bool) {
         self.attempts.inc();
         self.not_modified.set(i64::from(not_modified));
@@ -89,38 +92,38 @@ impl Meters {
         }
     }
 
-    /// The server was asked in vain.
+    /// Records a failed poll.
     pub(super) fn failed(&self) {
         self.attempts.inc();
         self.failures.inc();
         self.successful.set(0);
     }
 
-    /// This configuration came.
+    /// Records the hash of a received configuration.
     pub(super) fn received(&self, hash: &str) {
         only(&self.received, hash);
     }
 
-    /// This one runs.
+    /// Records the hash of the running configuration.
     pub(super) fn loaded(&self, hash: &str) {
         only(&self.hash, hash);
         self.successful.set(1);
     }
 
-    /// Nothing runs any more.
+    /// Records that no remote configuration is running.
     pub(super) fn ended(&self) {
         self.hash.clear();
         self.received.clear();
         self.successful.set(0);
     }
 
-    /// The one that came cannot run.
+    /// Records that the received configuration failed to load.
     pub(super) fn not_loaded(&self) {
         self.successful.set(0);
     }
 }
 
-/// Shows this sum and no other.
+/// Exposes this hash as the family's only series.
 fn only(family: &Family<Sum, Gauge>, hash: &str) {
     family.clear();
     let hash = hash.to_owned();

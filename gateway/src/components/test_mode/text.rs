@@ -1,11 +1,11 @@
-//! Telemetry as people write it in a test: a text for each item.
+//! The text format for telemetry in configuration tests: one string per item.
 //!
 //! ```text
 //! {job="a"} a line                                   a log line with its labels
 //! 2026-01-01T00:00:00Z {job="a"} {trace="1"} a line  the same with its time and structured metadata
 //! up{job="a"} 1                                      a sample
-//! {"resourceSpans": [...]}                           a request of OTLP
-//! {service_name="a"}                                a profile, of which only the labels are told
+//! {"resourceSpans": [...]}                           an OTLP request
+//! {service_name="a"}                                a profile, described only by its labels
 //! ```
 
 use std::{num::NonZeroU64, sync::Arc};
@@ -25,7 +25,7 @@ use crate::{
     components::{loki, prometheus},
 };
 
-/// What the first field of a request says that it holds.
+/// Maps the top-level field of an OTLP request to its signal.
 const SIGNALS: [(&str, protos::Signal); 6] = [
     ("resourceLogs", protos::Signal::Logs),
     ("resource_logs", protos::Signal::Logs),
@@ -35,21 +35,21 @@ const SIGNALS: [(&str, protos::Signal); 6] = [
     ("resource_spans", protos::Signal::Traces),
 ];
 
-/// Which request of OTLP a value is, if it is one.
+/// The signal of a JSON value, if it is an OTLP request.
 pub(crate) fn signal(value: &Value) -> Option<protos::Signal> {
     let named = SIGNALS.iter().find(|(key, _)| value.get(key).is_some());
     named.map(|(_, signal)| *signal)
 }
 
-/// The time of a sample that says none.
+/// Sentinel for a sample without a timestamp.
 const UNTOLD: i64 = i64::MIN;
 
-// === What goes in ===
+// === Input ===
 
-/// The telemetry that some texts are to a component.
+/// Parses test input into payloads for a component of this family.
 ///
 /// # Errors
-/// If one of them is nothing that such a component takes.
+/// Fails if an item is not valid for the family.
 pub(crate) fn payloads(family: Family, texts: &[String]) -> Result<Vec<Payload>, String> {
     match family {
         Family::Loki => {
@@ -102,12 +102,12 @@ fn otlp(signal: protos::Signal, body: Bytes) -> Payload {
     Payload::Otlp(Otlp::plain(signal, items, body))
 }
 
-/// The encoded request that a text is, if it is one.
+/// Encodes the text as protobuf, if it is an OTLP JSON request.
 fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, String> {
     let value = match serde_json::from_str::<Value>(text) {
         Ok(value) => value,
         Err(error) if SIGNALS.iter().any(|(key, _)| text.contains(key)) => {
-            return Err(format!("a request of OTLP is no JSON: {error}"));
+            return Err(format!("the OTLP request is not valid JSON: {error}"));
         }
         Err(_) => return Ok(None),
     };
@@ -116,11 +116,11 @@ fn request(text: &str) -> Result<Option<(protos::Signal, Bytes)>, String> {
     };
     let budget = Budget::for_bodies(text.len() as u64);
     let body = json::to_protobuf(signal, text.as_bytes(), &budget);
-    let body = body.map_err(|error| format!("a request holds no {signal}: {error}"))?;
+    let body = body.map_err(|error| format!("invalid OTLP {signal} request: {error}"))?;
     Ok(Some((signal, body.into())))
 }
 
-/// The samples of an exposition. Those that say no time are of this one.
+/// Parses samples in the exposition format. Samples without a timestamp get `now`.
 fn samples(texts: &[String], now: i64) -> Result<Prometheus, String> {
     let options = exposition::Options::default();
     let mut parser = exposition::Parser::new(exposition::Format::Text, options);
@@ -140,7 +140,7 @@ fn samples(texts: &[String], now: i64) -> Result<Prometheus, String> {
                 let name = String::from_utf8_lossy(sample.series.raw()).into_owned();
                 let found = sample.series.labels(&mut labels).is_ok();
                 if !found || labels.encode(&mut encoded).is_err() {
-                    return Err(format!("{name} has a label twice"));
+                    return Err(format!("{name} has a duplicate label"));
                 }
                 let time = sample.timestamp.unwrap_or(now);
                 writer.sample(&encoded, sample.value, time, None);
@@ -176,7 +176,7 @@ pub(crate) fn streams(request: &[u8]) -> Loki {
     Loki::new(streams.collect())
 }
 
-/// A log line, as far as it is written down.
+/// A log line with optional timestamp, labels and metadata.
 struct Line<'t> {
     time: Option<Timestamp>,
     labels: Option<Labels>,
@@ -220,7 +220,7 @@ impl<'t> Line<'t> {
         i64::try_from(time.as_nanosecond()).unwrap_or_default()
     }
 
-    /// A line for Loki.
+    /// Converts the line to a Loki entry.
     fn entry(self) -> (Labels, Entry) {
         let metadata = self.metadata.iter().flat_map(Labels::iter);
         let metadata = metadata.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -232,7 +232,7 @@ impl<'t> Line<'t> {
         (self.labels.unwrap_or_default(), entry)
     }
 
-    /// A log record of OpenTelemetry, whose attributes are the labels.
+    /// Converts the line to an OTLP log record, with the labels as attributes.
     fn record(self) -> Value {
         let labels = self.labels.iter().flat_map(Labels::iter);
         let attributes =
@@ -245,7 +245,7 @@ impl<'t> Line<'t> {
     }
 }
 
-/// The labels that a text begins with, as in `{job="a"} text`, and the rest. A line of JSON has none.
+/// Splits `{job="a"} text` into its leading labels and the rest. A JSON line has no labels.
 fn labels(text: &str) -> Option<(Labels, &str)> {
     let (mut quote, mut is_escaped) = (None, false);
     for (at, letter) in text.char_indices() {
@@ -266,19 +266,19 @@ fn labels(text: &str) -> Option<(Labels, &str)> {
     None
 }
 
-// === What comes out ===
+// === Output ===
 
-/// What was expected beside what came.
+/// Expected and actual output.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Sides {
     /// Items whose order does not matter.
     Items {
-        /// Those that were expected.
+        /// The expected items.
         expected: Vec<String>,
-        /// Those that came, with as much of them as the others say.
+        /// The actual items, reduced to the fields that the expected ones specify.
         came: Vec<String>,
     },
-    /// Requests of OTLP.
+    /// OTLP requests.
     Request {
         signal: protos::Signal,
         expected: Bytes,
@@ -286,10 +286,10 @@ pub(crate) enum Sides {
     },
 }
 
-/// Puts what was expected beside what came, in the same form.
+/// Converts expected and actual output to the same form for comparison.
 ///
 /// # Errors
-/// If what was expected cannot be read.
+/// Fails if the expected output cannot be parsed.
 pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<Sides, String> {
     let mut requests = Vec::new();
     for text in expected {
@@ -352,7 +352,8 @@ pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<Sides, St
     })
 }
 
-/// A sample whose value has no more digits than sums of the same numbers share, in whatever order they are made.
+/// Rounds a sample's value so that the order of floating-point additions does not affect
+/// comparison.
 fn rounded(text: String) -> String {
     let Some((series, number)) = text.rsplit_once(' ') else {
         return text;
@@ -366,7 +367,7 @@ fn rounded(text: String) -> String {
     }
 }
 
-/// What is shown of log lines.
+/// Which fields of a log line to display.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shown {
     time: bool,
@@ -375,14 +376,14 @@ pub(crate) struct Shown {
 }
 
 impl Shown {
-    /// What tells lines apart.
+    /// The fields that distinguish lines.
     pub(crate) const ALL: Self = Self {
         time: false,
         labels: true,
         metadata: true,
     };
 
-    /// All that can be written down.
+    /// All fields of the text format.
     const WHOLE: Self = Self {
         time: true,
         ..Self::ALL
@@ -405,7 +406,7 @@ impl Shown {
     fn write(self, time: Option<String>, labels: &Labels, metadata: &Labels, line: &str) -> String {
         let time = time.filter(|_| self.time);
         let labels = self.labels.then(|| labels.to_string());
-        // Nobody wants to read of metadata that is not there.
+        // Omit empty metadata.
         let metadata = Some(metadata).filter(|it| self.metadata && !it.is_empty());
         let line = line.replace('\n', "\\n");
         let parts = [time, labels, metadata.map(ToString::to_string), Some(line)];
@@ -413,13 +414,14 @@ impl Shown {
     }
 }
 
-/// The first items of a payload as [`payloads`] reads them. What cannot be written down is left out.
+/// Formats the first items of a payload in the form that [`payloads`] parses. Items with no text
+/// form are skipped.
 pub(crate) fn written(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
     let lines = match payload {
         Payload::Loki(_) => items(payload, Shown::WHOLE),
         Payload::Prometheus(series) => {
             let samples = prometheus::echo::samples(series.body()).into_iter();
-            // So are histograms shown.
+            // This pattern identifies histograms.
             let plain =
                 samples.filter(|(text, _)| !(text.contains(" count ") && text.contains(" sum ")));
             plain.map(|(text, time)| format!("{text} {time}")).collect()
@@ -439,7 +441,7 @@ pub(crate) fn written(payload: &Payload, items_max: NonZeroU64) -> Vec<String> {
     lines.into_iter().take(count).collect()
 }
 
-/// The items of a payload, each in a line.
+/// Formats the items of a payload, one per line.
 pub(crate) fn items(payload: &Payload, shown: Shown) -> Vec<String> {
     match payload {
         Payload::Loki(loki) => {
@@ -499,7 +501,7 @@ fn otlp_items(otlp: &Otlp, shown: Shown) -> Option<Vec<String>> {
     Some(all)
 }
 
-/// What `AnyValue` holds, as text: lists and maps as JSON.
+/// Formats an `AnyValue` as text, with arrays and maps as JSON.
 fn any(value: &Value) -> String {
     match plain(value) {
         Value::String(text) => text,
@@ -508,7 +510,7 @@ fn any(value: &Value) -> String {
     }
 }
 
-/// What `AnyValue` holds, without the names of types.
+/// Converts an `AnyValue` to plain JSON without type tags.
 fn plain(value: &Value) -> Value {
     let held = value.as_object().and_then(|kinds| kinds.iter().next());
     let Some((kind, held)) = held else {
@@ -552,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn as_much_of_a_line_is_compared_as_is_written() {
+    fn only_specified_fields_of_a_line_are_compared() {
         let full = r#"2026-01-01T00:00:00Z {job="a"} {trace="1"} {"a": 1}"#;
         for expected in [
             r#"{"a": 1}"#,
@@ -571,14 +573,14 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_its_labels() {
+    fn profiles_are_compared_by_labels() {
         let (expected, came) = sides(Family::Pyroscope, &["{a=\"b\"}"], &["{ a = \"b\" }"]);
         assert_eq!((&*came[0], &expected), ("{a=\"b\"}", &came));
         assert!(payloads(Family::Pyroscope, &["{a=\"b\"} x".to_owned()]).is_err());
     }
 
     #[test]
-    fn lines_are_log_records_to_who_takes_otlp() {
+    fn lines_become_log_records_for_otlp_components() {
         let (expected, came) = sides(Family::Otlp, &[r#"{a="b"} x"#], &[r#"{a="b"} x"#]);
         assert_eq!(expected, came);
     }
@@ -596,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_is_no_text_is_json() {
+    fn non_string_body_is_formatted_as_json() {
         let body = r#"{"kvlistValue": {"values": [
             {"key": "a", "value": {"arrayValue": {"values": [{"intValue": "1"}, {"stringValue": "b"}]}}}]}}"#;
         let request = format!(
@@ -607,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_down_is_read_again() {
+    fn text_format_round_trips() {
         let request =
             r#"{"resourceSpans":[{"scopeSpans":[{"spans":[{"name":"a"},{"name":"b"}]}]}]}"#;
         for (family, text) in [
@@ -633,7 +635,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_are_the_same_however_they_are_written() {
+    fn sample_comparison_ignores_formatting() {
         let (expected, came) = sides(
             Family::Prometheus,
             &["# TYPE up gauge", "up{b=\"1\",a=\"2\"} 1"],
@@ -645,7 +647,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_compared_as_such() {
+    fn otlp_requests_are_compared_as_requests() {
         let request = r#"{"resourceSpans": [{"scopeSpans": [{"spans": [{"name": "a"}]}]}]}"#;
         let texts = [request.to_owned()];
         let came = payloads(Family::Otlp, &texts).unwrap();

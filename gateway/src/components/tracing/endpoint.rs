@@ -1,5 +1,5 @@
-//! The endpoint outside that gets Corten's own spans, as the environment names it for every program
-//! that speaks OpenTelemetry: `OTEL_EXPORTER_OTLP_*`.
+//! Exports Corten's own spans to the endpoint set by the standard `OTEL_EXPORTER_OTLP_*`
+//! environment variables.
 
 use std::{env, fmt, future::Future, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
@@ -20,23 +20,22 @@ use crate::{
     telemetry::{quietly, resource},
 };
 
-/// How long one request may take, unless `OTEL_EXPORTER_OTLP_TIMEOUT` says otherwise; the standard's
-/// number.
+/// The specification's default request timeout. `OTEL_EXPORTER_OTLP_TIMEOUT` overrides it.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a connection stays open between two requests.
+/// Idle connection timeout.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// An exporter for that endpoint.
+/// An exporter for the configured endpoint.
 pub(super) struct Endpoint {
     exporter: SpanExporter,
 }
 
 impl Endpoint {
-    /// The endpoint that the environment names, if it does.
+    /// Creates the exporter if the environment sets an endpoint.
     ///
     /// # Errors
-    /// Which variable asks for what is not there.
+    /// Fails if a variable has an invalid or unsupported value.
     pub(super) fn from_environment() -> Result<Option<Self>, String> {
         if variable("ENDPOINT").is_none() {
             return Ok(None);
@@ -65,7 +64,7 @@ impl Endpoint {
         Ok(Some(Self { exporter }))
     }
 
-    /// Sends spans once; false if they did not arrive.
+    /// Sends spans without retrying. Returns false on failure.
     pub(super) async fn send(&self, spans: Vec<SpanData>) -> bool {
         let sent = quietly(self.exporter.export(spans)).await;
         if let Err(error) = &sent {
@@ -82,7 +81,8 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-/// A variable for traces alone, or the one for all signals, by its name and value.
+/// Returns the name and value of the trace-specific variable, falling back to the one for all
+/// signals.
 fn variable(what: &str) -> Option<(String, String)> {
     let names = [
         format!("OTEL_EXPORTER_OTLP_TRACES_{what}"),
@@ -130,7 +130,7 @@ fn client() -> Result<Client, String> {
     }))
 }
 
-/// The exporter's requests through the client that everything else goes through.
+/// Adapts Corten's HTTP client for the OTLP exporter.
 struct Outside {
     client: Client,
     timeout: Duration,

@@ -1,4 +1,4 @@
-//! Which traces are kept as a server says that speaks Jaeger's sampling protocol: HTTP and JSON.
+//! Jaeger remote sampling: fetches sampling strategies as JSON over HTTP.
 
 use std::{
     collections::HashMap,
@@ -26,20 +26,21 @@ use crate::{
     telemetry::{SERVICE_NAME, is_sampled},
 };
 
-/// How long the server may take to answer.
+/// Request timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The server that is asked.
+/// Settings for the Jaeger remote sampling server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct JaegerRemote {
-    /// Where the strategies are, without the parameter `service=corten`, which is added.
+    /// The URL of the sampling endpoint. The `service=corten` parameter is added automatically.
     #[attr(default = "http://127.0.0.1:5778/sampling")]
     url: String,
-    /// Span names that may have a rule of their own; further ones go by the default rule.
+    /// Maximum number of span names with their own strategy. Further names use the default
+    /// strategy.
     #[attr(default = 256)]
     max_operations: u32,
-    /// How often to ask.
+    /// How often to poll the server.
     #[attr(default = "1m")]
     refresh_interval: Duration,
 }
@@ -52,10 +53,10 @@ impl JaegerRemote {
         self.uri().map(|_| ()).map_err(|error| ("url", error))
     }
 
-    /// The address that is asked.
+    /// The URL to poll.
     ///
     /// # Errors
-    /// If `url` is none.
+    /// Fails if `url` is not a valid HTTP or HTTPS URL.
     pub(super) fn uri(&self) -> Result<Uri, String> {
         let separator = if self.url.contains('?') { '&' } else { '?' };
         let address = format!("{}{separator}service={SERVICE_NAME}", self.url);
@@ -71,10 +72,10 @@ impl JaegerRemote {
         }
     }
 
-    /// Strategies that keep this share of all traces until the server has answered.
+    /// Creates a sampler that keeps `fraction` of all traces until the server first responds.
     ///
     /// # Errors
-    /// As [`JaegerRemote::uri`], or if the system has no certificate authorities.
+    /// Fails like [`JaegerRemote::uri`], or if the system has no CA certificates.
     pub(super) fn strategies(&self, fraction: f64) -> Result<Arc<Strategies>, String> {
         let uri = self.uri()?;
         let encrypts = uri.scheme_str() == Some("https");
@@ -101,7 +102,7 @@ impl JaegerRemote {
     }
 }
 
-/// The rules of the moment.
+/// The current sampling strategies.
 pub(super) struct Strategies {
     client: Client,
     uri: Uri,
@@ -117,12 +118,12 @@ impl fmt::Debug for Strategies {
 }
 
 impl Strategies {
-    /// Whether a trace is kept whose first span has this name.
+    /// Whether to sample a trace whose root span has this name.
     pub(super) fn keeps(&self, trace: TraceId, name: &str) -> bool {
         self.current.load().keeps(trace, name)
     }
 
-    /// Asks the server for new rules, again and again. While it does not answer the last ones stay.
+    /// Polls the server for strategies. The previous ones stay in effect while it is unavailable.
     pub(super) async fn follow(&self) -> Infallible {
         let mut last = None;
         let mut is_silent = false;
@@ -139,7 +140,11 @@ impl Strategies {
                 Err(error) => {
                     if !std::mem::replace(&mut is_silent, true) {
                         let url = self.uri.to_string();
-                        tracing::warn!(url, "no sampling strategies, the last ones stay: {error}");
+                        tracing::warn!(
+                            url,
+                            "failed to fetch sampling strategies; keeping the previous ones: \
+                             {error}"
+                        );
                     }
                 }
             }
@@ -154,20 +159,20 @@ impl Strategies {
         let answer = self.client.send(request, TIMEOUT).await;
         let answer = answer.map_err(|error| error.to_string())?;
         if !answer.status.is_success() {
-            return Err(format!("the server answered {}", answer.status));
+            return Err(format!("the server returned {}", answer.status));
         }
         let answer: Answer = serde_json::from_slice(&answer.body)
-            .map_err(|error| format!("the answer is not what Jaeger's protocol says: {error}"))?;
+            .map_err(|error| format!("invalid Jaeger sampling response: {error}"))?;
         if answer == Answer::default() {
-            return Err("the answer holds no strategy".to_owned());
+            return Err("the response contains no strategy".to_owned());
         }
         Ok(answer)
     }
 }
 
-// === the answer ===
+// === Response ===
 
-/// Of several strategies in one answer the most detailed counts, as with Jaeger's own clients.
+/// If a response has several strategies, the most specific one wins, as in Jaeger's own clients.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Answer {
@@ -203,15 +208,15 @@ struct OperationStrategy {
     probabilistic_sampling: ProbabilisticSampling,
 }
 
-// === the rules ===
+// === Strategies ===
 
 #[derive(Debug)]
 enum Strategy {
-    /// A share of all traces.
+    /// Samples a fraction of all traces.
     Fraction(f64),
-    /// So many in a second.
+    /// Samples a limited number of traces per second.
     Rate(Bucket),
-    /// By the name of the first span.
+    /// Samples by root span name.
     Operations(Operations),
 }
 
@@ -223,7 +228,7 @@ struct Operations {
     rules: Mutex<HashMap<String, Rule>>,
 }
 
-/// A share of an operation's traces, and so many in a second at least.
+/// Samples a fraction of an operation's traces, with a guaranteed minimum rate.
 #[derive(Debug)]
 struct Rule {
     fraction: f64,
@@ -288,13 +293,13 @@ impl Rule {
     }
 
     fn keeps(&self, trace: TraceId) -> bool {
-        // What the share keeps counts for the lower bound, too.
+        // Traces sampled by fraction also count towards the minimum rate.
         let within = self.at_least.take();
         is_sampled(trace, self.fraction) || within
     }
 }
 
-/// One trace at least may come at once, unless the rate is zero.
+/// Creates a token bucket with a burst of at least one trace, unless the rate is zero.
 fn bucket(per_second: f64) -> Bucket {
     let capacity = match per_second > 0.0 {
         true => per_second.max(1.0),
@@ -307,7 +312,7 @@ fn bucket(per_second: f64) -> Bucket {
 mod tests {
     use super::*;
 
-    /// Traces at the beginning, in the middle and at the end of the range of identifiers.
+    /// Samples the lowest, middle and highest trace IDs.
     fn kept(strategy: &Strategy, name: &str) -> [bool; 3] {
         [0, u64::MAX / 2, u64::MAX]
             .map(|last| strategy.keeps(TraceId::from(u128::from(last)), name))
@@ -318,7 +323,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_strategy_keeps_what_it_says() {
+    async fn each_strategy_samples_as_configured() {
         let share = strategy(
             r#"{"strategyType":"PROBABILISTIC","probabilisticSampling":{"samplingRate":0.6}}"#,
         );
@@ -339,12 +344,12 @@ mod tests {
         );
         assert_eq!(kept(&operations, "all"), [true, true, true]);
         assert_eq!(kept(&operations, "new"), [true, false, false]);
-        // Two names have rules of their own; the third has no lower bound.
+        // Two names have their own rules; the third has no minimum rate.
         assert_eq!(kept(&operations, "one more"), [false, false, false]);
     }
 
     #[test]
-    fn the_service_is_named_in_the_address() {
+    fn url_includes_the_service_name() {
         let remote = |url: &str| JaegerRemote {
             url: url.to_owned(),
             max_operations: 1,

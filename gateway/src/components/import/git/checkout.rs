@@ -1,6 +1,6 @@
-//! Puts the files of a commit into a folder.
+//! Checks out a commit into a directory.
 //!
-//! Links and submodules are left out: a link could lead anywhere on this machine.
+//! Symlinks and submodules are skipped, because a symlink could point anywhere on the host.
 
 use std::{
     fs,
@@ -11,19 +11,19 @@ use gix::objs::tree::EntryKind;
 
 use crate::net::dial::sentence;
 
-/// Files of a commit. A repository of modules has a hundredth of it.
+/// Maximum number of files in a commit, about 100 times that of a typical module repository.
 const FILES_MAX: usize = 10_000;
 
-/// Bytes of all files of a commit.
+/// Maximum total size of a commit's files, in bytes.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 
-/// Folders inside of each other.
+/// Maximum directory depth.
 const DEPTH_MAX: usize = 32;
 
-/// A path that stays inside of the repository.
+/// Normalizes a path relative to the repository root.
 ///
 /// # Errors
-/// If it does not.
+/// Fails if the path is absolute or contains `..`.
 pub(super) fn inside(path: &str) -> Result<PathBuf, String> {
     let mut inside = PathBuf::new();
     for component in Path::new(path).components() {
@@ -36,17 +36,18 @@ pub(super) fn inside(path: &str) -> Result<PathBuf, String> {
     Ok(inside)
 }
 
-/// What is being put into a folder.
+/// A checkout in progress.
 struct Checkout<'r> {
     repository: &'r gix::Repository,
     files: usize,
     bytes: u64,
 }
 
-/// Puts the files of a tree into a folder that is not there yet.
+/// Writes the files of a tree to a new directory.
 ///
 /// # Errors
-/// If it cannot be written, or the tree is none of modules. Half of the folder may be there then.
+/// Fails on a write error, an invalid file name or an exceeded limit. A partial checkout may
+/// remain.
 pub(super) fn checkout(
     repository: &gix::Repository,
     tree: gix::ObjectId,
@@ -64,7 +65,7 @@ impl Checkout<'_> {
     fn tree(&mut self, id: gix::ObjectId, folder: &Path, depth: usize) -> Result<(), String> {
         if depth > DEPTH_MAX {
             return Err(format!(
-                "the repository has folders more than {DEPTH_MAX} deep"
+                "the repository has directories nested more than {DEPTH_MAX} deep"
             ));
         }
         create_folder(folder)?;
@@ -102,12 +103,12 @@ impl Checkout<'_> {
     }
 }
 
-/// Makes a folder that is not there yet.
+/// Creates a directory that must not exist yet.
 fn create_folder(folder: &Path) -> Result<(), String> {
     fs::create_dir(folder).map_err(|error| unwritable(folder, &error))
 }
 
-/// That a file or a folder cannot be written.
+/// Formats a write error.
 pub(super) fn unwritable(path: &Path, error: &std::io::Error) -> String {
     format!("cannot write to {}: {error}", path.display())
 }
@@ -117,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_stay_inside_of_the_repository() {
+    fn paths_cannot_escape_the_repository() {
         for (path, expected) in [
             ("a/b.alloy", Some("a/b.alloy")),
             (".", Some("")),

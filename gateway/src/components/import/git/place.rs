@@ -1,22 +1,22 @@
-//! Where a repository is, and how it is reached.
+//! Parses repository addresses.
 
 use std::{fmt, path::PathBuf};
 
 use gix::url::{ArgumentSafety, Scheme, Url};
 use syntax::Secret;
 
-/// Where a repository is. It is shown without a password.
+/// The location of a repository. Displayed without the password.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Place {
-    /// On this machine.
+    /// A local path.
     Here(PathBuf),
-    /// On a web server, with who asks, if the address says that.
+    /// An HTTP or HTTPS URL, with the credentials it contained, if any.
     Web(String, Option<Account>),
-    /// On another machine, reached by the program `ssh`.
+    /// A remote repository, accessed with the `ssh` binary.
     Ssh(Box<Url>),
 }
 
-/// A name and a password.
+/// Basic authentication credentials.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Account {
     pub(super) username: String,
@@ -24,12 +24,12 @@ pub(super) struct Account {
 }
 
 impl Place {
-    /// The place that an argument names, as git reads it.
+    /// Parses a repository address the way Git does.
     ///
     /// # Errors
-    /// If it is none that can be reached.
+    /// Fails if the address is invalid or its scheme is unsupported.
     pub(super) fn of(text: &str) -> Result<Self, String> {
-        // What has a colon before any slash, and is no URL, is a host for SSH.
+        // A colon before the first slash indicates a URL or an SSH host.
         let first = text.split('/').next().unwrap_or_default();
         if !first.contains(':') {
             return match text {
@@ -40,7 +40,8 @@ impl Place {
         if let Some(path) = text.strip_prefix("file://") {
             return Ok(Self::Here(path.into()));
         }
-        let mut url = gix::url::parse(text).map_err(|_| "is no address".to_owned())?;
+        let mut url =
+            gix::url::parse(text).map_err(|_| "is not a valid repository address".to_owned())?;
         match &url.scheme {
             Scheme::Http | Scheme::Https => {
                 let account = url.user().map(|name| Account {
@@ -60,13 +61,13 @@ impl Place {
                     || url.host().is_none()
                 {
                     return Err(
-                        "has a host, a user or a path that ssh would take for an option".to_owned(),
+                        "has a host, user or path that ssh would interpret as an option".to_owned(),
                     );
                 }
                 Ok(Self::Ssh(Box::new(url)))
             }
             other => Err(format!(
-                "cannot be reached by {}: use https, ssh, or a path of this machine",
+                "has the unsupported scheme {}: use https, ssh or a local path",
                 other.as_str()
             )),
         }
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repositories_are_here_on_the_web_or_behind_ssh() {
+    fn parses_local_http_and_ssh_addresses() {
         for (text, expected) in [
             ("https://host/a.git", "web https://host/a.git"),
             ("http://host:1/a", "web http://host:1/a"),

@@ -1,8 +1,7 @@
-//! Finds a revision of a repository, fetches it if it is another than before, and puts its files into
-//! a folder.
+//! Resolves a revision, fetches it if it has changed, and checks it out.
 //!
-//! `repo` in the folder is a link to the files of the present commit, which lie beside it, so that a new
-//! commit takes the place of the one before in one step.
+//! `repo` is a symlink to a sibling directory with the current commit's files, so switching commits
+//! is atomic.
 
 use std::{
     collections::BTreeMap,
@@ -35,17 +34,17 @@ use super::{
 };
 use crate::net::dial::sentence;
 
-/// What the name of a commit's folder begins with.
+/// Name prefix of a commit's checkout directory.
 const COMMIT: &str = "commit-";
 
-/// All branches and tags, under the names that they have.
+/// Refspecs that fetch all branches and tags under their own names.
 const ALL: [&str; 2] = ["+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*"];
 
-/// One pull into a folder at a time: while a configuration is loaded, the import before and the one after
-/// may both be at it.
+/// Serializes pulls per directory: during a reload, the old and the new component may pull
+/// concurrently.
 static FOLDERS: LazyLock<Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>>> = LazyLock::new(Mutex::default);
 
-/// A repository, and where its files are put.
+/// A repository and its checkout directory.
 #[derive(Debug)]
 pub(super) struct Repository {
     pub(super) place: Place,
@@ -55,19 +54,19 @@ pub(super) struct Repository {
     pub(super) folder: PathBuf,
 }
 
-/// What a server has of what was asked for.
+/// The result of a fetch request.
 enum Received {
     Nothing,
     Commit(ObjectId),
 }
 
 impl Repository {
-    /// Where the files of the revision are.
+    /// The path of the checked-out files.
     pub(super) fn files(&self) -> PathBuf {
         self.folder.join("repo")
     }
 
-    /// The commit whose files are there, if there are any.
+    /// The commit that is checked out, if any.
     pub(super) fn present(&self) -> Option<ObjectId> {
         let target = fs::read_link(self.files()).ok()?;
         let commit = target.to_str()?.strip_prefix(COMMIT)?.to_owned();
@@ -75,10 +74,10 @@ impl Repository {
         self.files().is_dir().then_some(commit)
     }
 
-    /// Fetches what is new, so that the files of the revision are there.
+    /// Fetches the revision if necessary and checks it out.
     ///
     /// # Errors
-    /// What could not be done, and why; the files are as they were.
+    /// Fails if the fetch or checkout fails. The existing checkout is left unchanged.
     pub(super) fn pull(&self, stop: &CancellationToken) -> Result<(), String> {
         let lock = {
             let mut folders = FOLDERS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -100,7 +99,7 @@ impl Repository {
         }
     }
 
-    /// Puts the files of a commit in the place of those that are there.
+    /// Replaces the current checkout with this commit.
     fn put(&self, store: &Store, commit: ObjectId) -> Result<(), String> {
         let object = store.find_object(commit).map_err(sentence)?;
         let tree = object.peel_to_tree().map_err(sentence)?.id;
@@ -119,7 +118,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Removes the files of other commits, and what git needed. What cannot be removed is in nobody's way.
+    /// Removes old checkouts and the temporary object store. Errors are ignored because leftovers
+    /// are harmless.
     fn tidy(&self, present: &str) {
         for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
             let name = entry.file_name();
@@ -130,7 +130,7 @@ impl Repository {
         }
     }
 
-    /// Finds the revision in a repository of this machine.
+    /// Resolves the revision in a local repository.
     fn find(&self, store: &Store) -> Result<ObjectId, String> {
         for name in self.names() {
             let found = store.try_find_reference(name.as_str()).map_err(sentence)?;
@@ -141,7 +141,7 @@ impl Repository {
         self.commit_in(store).ok_or_else(|| self.unknown())
     }
 
-    /// Fetches the revision. None if it is the one that is there.
+    /// Fetches the revision. Returns `None` if it is already checked out.
     fn fetch(
         &self,
         present: Option<ObjectId>,
@@ -169,7 +169,7 @@ impl Repository {
         if !self.may_be_commit() {
             return Err(self.unknown());
         }
-        // The number may be a part of one, and a server need not give out a commit by its number.
+        // The hash may be abbreviated, and servers need not support fetching by hash.
         let is_present = |id: &ObjectId| id.to_string().starts_with(&self.revision);
         if present.as_ref().is_some_and(is_present) {
             return Ok(None);
@@ -179,8 +179,8 @@ impl Repository {
         Ok(Some((store, commit)))
     }
 
-    /// Asks the server for references, and for their objects if the first is another than what is
-    /// there.
+    /// Requests references from the server, and their objects unless the first one is already
+    /// checked out.
     fn receive(
         &self,
         store: &Store,
@@ -212,18 +212,18 @@ impl Repository {
                 let received = wanted.receive(&url, transport);
                 received.map_err(|error| failed(session.explain(error)))
             }
-            Place::Here(_) => Err(failed("it is on this machine".to_owned())),
+            Place::Here(_) => Err(failed("the repository is local".to_owned())),
         }
     }
 
-    /// The references that the revision can be, first what is taken first.
+    /// The references that the revision may name, in order of precedence.
     fn names(&self) -> Vec<String> {
         let revision = &self.revision;
         let mut names = vec![
             format!("refs/tags/{revision}"),
             format!("refs/heads/{revision}"),
         ];
-        // The whole name, and what a clone calls a branch.
+        // Also accept full reference names and remote-tracking branch names.
         if revision.starts_with("refs/") {
             names.push(revision.clone());
         }
@@ -233,17 +233,17 @@ impl Repository {
         names
     }
 
-    /// The commit that the revision is, if it is a whole number of one.
+    /// The revision as a commit ID, if it is a full hash.
     fn commit(&self) -> Option<ObjectId> {
         ObjectId::from_hex(self.revision.as_bytes()).ok()
     }
 
-    /// Whether the revision can be the number of a commit, or its beginning.
+    /// Whether the revision could be a full or abbreviated commit hash.
     fn may_be_commit(&self) -> bool {
         gix::hash::Prefix::from_hex(&self.revision).is_ok()
     }
 
-    /// The commit that the revision is, if it is the number of one that is there, or its beginning.
+    /// Looks up the revision in `store` as a full or abbreviated commit hash.
     fn commit_in(&self, store: &Store) -> Option<ObjectId> {
         let prefix = gix::hash::Prefix::from_hex(&self.revision).ok()?;
         let found = store.objects.lookup_prefix(prefix, None).ok()??;
@@ -258,7 +258,7 @@ impl Repository {
         )
     }
 
-    /// A repository without anything in it.
+    /// Creates an empty bare repository.
     fn empty_store(&self) -> Result<Store, String> {
         let folder = self.folder.join("objects.git");
         let failed = |error| unwritable(&folder, &error);
@@ -274,13 +274,13 @@ impl Repository {
     }
 }
 
-/// What is asked of a server.
+/// A fetch request.
 struct Wanted<'a> {
     store: &'a Store,
     specs: &'a [String],
-    /// Whether the history is left out.
+    /// Whether to omit history.
     is_shallow: bool,
-    /// What is not sent again.
+    /// The checked-out commit, which need not be fetched again.
     present: Option<ObjectId>,
 }
 
@@ -293,7 +293,7 @@ impl Wanted<'_> {
             .with_refspecs(specs, Direction::Fetch)
             .map_err(sentence)?;
         let connection = remote.to_connection_with_transport(transport);
-        // Nobody is asked for a password: there is nobody.
+        // Never prompt for credentials: the process is not interactive.
         let connection = connection.with_credentials(|_| Ok(None));
         let prepared = connection.prepare_fetch(Discard, Default::default());
         let prepared = prepared.map_err(sentence)?;
@@ -326,7 +326,7 @@ fn open(path: &Path) -> Result<Store, String> {
     opened.map_err(|error| format!("cannot open {}: {}", path.display(), sentence(error)))
 }
 
-/// Removes a file, a link or a whole folder, if it is there.
+/// Removes a file, symlink or directory tree, if it exists.
 fn remove(path: &Path) -> io::Result<()> {
     let removed = match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),

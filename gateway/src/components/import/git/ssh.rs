@@ -1,7 +1,7 @@
-//! Git over SSH: the program `ssh` runs git's own program on the other machine.
+//! Git over SSH: runs `git-upload-pack` on the remote host with the `ssh` binary.
 //!
-//! Nobody is asked anything, for there is nobody: a host must be among the known ones, a key is a file,
-//! and a passphrase comes from a program that ssh asks in our name.
+//! The session is non-interactive: the host must be in `known_hosts`, the key is read from a file,
+//! and an askpass script supplies the passphrase.
 
 use std::{
     fs, io,
@@ -22,8 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::SshKey;
 
-/// What ssh is told in any case: to ask nobody, to trust no new host, and to give up on a machine that
-/// does not answer.
+/// Options for every session: never prompt, reject unknown hosts, and time out unresponsive ones.
 const OPTIONS: [&str; 6] = [
     "StrictHostKeyChecking=yes",
     "PreferredAuthentications=publickey",
@@ -33,20 +32,20 @@ const OPTIONS: [&str; 6] = [
     "SendEnv=GIT_PROTOCOL",
 ];
 
-/// Bytes of what ssh says is wrong that are repeated.
+/// Maximum number of bytes of ssh's stderr to include in an error.
 const WORDS_MAX: u64 = 512;
 
-/// The program that ssh asks for the passphrase.
+/// The askpass script that supplies the passphrase to ssh.
 const ASKPASS: &str = "#!/bin/sh\nprintf '%s\\n' \"$CORTEN_SSH_PASSPHRASE\"\n";
 
-/// A running ssh. It ends when this is dropped, or when the pull is given up.
+/// A running ssh process. It is killed on drop or when the pull is cancelled.
 #[derive(Debug)]
 pub(super) struct Session {
     child: Arc<Mutex<Child>>,
     files: Files,
 }
 
-/// What ssh reads and writes beside the conversation.
+/// Temporary files used by ssh.
 #[derive(Debug)]
 struct Files {
     key: PathBuf,
@@ -55,10 +54,10 @@ struct Files {
 }
 
 impl Session {
-    /// Begins a conversation with the machine of this address.
+    /// Opens a session to the host in `address`.
     ///
     /// # Errors
-    /// If ssh cannot be run.
+    /// Fails if ssh cannot be started.
     pub(super) fn open(
         address: &Url,
         key: Option<&SshKey>,
@@ -77,7 +76,7 @@ impl Session {
         let cannot = |error: io::Error| format!("cannot run ssh, which must be installed: {error}");
         let mut child = command.spawn().map_err(cannot)?;
         let (Some(input), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err("ssh runs without an input".to_owned());
+            return Err("failed to open pipes to ssh".to_owned());
         };
         let child = Arc::new(Mutex::new(child));
         let (stop, killed) = (stop.clone(), child.clone());
@@ -99,7 +98,7 @@ impl Session {
         Ok((Self { child, files }, connection))
     }
 
-    /// Ends it, and adds what it said to what went wrong.
+    /// Kills the process and adds its stderr to `error`.
     pub(super) fn explain(&self, error: String) -> String {
         end(&self.child);
         let mut words = Vec::new();
@@ -109,7 +108,10 @@ impl Session {
         let words = String::from_utf8_lossy(&words);
         match words.trim() {
             "" => error,
-            words => format!("ssh says {:?} ({error})", words.replace(['\r', '\n'], " ")),
+            words => format!(
+                "ssh reported {:?} ({error})",
+                words.replace(['\r', '\n'], " ")
+            ),
         }
     }
 }
@@ -123,7 +125,7 @@ impl Drop for Session {
     }
 }
 
-/// Kills what has not ended. Nothing else can be done if that fails.
+/// Kills the process if it is still running. Errors are ignored because there is no way to recover.
 fn end(child: &Mutex<Child>) {
     let mut child = child.lock().unwrap_or_else(PoisonError::into_inner);
     let _ = child.kill();
@@ -181,7 +183,7 @@ fn command(address: &Url, key: Option<&SshKey>, files: &Files) -> io::Result<Com
 }
 
 fn open(path: &Path, mode: u32) -> io::Result<fs::File> {
-    // A file that is there may have another mode.
+    // An existing file may have different permissions.
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn ssh_is_told_who_asks_with_which_key_and_asks_nobody() {
+    fn ssh_command_sets_user_and_key_and_never_prompts() {
         let folder = tempfile::tempdir().unwrap();
         let files = Files {
             key: folder.path().join("key"),

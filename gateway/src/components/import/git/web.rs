@@ -1,7 +1,8 @@
-//! Git's HTTP by our own client: the TLS, proxies and limits that all requests have.
+//! Git's HTTP transport on Corten's HTTP client, so that the usual TLS, proxy and limit settings
+//! apply.
 //!
-//! Git writes a request before it reads its answer, and reads as it comes; here a POST is sent when its
-//! answer is first read, and an answer is read as a whole.
+//! Git writes a request and then streams the response. Here a POST is sent when its response is
+//! first read, and responses are fully buffered.
 
 use std::{
     any::Any,
@@ -29,27 +30,28 @@ use crate::net::{
     tls::{self, ClientTls},
 };
 
-/// Bytes of an answer: as many as the files of a commit may have.
+/// Maximum response size, equal to the size limit of a commit.
 const ANSWER_BYTES_MAX: usize = super::checkout::BYTES_MAX;
 
-/// How long an idle connection is kept: the requests of one pull follow each other.
+/// Idle connection timeout. It is short because a pull's requests are consecutive.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Redirects of the first request that are followed: one to TLS, one to another name, and some more.
+/// Maximum number of redirects for the first request: enough for an HTTPS upgrade, a rename and a
+/// few more.
 const REDIRECTS_MAX: usize = 5;
 
-/// Who asks. Some servers answer only those whose name begins like git's.
+/// The user agent. Some servers require it to start with `git/`.
 const AGENT: HeaderValue =
     HeaderValue::from_static(concat!("git/corten-", env!("CARGO_PKG_VERSION")));
 
-/// Sends git's requests.
+/// Sends Git's HTTP requests.
 pub(super) struct Web {
     sender: Sender,
-    /// Where the repository is, if not where it was looked for.
+    /// The repository's base URL after redirects.
     redirected: Option<String>,
 }
 
-/// Sends requests, on a thread that may wait.
+/// Sends requests from a blocking thread.
 #[derive(Clone)]
 struct Sender {
     client: Client,
@@ -58,16 +60,16 @@ struct Sender {
     stop: CancellationToken,
 }
 
-/// A whole answer.
+/// A fully buffered response.
 type Answer = (Parts, Bytes);
 
 impl Web {
-    /// A client for one pull, which sends nothing more when that is given up.
+    /// Creates a client for one pull. It stops sending when the pull is cancelled.
     ///
     /// # Errors
-    /// If name and password cannot stand in a header.
+    /// Fails if the credentials are not a valid header value.
     pub(super) fn new(account: Option<&Account>, stop: &CancellationToken) -> Result<Self, String> {
-        // A machine without authorities can still pull from servers without TLS.
+        // A host without CA certificates can still pull over plain HTTP.
         let tls = ClientTls::new(tls::Settings::default(), false, &["http/1.1"]);
         let settings = Settings {
             dial: dial::Settings {
@@ -93,14 +95,14 @@ impl Web {
         })
     }
 
-    /// Asks for what is at `base` with this behind it, wherever that may be now.
+    /// Sends a GET for `base` followed by `rest`, following redirects.
     fn look(&mut self, base: &str, rest: &str, headers: &HeaderMap) -> Result<Answer, String> {
         let mut base = base.to_owned();
         for _ in 0..=REDIRECTS_MAX {
             let address = format!("{base}{rest}");
             let url: Uri = address
                 .parse()
-                .map_err(|error| format!("{base} is no URL: {error}"))?;
+                .map_err(|error| format!("{base} is not a valid URL: {error}"))?;
             let mut request = Request::new(Full::default());
             *request.uri_mut() = url.clone();
             *request.headers_mut() = headers.clone();
@@ -113,19 +115,19 @@ impl Web {
             let place = head.headers.get(header::LOCATION);
             let place = place.and_then(|place| place.to_str().ok());
             let next = place.and_then(|place| resolve(&url, place));
-            let next = next.ok_or_else(|| format!("{base} redirects to what is no URL"))?;
+            let next = next.ok_or_else(|| format!("{base} redirects to an invalid URL"))?;
             let is_trusted = next.host() == url.host()
                 && (next.scheme() == url.scheme() || next.scheme_str() == Some("https"));
             let next = next.to_string();
             let Some(next) = next.strip_suffix(rest) else {
                 return Err(format!(
-                    "{base} redirects to {next}, which is no repository"
+                    "{base} redirects to {next}, which is not a Git repository"
                 ));
             };
             if self.sender.authorization.is_some() && !is_trusted {
                 return Err(format!(
-                    "{base} redirects to {next}, which was not meant to hear the password: set \
-                     repository to that address if it is right"
+                    "{base} redirects to {next}, which is not trusted with the password: set \
+                     repository to that address if it is correct"
                 ));
             }
             base = next.to_owned();
@@ -156,14 +158,14 @@ fn parsed(lines: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<Header
     Ok(headers)
 }
 
-/// Whether an answer is one that git can read.
+/// Converts a status other than 200 into an error.
 fn succeeded(head: &Parts) -> Result<(), String> {
     match head.status {
         StatusCode::OK => Ok(()),
         status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-            Err(format!("the server answers {status}: check basic_auth"))
+            Err(format!("the server returned {status}: check basic_auth"))
         }
-        status => Err(format!("the server answers {status}")),
+        status => Err(format!("the server returned {status}")),
     }
 }
 
@@ -177,7 +179,7 @@ impl Sender {
         }
         self.runtime.block_on(async {
             tokio::select! {
-                () = self.stop.cancelled() => Err("the pull was given up".to_owned()),
+                () = self.stop.cancelled() => Err("the pull was cancelled".to_owned()),
                 answer = ask(&self.client, request) => answer,
             }
         })
@@ -189,14 +191,14 @@ async fn ask(client: &Client, request: Request<Full<Bytes>>) -> Result<Answer, S
     let (head, mut body) = response.map_err(|error| error.to_string())?.into_parts();
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the answer broke off: {error}"))?;
+        let frame = frame.map_err(|error| format!("failed to read the response: {error}"))?;
         let Ok(data) = frame.into_data() else {
             continue;
         };
         if bytes.len() + data.len() > ANSWER_BYTES_MAX {
             return Err(format!(
-                "the server sends more than {ANSWER_BYTES_MAX} bytes: keep modules in a repository \
-                 of their own"
+                "the response has more than {ANSWER_BYTES_MAX} bytes: keep modules in a \
+                 separate repository"
             ));
         }
         bytes.extend_from_slice(&data);
@@ -204,7 +206,7 @@ async fn ask(client: &Client, request: Request<Full<Bytes>>) -> Result<Answer, S
     Ok((head, bytes.freeze()))
 }
 
-/// The headers of an answer, a line each.
+/// Serializes response headers, one per line.
 fn lines(head: &Parts) -> Bytes {
     let mut lines = Vec::new();
     for (name, value) in &head.headers {
@@ -265,7 +267,7 @@ impl Http for Web {
     }
 
     fn configure(&mut self, _: &dyn Any) -> gix::Result {
-        // There are no settings of git's own here: the repository was opened without any.
+        // The repository is opened without Git configuration, so there is nothing to apply.
         Ok(())
     }
 
@@ -274,7 +276,7 @@ impl Http for Web {
     }
 }
 
-/// A request whose body is being written, and its answer.
+/// A request whose body is being written, and its response.
 #[derive(Clone)]
 pub(super) struct Exchange(Arc<Mutex<Shared>>);
 
@@ -287,11 +289,11 @@ struct Shared {
 
 impl Exchange {
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        // A panic elsewhere cannot leave it half changed.
+        // A panic cannot leave the state inconsistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The headers and the body of the answer; the request is sent when they are asked for first.
+    /// Returns the response headers and body. The first call sends the request.
     fn answer(&self) -> io::Result<(Bytes, Bytes)> {
         let shared = &mut *self.lock();
         let answer = shared.answer.get_or_insert_with(|| {
@@ -318,14 +320,14 @@ impl Write for Exchange {
     }
 }
 
-/// Which part of an answer.
+/// Selects a part of a response.
 #[derive(Clone, Copy)]
 pub(super) enum Of {
     Head,
     Body,
 }
 
-/// The headers or the body of an answer.
+/// The headers or the body of a response.
 pub(super) enum Part {
     Here(Cursor<Bytes>),
     ToCome(Exchange, Of),
@@ -342,7 +344,7 @@ impl Part {
         }
         match self {
             Self::Here(cursor) => Ok(cursor),
-            Self::ToCome(..) => Err(io::Error::other("the answer is still to come")),
+            Self::ToCome(..) => Err(io::Error::other("the response has not been received yet")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Objects of a Kubernetes cluster that have data.
+//! Shared code for polling the data of Kubernetes objects.
 
 pub mod configmap;
 pub mod secret;
@@ -19,23 +19,23 @@ use tokio_util::sync::CancellationToken;
 use super::Kept;
 use crate::graph::ComponentContext;
 
-/// Which object, and how it is asked for.
+/// The object to read and how to poll it.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// The name of the object.
     #[attr]
     name: String,
-    /// Its namespace.
+    /// The namespace of the object.
     #[attr]
     namespace: String,
-    /// How often the API server is asked.
+    /// How often to poll the API server.
     #[attr(default = "1m")]
     poll_frequency: Duration,
-    /// How long it may take to answer.
+    /// Timeout for each poll.
     #[attr(default = "15s")]
     poll_timeout: Duration,
-    /// How the API server is reached.
+    /// Connection settings for the API server.
     #[block(default)]
     client: ServerArguments,
 }
@@ -54,17 +54,17 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// The exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// The object's data: texts by their keys.
+    /// The object's data, as a map of strings.
     #[attr]
     data: BTreeMap<String, OptionalSecret>,
 }
 
 type Data = BTreeMap<String, OptionalSecret>;
 
-/// An object that is looked at again and again.
+/// A periodically polled object.
 struct Polled {
     arguments: Arguments,
     access: Access,
@@ -72,7 +72,7 @@ struct Polled {
     data: Kept<Data>,
 }
 
-/// A kind of object that has data.
+/// An object kind with a `data` field.
 trait HasData:
     Resource<Scope = NamespaceResourceScope, DynamicType = ()>
     + Clone
@@ -124,7 +124,7 @@ impl Polled {
         let failed = |why: String| format!("{} {namespace}/{name}: {why}", K::kind(&()));
         match tokio::time::timeout(limit, asked).await {
             Ok(object) => object.map(K::data).map_err(failed),
-            Err(_) => Err(failed(format!("no answer within {limit:?}"))),
+            Err(_) => Err(failed(format!("no response within {limit:?}"))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Exposes the data of a secret of a Kubernetes cluster to other components, and keeps up with its changes.
+//! Polls a Kubernetes Secret and exposes its data to other components.
 //!
 //! ```alloy
 //! remote.kubernetes.secret "credentials" {
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Arguments, Data, Exports, HasData, Polled};
 use crate::graph::{self, ComponentContext};
 
-/// Looks at it again and again.
+/// Polls the Secret.
 pub struct Component(Polled);
 
 impl HasData for Secret {

@@ -1,4 +1,4 @@
-//! Ways to log in.
+//! Vault authentication methods.
 
 use std::collections::BTreeMap;
 
@@ -8,89 +8,89 @@ use syntax::Secret;
 
 use super::Component;
 
-/// A way to log in.
+/// An authentication method.
 #[derive(syntax::BlockEnum, Clone, Debug, PartialEq)]
 pub(super) enum Auth {
-    /// As an application with a role.
+    /// Authenticates with `AppRole`.
     #[block("approle")]
     AppRole(AppRole),
-    /// By whatever a path of the API wants to know.
+    /// Authenticates by sending custom data to a login path.
     #[block("custom")]
     Custom(Custom),
-    /// As a service account of Kubernetes.
+    /// Authenticates with a Kubernetes service account.
     #[block("kubernetes")]
     Kubernetes(Kubernetes),
-    /// As a user of an LDAP server.
+    /// Authenticates with LDAP.
     #[block("ldap")]
     Ldap(Ldap),
-    /// With a token that is there already.
+    /// Authenticates with an existing token.
     #[block("token")]
     Token(Token),
-    /// As a user of Vault.
+    /// Authenticates with a Vault username and password.
     #[block("userpass")]
     UserPass(UserPass),
 }
 
-/// An application with a role.
+/// `AppRole` authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct AppRole {
-    /// Where the method is mounted.
+    /// The mount path of the auth method.
     #[attr(default = "approle")]
     mount_path: String,
-    /// The role.
+    /// The role ID.
     #[attr]
     role_id: String,
-    /// The role's secret.
+    /// The secret ID.
     #[attr]
     secret: Secret,
-    /// Whether the secret is a token that the real one is wrapped in.
+    /// Whether `secret` is a response-wrapping token that contains the secret ID.
     #[attr(default = false)]
     wrapping_token: bool,
 }
 
-/// Whatever a path of the API wants to know.
+/// Authentication with a custom login request.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Custom {
-    /// What is sent.
+    /// The body of the login request.
     #[attr]
     data: BTreeMap<String, Secret>,
     /// The namespace to log in to.
-    #[attr(default, unused = "it is the one of the component that counts")]
+    #[attr(default, unused = "the component's namespace is used instead")]
     namespace: String,
-    /// Where it is sent, as `auth/approle/login`.
+    /// The login path, such as `auth/approle/login`.
     #[attr]
     path: String,
 }
 
-/// A service account of Kubernetes.
+/// Kubernetes service account authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Kubernetes {
-    /// Where the method is mounted.
+    /// The mount path of the auth method.
     #[attr(default = "kubernetes")]
     mount_path: String,
     /// The role in Vault.
     #[attr]
     role: String,
-    /// Path of the account's token, read at each login.
+    /// Path of the service account token, which is read at each login.
     #[attr(file, default = "/var/run/secrets/kubernetes.io/serviceaccount/token")]
     service_account_file: String,
 }
 
-/// A user of an LDAP server.
+/// LDAP authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Ldap {
-    /// Where the method is mounted.
+    /// The mount path of the auth method.
     #[attr(default = "ldap")]
     mount_path: String,
     /// The password.
     #[attr]
     password: Secret,
-    /// The name.
+    /// The username.
     #[attr]
     username: String,
 }
 
-/// A token that is there already.
+/// Token authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Token {
     /// The token.
@@ -98,25 +98,25 @@ pub(super) struct Token {
     token: Secret,
 }
 
-/// A user of Vault.
+/// Username and password authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct UserPass {
-    /// Where the method is mounted.
+    /// The mount path of the auth method.
     #[attr(default = "userpass")]
     mount_path: String,
     /// The password.
     #[attr]
     password: Secret,
-    /// The name.
+    /// The username.
     #[attr]
     username: String,
 }
 
 impl Auth {
-    /// A token for what follows.
+    /// Logs in and returns a client token.
     ///
     /// # Errors
-    /// If the server gives none.
+    /// Fails if the login fails or returns no token.
     pub(super) async fn token(&self, vault: &Component) -> Result<Secret, String> {
         let named = |mount: &str, name: &str, password: &Secret| {
             let path = format!("auth/{mount}/login/{name}");
@@ -154,16 +154,16 @@ impl Auth {
         let token = answer["auth"]["client_token"].as_str();
         token
             .map(Secret::new)
-            .ok_or_else(|| format!("{path} gave no token"))
+            .ok_or_else(|| format!("{path} returned no token"))
     }
 }
 
-/// The secret that a token stands for, once.
+/// Unwraps a single-use wrapping token into the secret ID.
 async fn unwrapped(token: &Secret, vault: &Component) -> Result<Secret, String> {
     let path = "sys/wrapping/unwrap";
     let answer = vault.ask(Method::PUT, path, token, None).await?;
     let secret = answer["data"]["secret_id"].as_str();
     secret
         .map(Secret::new)
-        .ok_or_else(|| format!("{path} gave no secret_id"))
+        .ok_or_else(|| format!("{path} returned no secret_id"))
 }
