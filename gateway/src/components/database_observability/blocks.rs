@@ -1,13 +1,13 @@
-//! What the arguments of these components have in common.
+//! Argument blocks and validation shared by the database observability components.
 
 use std::time::Duration;
 
 use collectors::observability::Provider;
 
-/// What is wrong with an argument.
+/// An argument name and its error message.
 pub(super) type Wrong = (&'static str, String);
 
-/// Who runs the database for its users. One of the blocks at most.
+/// The cloud provider that hosts the database. Set at most one block.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub(super) struct CloudProvider {
@@ -25,7 +25,7 @@ pub(super) struct CloudProvider {
 /// A database in Amazon Web Services.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Aws {
-    /// Its Amazon Resource Name: `arn:aws:rds:eu-west-1:123456789012:db:orders`.
+    /// The database's Amazon Resource Name, such as `arn:aws:rds:eu-west-1:123456789012:db:orders`.
     #[attr]
     arn: String,
 }
@@ -36,7 +36,7 @@ pub(super) struct Azure {
     /// The subscription's id.
     #[attr]
     subscription_id: String,
-    /// The resource group that has the database.
+    /// The resource group that contains the database.
     #[attr]
     resource_group: String,
     /// The server: `orders` for `orders.postgres.database.azure.com`.
@@ -65,7 +65,7 @@ impl CloudProvider {
         }
     }
 
-    /// What cannot be read gives no labels, and keeps nobody from watching the database.
+    /// An unparsable value is only a warning: it adds no labels, and monitoring continues.
     fn warnings(&self) -> Vec<Wrong> {
         let none = self.provider().is_none();
         let unread = [
@@ -84,7 +84,7 @@ impl CloudProvider {
             .collect()
     }
 
-    /// The provider, as far as its block can be read.
+    /// Returns the provider, if its block can be parsed.
     pub(super) fn provider(&self) -> Option<Provider> {
         let aws = self.aws.as_ref().and_then(|aws| Provider::aws(&aws.arn));
         let azure = self.azure.as_ref().map(|azure| {
@@ -106,12 +106,12 @@ impl CloudProvider {
 pub(super) struct Choice<'a> {
     pub(super) enabled: &'a [String],
     pub(super) disabled: &'a [String],
-    /// Those that can be chosen, and whether they run where nobody has.
+    /// The available collectors and whether each is enabled by default.
     pub(super) known: &'static [(&'static str, bool)],
 }
 
 impl Choice<'_> {
-    /// Whether a collector runs. As in Alloy, what is enabled goes before what is disabled.
+    /// Whether a collector runs. As in Alloy, enabling takes precedence over disabling.
     pub(super) fn has(&self, name: &str) -> bool {
         let names = |list: &[String]| list.iter().any(|other| other == name);
         let usual = self
@@ -121,7 +121,7 @@ impl Choice<'_> {
         names(self.enabled) || (usual && !names(self.disabled))
     }
 
-    /// Names of collectors that there are not.
+    /// Warns about unknown collector names.
     pub(super) fn warnings(&self) -> Vec<Wrong> {
         let lists = [
             ("enable_collectors", self.enabled),
@@ -140,7 +140,7 @@ impl Choice<'_> {
     }
 }
 
-/// That a time between two looks is one.
+/// Checks that a collection interval is positive.
 pub(super) fn check_interval(interval: Duration) -> Result<(), Wrong> {
     match interval.is_zero() {
         true => Err(("collect_interval", "must be above zero".to_owned())),
@@ -148,7 +148,7 @@ pub(super) fn check_interval(interval: Duration) -> Result<(), Wrong> {
     }
 }
 
-/// That a part of all is one.
+/// Checks that a ratio is in the range (0, 1].
 pub(super) fn check_ratio(ratio: f64) -> Result<(), Wrong> {
     match ratio > 0.0 && ratio <= 1.0 {
         true => Ok(()),

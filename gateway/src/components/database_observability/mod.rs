@@ -1,4 +1,4 @@
-//! Components that tell what databases do.
+//! Components that monitor database activity.
 
 mod blocks;
 #[cfg(feature = "mysql")]

@@ -78,7 +78,7 @@ use crate::{
     graph::{self, ComponentContext},
 };
 
-/// The collectors that can be chosen, and whether they run where nobody has.
+/// The available collectors and whether each is enabled by default.
 const COLLECTORS: &[(&str, bool)] = &[
     ("explain_plans", true),
     ("locks", false),
@@ -89,69 +89,73 @@ const COLLECTORS: &[(&str, bool)] = &[
     ("setup_consumers", true),
 ];
 
-/// What has to be set for the server's settings to be changed.
+/// The argument that permits changes to the server's settings.
 const ALLOWING: &str = "allow_update_performance_schema_settings";
 
-/// Which servers are watched, and how.
+/// Arguments of `database_observability.mysql`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// The server, as Go's driver has it: `user:password@tcp(host:3306)/`. Or there are blocks `database_instance`.
+    /// The data source name in the Go driver's format: `user:password@tcp(host:3306)/`. Required
+    /// unless `database_instance` blocks are set.
     #[attr(default)]
     data_source_name: Secret,
-    /// Who takes the lines.
+    /// Receivers to forward log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Targets of an exporter that shows metrics of the same server. Without them its metrics are shown here.
+    /// Targets of an external exporter for the same server. If empty, this component exposes the
+    /// server's metrics.
     #[attr(default)]
     targets: Vec<Target>,
-    /// Collectors that run beside the usual ones: `locks`, or others that `disable_collectors` has.
+    /// Collectors to enable in addition to the defaults: `locks`, or any listed in
+    /// `disable_collectors`.
     #[attr(default)]
     enable_collectors: Vec<String>,
-    /// Collectors that do not run, unless `enable_collectors` has them: `explain_plans`, `query_details`,
-    /// `query_samples`, `schema_details`, `setup_actors`, `setup_consumers`.
+    /// Collectors to disable, unless listed in `enable_collectors`: `explain_plans`,
+    /// `query_details`, `query_samples`, `schema_details`, `setup_actors`, `setup_consumers`.
     #[attr(default)]
     disable_collectors: Vec<String>,
-    /// Schemas that are not looked at, beside the server's own.
+    /// Schemas to exclude, in addition to the system schemas.
     #[attr(default = EXCLUDED.map(str::to_owned).to_vec())]
     exclude_schemas: Vec<String>,
-    /// Whether `auto_enable_setup_consumers` and `auto_update_setup_actors` may change what the server measures.
+    /// Allows `auto_enable_setup_consumers` and `auto_update_setup_actors` to change Performance
+    /// Schema settings.
     #[attr(default)]
     allow_update_performance_schema_settings: bool,
-    /// Servers, where there are several.
+    /// The servers to monitor, if there are several.
     #[block(name = "database_instance")]
     databases: Vec<DatabaseInstance>,
-    /// Whether the servers are shared out in the cluster of Corten's nodes: each is watched by one.
+    /// Distributes the servers across the Corten cluster, so that one node monitors each.
     #[block]
     clustering: Option<Clustering>,
-    /// Who runs the database for you. Amazon and Azure are known by the names of their hosts.
+    /// The cloud provider that hosts the database. AWS and Azure are detected from the host name.
     #[block]
     cloud_provider: Option<CloudProvider>,
-    /// What the server measures.
+    /// Configures the check of Performance Schema consumers.
     #[block(default)]
     setup_consumers: SetupConsumers,
-    /// Whether the server measures the statements of this component.
+    /// Configures the check of whether this component's own queries are instrumented.
     #[block(default)]
     setup_actors: SetupActors,
-    /// Statements and their tables.
+    /// Configures collection of queries and the tables they use.
     #[block(default)]
     query_details: QueryDetails,
-    /// Tables and their columns.
+    /// Configures collection of table definitions.
     #[block(default)]
     schema_details: SchemaDetails,
-    /// How the server goes about statements.
+    /// Configures collection of execution plans.
     #[block(default)]
     explain_plans: ExplainPlans,
-    /// Statements that wait for others.
+    /// Configures collection of queries blocked by locks.
     #[block(default)]
     locks: Locks,
-    /// Statements that have run, and what they have waited for.
+    /// Configures collection of query samples and wait events.
     #[block(default)]
     query_samples: QuerySamples,
-    /// Whether the server is set up for all this.
+    /// Configures the check of the server's monitoring setup.
     #[block(default)]
     health_check: HealthCheck,
-    /// What is shown of the servers' metrics. Its `data_source_name` is that of this component.
+    /// Configures the embedded metrics exporter. It uses this component's `data_source_name`.
     #[block]
     prometheus_exporter: Option<exporter::Arguments>,
 }
@@ -162,124 +166,126 @@ pub struct Arguments {
 pub struct DatabaseInstance {
     #[label]
     name: String,
-    /// The server, as Go's driver has it.
+    /// The data source name in the Go driver's format.
     #[attr]
     data_source_name: Secret,
-    /// Who runs the database for you.
+    /// The cloud provider that hosts the database.
     #[block]
     cloud_provider: Option<CloudProvider>,
 }
 
-/// What the server measures.
+/// Configures the check of Performance Schema consumers.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SetupConsumers {
-    /// How often that is looked at.
+    /// How often to run the check.
     #[attr(default = "1h")]
     collect_interval: Duration,
 }
 
-/// Whether the server measures the statements of this component.
+/// Configures the check of whether this component's own queries are instrumented.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SetupActors {
-    /// How often that is looked at.
+    /// How often to run the check.
     #[attr(default = "1h")]
     collect_interval: Duration,
-    /// Whether the server is told not to, so that its history has room for others.
+    /// Disables instrumentation of this component's queries, so they do not fill the statement
+    /// history.
     #[attr(default)]
     auto_update_setup_actors: bool,
 }
 
-/// Statements and their tables.
+/// Configures collection of queries and the tables they use.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct QueryDetails {
-    /// How often they are looked at.
+    /// How often to collect queries.
     #[attr(default = "1m")]
     collect_interval: Duration,
-    /// How many are told: those that ran last.
+    /// Maximum number of queries to report, most recent first.
     #[attr(default = 250)]
     statements_limit: u64,
 }
 
-/// Tables and their columns.
+/// Configures collection of table definitions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SchemaDetails {
-    /// How often they are looked at.
+    /// How often to collect tables.
     #[attr(default = "1m")]
     collect_interval: Duration,
     /// Has no effect.
-    #[attr(unused = "what tables look like is told every half an hour")]
+    #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_enabled: Option<bool>,
     /// Has no effect.
-    #[attr(unused = "what tables look like is told every half an hour")]
+    #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_size: Option<i64>,
     /// Has no effect.
-    #[attr(unused = "what tables look like is told every half an hour")]
+    #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_ttl: Option<Duration>,
 }
 
-/// How the server goes about statements.
+/// Configures collection of execution plans.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ExplainPlans {
-    /// How often plans are asked for. That of a statement is told once in half an hour.
+    /// How often to collect plans. Each query's plan is reported at most once in 30 minutes.
     #[attr(default = "1m")]
     collect_interval: Duration,
-    /// For which part of the statements at once.
+    /// Fraction of the queries to explain in each collection.
     #[attr(default = 1.0)]
     per_collect_ratio: f64,
-    /// How long ago statements may have run that are asked for at first.
+    /// How far back the first collection looks for queries.
     #[attr(default = "24h")]
     initial_lookback: Duration,
 }
 
-/// Statements that wait for others.
+/// Configures collection of queries blocked by locks.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Locks {
-    /// How often they are looked at.
+    /// How often to collect locks.
     #[attr(default = "30s")]
     collect_interval: Duration,
-    /// How long one has waited at least.
+    /// Minimum lock wait time to report.
     #[attr(default = "1s")]
     threshold: Duration,
 }
 
-/// Statements that have run, and what they have waited for.
+/// Configures collection of query samples and wait events.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct QuerySamples {
-    /// How often they are looked for.
+    /// How often to collect samples.
     #[attr(default = "10s")]
     collect_interval: Duration,
-    /// Whether statements and errors are told with all that their users wrote into them.
+    /// Reports queries and errors unredacted, including literal values.
     #[attr(default)]
     disable_query_redaction: bool,
-    /// Whether the server is told to measure what samples need.
+    /// Enables the Performance Schema consumers that samples require.
     #[attr(default)]
     auto_enable_setup_consumers: bool,
-    /// How often it is told.
+    /// How often to re-enable those consumers.
     #[attr(default = "1h")]
     setup_consumers_check_interval: Duration,
-    /// How long a statement has taken at least.
+    /// Minimum query duration to report.
     #[attr(default = "0s")]
     sample_min_duration: Duration,
-    /// How long a statement has waited at least.
+    /// Minimum wait event duration to report.
     #[attr(default = "1us")]
     wait_event_min_duration: Duration,
-    /// Whether waits are sorted into the few kinds that all databases have, told as `wait_event_v2`, and counted.
+    /// Classifies wait events into categories common to all databases, reports them as
+    /// `wait_event_v2` and counts them.
     #[attr(default)]
     enable_pre_classified_wait_events: bool,
 }
 
-/// Whether the server is set up for all this.
+/// Configures the check of the server's monitoring setup.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct HealthCheck {
-    /// How often that is looked at.
+    /// How often to run the check.
     #[attr(default = "1h")]
     collect_interval: Duration,
 }
@@ -340,8 +346,8 @@ impl QuerySamples {
 
     fn warnings(&self) -> Vec<Wrong> {
         let (statement, wait) = (self.sample_min_duration, self.wait_event_min_duration);
-        let why =
-            "is above sample_min_duration: statements between the two are told without their waits";
+        let why = "is above sample_min_duration: queries with a duration between the two are \
+             reported without wait events";
         let is_odd = !statement.is_zero() && wait > statement;
         let wrong = ("wait_event_min_duration", why.to_owned());
         is_odd.then_some(wrong).into_iter().collect()
@@ -362,7 +368,7 @@ impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         if self.databases.is_empty() {
             if self.data_source_name.expose().is_empty() {
-                let why = "must be set, or there must be a block database_instance";
+                let why = "must be set unless there is a database_instance block";
                 return Err(("data_source_name", why.to_owned()));
             }
             if self.prometheus_exporter.is_some() && !self.targets.is_empty() {
@@ -380,7 +386,7 @@ impl Arguments {
             ("cloud_provider", self.cloud_provider.is_some()),
         ];
         if let Some((name, _)) = alone.into_iter().find(|(_, is_set)| *is_set) {
-            let why = "cannot stand beside blocks database_instance, which have their own";
+            let why = "cannot be combined with database_instance blocks";
             return Err((name, why.to_owned()));
         }
         let (mut names, mut instances) = (BTreeSet::new(), BTreeSet::new());
@@ -392,13 +398,13 @@ impl Arguments {
             if !names.insert(name) {
                 return Err((
                     "database_instance",
-                    format!("is there twice with the label {name:?}"),
+                    format!("has the duplicate label {name:?}"),
                 ));
             }
             if !instances.insert(instance.clone()) {
                 return Err((
                     "database_instance",
-                    format!("{name:?} has the server of another one, {instance}"),
+                    format!("{name:?} uses the same server as another block: {instance}"),
                 ));
             }
         }
@@ -424,17 +430,14 @@ impl Arguments {
             .into_iter()
             .filter(|(.., is_set)| *is_set && !is_allowed)
         {
-            found.push((
-                block,
-                format!("changes nothing by {name}: {ALLOWING} is not set"),
-            ));
+            found.push((block, format!("ignores {name}: {ALLOWING} is not set")));
         }
         if self
             .prometheus_exporter
             .as_ref()
             .is_some_and(exporter::Arguments::has_source)
         {
-            let why = "shows the servers of this component, and not its own data_source_name";
+            let why = "ignores its own data_source_name and uses this component's servers";
             found.push(("prometheus_exporter", why.to_owned()));
         }
         found
@@ -448,7 +451,7 @@ impl Arguments {
         }
     }
 
-    /// The servers: the name of each among several, its source, and who runs it.
+    /// Returns the name, data source name and cloud provider of each server.
     fn servers(&self) -> Vec<(&str, &Secret, Option<&CloudProvider>)> {
         if self.databases.is_empty() {
             return vec![("", &self.data_source_name, self.cloud_provider.as_ref())];
@@ -506,15 +509,15 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// What is to be scraped, once it is known which servers they are: metrics of this component, and `targets`.
+    /// Scrape targets: this component's metrics and `targets`. Set once the servers are identified.
     #[attr]
     targets: Vec<Target>,
 }
 
-/// Servers that are watched.
+/// The `database_observability.mysql` component.
 #[derive(Debug)]
 pub struct Component {
     watch: Watch<ObservedServer>,
@@ -573,7 +576,7 @@ mod tests {
     use common::testing::{decode, warnings};
 
     #[test]
-    fn arguments_are_those_of_alloy() {
+    fn accepts_alloy_arguments() {
         let text = r#"
             forward_to        = []
             enable_collectors = ["locks"]
@@ -625,19 +628,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_or_of_no_use_is_named() {
+    fn reports_invalid_and_ignored_arguments() {
         let one = "database_instance \"a\" { data_source_name = \"u:secret@tcp(a)/\" }\n";
         let two = "database_instance \"b\" { data_source_name = \"v:secret@tcp(a:3306)/\" }";
         for (text, named) in [
             (String::new(), "data_source_name must be set"),
-            (format!("{one}{one}"), "is there twice with the label \"a\""),
+            (format!("{one}{one}"), "has the duplicate label \"a\""),
             (
                 format!("{one}{two}"),
-                "has the server of another one, tcp(a:3306)/",
+                "uses the same server as another block: tcp(a:3306)/",
             ),
             (
                 format!("{one}cloud_provider {{ }}"),
-                "cannot stand beside blocks",
+                "cannot be combined with database_instance",
             ),
         ] {
             let error = decode::<Arguments>(&format!("forward_to = []\n{text}")).unwrap_err();

@@ -75,7 +75,7 @@ use crate::{
     ledger::Outcome,
 };
 
-/// The collectors that can be chosen, all of which usually run.
+/// The available collectors. All are enabled by default.
 const COLLECTORS: &[(&str, bool)] = &[
     ("explain_plans", true),
     ("query_details", true),
@@ -83,125 +83,130 @@ const COLLECTORS: &[(&str, bool)] = &[
     ("schema_details", true),
 ];
 
-/// Which server is watched, and how.
+/// Arguments of `database_observability.postgres`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// The server, and the database that has `pg_stat_statements`: a URL, or pairs such as `host=db dbname=app`.
+    /// Connection string for the database that has `pg_stat_statements`: a URL, or pairs such as
+    /// `host=db dbname=app`.
     #[attr]
     data_source_name: Secret,
-    /// Who takes the lines.
+    /// Receivers to forward log entries to.
     #[attr]
     forward_to: Vec<LogsReceiver>,
-    /// Targets of an exporter that shows metrics of the same server. Without them its metrics are shown here.
+    /// Targets of an external exporter for the same server. If empty, this component exposes the
+    /// server's metrics.
     #[attr(default)]
     targets: Vec<Target>,
-    /// Collectors that run beside the usual ones: `explain_plans`, `query_details`, `query_samples`, `schema_details`.
+    /// Collectors to enable in addition to the defaults: `explain_plans`, `query_details`,
+    /// `query_samples`, `schema_details`.
     #[attr(default)]
     enable_collectors: Vec<String>,
-    /// Collectors that do not run, unless `enable_collectors` has them.
+    /// Collectors to disable, unless listed in `enable_collectors`.
     #[attr(default)]
     disable_collectors: Vec<String>,
-    /// Databases that are not looked at.
+    /// Databases to exclude.
     #[attr(default = EXCLUDED.map(str::to_owned).to_vec())]
     exclude_databases: Vec<String>,
-    /// Users whose statements are not looked at.
+    /// Users whose queries are excluded.
     #[attr(default = EXCLUDED_USERS.map(str::to_owned).to_vec())]
     exclude_users: Vec<String>,
-    /// Whether the user of `data_source_name` is one of them.
+    /// Also excludes the user in `data_source_name`.
     #[attr(default = true)]
     exclude_current_user: bool,
-    /// Who runs the database for you. Amazon and Azure are known by the names of their hosts.
+    /// The cloud provider that hosts the database. AWS and Azure are detected from the host name.
     #[block]
     cloud_provider: Option<CloudProvider>,
-    /// What sessions run and wait for.
+    /// Configures collection of query samples and wait events.
     #[block(default)]
     query_samples: QuerySamples,
-    /// Statements and their tables.
+    /// Configures collection of queries and the tables they use.
     #[block(default)]
     query_details: QueryDetails,
-    /// Tables and their columns.
+    /// Configures collection of table definitions.
     #[block(default)]
     schema_details: SchemaDetails,
-    /// How the server goes about statements.
+    /// Configures collection of execution plans.
     #[block(default)]
     explain_plans: ExplainPlans,
-    /// Whether the server is set up for all this.
+    /// Configures the check of the server's monitoring setup.
     #[block(default)]
     health_check: HealthCheck,
     /// Errors in the server's log.
     #[block(default)]
     logs: Logs,
-    /// What is shown of the server's metrics. Its `data_source_names` are those of this component.
+    /// Configures the embedded metrics exporter. It uses this component's data source instead of
+    /// `data_source_names`.
     #[block]
     prometheus_exporter: Option<exporter::Arguments>,
 }
 
-/// What sessions run and wait for.
+/// Configures collection of query samples and wait events.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct QuerySamples {
-    /// How often sessions are looked at.
+    /// How often to sample sessions.
     #[attr(default = "10s")]
     collect_interval: Duration,
-    /// Whether statements are told with all that their users wrote into them.
+    /// Reports queries unredacted, including literal values.
     #[attr(default)]
     disable_query_redaction: bool,
-    /// In place of the argument outside, for these alone.
+    /// Overrides the top-level argument, for query samples only.
     #[attr]
     exclude_current_user: Option<bool>,
-    /// Whether waits are sorted into the few kinds that all databases have, and told as `wait_event_v2`.
+    /// Classifies wait events into categories common to all databases and reports them as
+    /// `wait_event_v2`.
     #[attr(default)]
     enable_pre_classified_wait_events: bool,
 }
 
-/// Statements and their tables.
+/// Configures collection of queries and the tables they use.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct QueryDetails {
-    /// How often they are looked at.
+    /// How often to collect queries.
     #[attr(default = "1m")]
     collect_interval: Duration,
-    /// How many are told: those that took the most time.
+    /// Maximum number of queries to report, most time-consuming first.
     #[attr(default = 100)]
     statements_limit: u64,
 }
 
-/// Tables and their columns.
+/// Configures collection of table definitions.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct SchemaDetails {
-    /// How often they are looked at.
+    /// How often to collect tables.
     #[attr(default = "1m")]
     collect_interval: Duration,
     /// Has no effect.
-    #[attr(unused = "what tables look like is told every half an hour")]
+    #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_enabled: Option<bool>,
     /// Has no effect.
-    #[attr(unused = "what tables look like is told every half an hour")]
+    #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_size: Option<i64>,
     /// Has no effect.
-    #[attr(unused = "what tables look like is told every half an hour")]
+    #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_ttl: Option<Duration>,
 }
 
-/// How the server goes about statements.
+/// Configures collection of execution plans.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ExplainPlans {
-    /// How often plans are asked for. That of a statement is told once in half an hour.
+    /// How often to collect plans. Each query's plan is reported at most once in 30 minutes.
     #[attr(default = "1m")]
     collect_interval: Duration,
-    /// For which part of the statements at once.
+    /// Fraction of the queries to explain in each collection.
     #[attr(default = 1.0)]
     per_collect_ratio: f64,
 }
 
-/// Whether the server is set up for all this.
+/// Configures the check of the server's monitoring setup.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct HealthCheck {
-    /// How often that is looked at.
+    /// How often to run the check.
     #[attr(default = "1h")]
     collect_interval: Duration,
 }
@@ -209,8 +214,8 @@ pub struct HealthCheck {
 /// Errors in the server's log.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Logs {
-    /// Whether each error is told as `error_message` with the number of its statement, `query_fingerprint`, which
-    /// `query_association` then has, too. Otherwise errors are only counted.
+    /// Reports each error as `error_message` with its `query_fingerprint`, which is also added to
+    /// `query_association`. Otherwise errors are only counted.
     #[attr(default = false)]
     enable_error_logs_processing: bool,
 }
@@ -268,7 +273,8 @@ impl Arguments {
         let mut found = self.choice().warnings();
         let exporter = self.prometheus_exporter.as_ref();
         if exporter.is_some_and(exporter::Arguments::has_source) {
-            let why = "shows the server of data_source_name, and not its own data_source_names";
+            let why =
+                "ignores its own data_source_names and uses this component's data_source_name";
             found.push(("prometheus_exporter", why.to_owned()));
         }
         found
@@ -319,18 +325,18 @@ impl Arguments {
     }
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// What is to be scraped, once it is known which server it is: metrics of this component, and `targets`.
+    /// Scrape targets: this component's metrics and `targets`. Set once the server is identified.
     #[attr]
     targets: Vec<Target>,
-    /// Takes the lines of the server's log, in which errors are found.
+    /// Receives the server's log lines and scans them for errors.
     #[attr]
     logs_receiver: LogsReceiver,
 }
 
-/// A server that is watched.
+/// The `database_observability.postgres` component.
 #[derive(Debug)]
 pub struct Component {
     watch: Watch<ObservedServer>,
@@ -384,7 +390,7 @@ impl graph::Component for Component {
 }
 
 impl Consumer for Component {
-    /// Counts the errors in the lines, which go nowhere.
+    /// Counts the errors in the log lines. The lines are not forwarded.
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let loki = batch.payload.loki()?;
@@ -413,7 +419,7 @@ mod tests {
     use common::testing::{decode, warnings};
 
     #[test]
-    fn arguments_are_those_of_alloy() {
+    fn accepts_alloy_arguments() {
         let text = r#"
             data_source_name  = "postgres://user:secret@localhost:5432/dbname"
             forward_to        = []
@@ -457,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_or_of_no_use_is_named() {
+    fn reports_invalid_and_ignored_arguments() {
         let start = "data_source_name = \"postgres://u:secret@db/x\"\nforward_to = []\n";
         for (text, named) in [
             (

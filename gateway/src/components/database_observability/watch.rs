@@ -1,5 +1,5 @@
-//! What is done with what databases tell: lines go on, targets get the labels that say which server it is, and metrics
-//! are shown under a path.
+//! Runs database observers: forwards their log entries, labels their targets and exposes their
+//! metrics.
 
 use std::{
     collections::BTreeMap,
@@ -36,13 +36,13 @@ use crate::{
     telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints},
 };
 
-/// The `job` of all that is told and measured.
+/// The `job` label of all logs and metrics.
 const JOB: &str = "integrations/db-o11y";
 
-/// How long to wait before a server that has not answered is asked again.
+/// Delay before retrying an unreachable server.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Failures that the component's health names.
+/// Maximum number of failures in the health message.
 const SHOWN: usize = 3;
 
 /// Databases of one component.
@@ -52,9 +52,9 @@ pub(super) struct Watch<O> {
     forward_to: Vec<LogsReceiver>,
     clustering: Option<Clustering>,
     databases: Vec<Arc<Database<O>>>,
-    /// Who the servers are, by their instances. The next component begins with that, so that what is scraped goes on.
+    /// Server identities by instance. Kept across reloads so that scraping continues.
     identities: Arc<Identities>,
-    /// Why collectors have failed, by their databases and names.
+    /// Collector errors by database and collector name.
     failures: Mutex<BTreeMap<(String, &'static str), String>>,
 }
 
@@ -63,15 +63,15 @@ struct Identities(Mutex<BTreeMap<String, Identity>>);
 
 /// A database.
 pub(super) struct Database<O> {
-    /// Its name among several; empty where it is the only one.
+    /// Empty if the component has only one database.
     pub(super) name: String,
-    /// What `instance` says.
+    /// The value of the `instance` label.
     pub(super) instance: String,
     pub(super) provider: Option<Provider>,
-    /// Targets of others that are about it.
+    /// Targets of external exporters for this database.
     pub(super) targets: Vec<Target>,
     pub(super) observer: O,
-    /// A look at its metrics that somebody waits for: who asks meanwhile gets the same.
+    /// The metrics collection in flight, shared by concurrent scrapes.
     pub(super) look: Mutex<Option<WeakShared<Looking>>>,
 }
 
@@ -102,7 +102,7 @@ impl<O: Observer> Watch<O> {
         self.databases.iter().map(|database| &database.observer)
     }
 
-    /// What there is to scrape of all servers that are known.
+    /// Returns the scrape targets of all identified servers.
     pub(super) fn targets(&self) -> Vec<Target> {
         let identities = lock(&self.identities.0);
         let known = self.databases.iter().filter_map(|database| {
@@ -112,7 +112,7 @@ impl<O: Observer> Watch<O> {
         known.flatten().collect()
     }
 
-    /// Watches until told to stop. `publish` tells others of new targets.
+    /// Monitors the databases until stopped. `publish` exports changed targets.
     pub(super) async fn run(&self, stop: &CancellationToken, publish: impl Fn() + Sync) {
         let metrics_endpoints = self.ctx.services().metrics_endpoints();
         let _open: Vec<_> = self
@@ -138,7 +138,7 @@ impl<O: Observer> Watch<O> {
         }
     }
 
-    /// Says which databases are this node's, whenever that changes.
+    /// Publishes which databases this node owns whenever that changes.
     async fn share(&self, mine: &[watch::Sender<bool>]) {
         let mut share = Shard::new(&self.ctx, self.clustering.as_ref());
         let keys = self.databases.iter();
@@ -158,7 +158,7 @@ impl<O: Observer> Watch<O> {
         }
     }
 
-    /// Watches a database while it is this node's.
+    /// Monitors a database while this node owns it.
     async fn follow(
         &self,
         database: &Database<O>,
@@ -197,7 +197,7 @@ impl<O: Observer> Watch<O> {
         }
     }
 
-    /// Takes what is told of a server, until another one is in its place.
+    /// Handles observer events until the server's identity changes.
     async fn listen(
         &self,
         database: &Database<O>,
@@ -228,7 +228,7 @@ impl<O: Observer> Watch<O> {
         }
     }
 
-    /// Takes how a collector went, and says what is news.
+    /// Records a collector's result and reports any change.
     fn note(&self, database: &Database<O>, collector: &'static str, error: Option<String>) {
         let mut failures = lock(&self.failures);
         let key = (database.instance.clone(), collector);
@@ -255,7 +255,7 @@ impl<O: Observer> Watch<O> {
         }
     }
 
-    /// What stands for a database in paths.
+    /// Returns the URL path segment of a database.
     fn path(&self, database: &Database<O>) -> String {
         match &*database.name {
             "" => self.ctx.id().to_string(),
@@ -265,7 +265,7 @@ impl<O: Observer> Watch<O> {
 }
 
 impl<O: Observer> Database<O> {
-    /// Its own target and those of others, with labels that say which server it is.
+    /// Returns the internal and external targets, with labels that identify the server.
     fn labelled(&self, path: &str, identity: &Identity) -> Vec<Target> {
         let own = Target::new([
             ("__address__", IN_PROCESS_ADDRESS),
@@ -305,7 +305,7 @@ impl<O: Observer> Database<O> {
         }))
     }
 
-    /// The look under way, or a new one.
+    /// Joins the collection in flight or starts one.
     fn look(self: &Arc<Self>, identities: &Arc<Identities>) -> Shared<Looking> {
         let mut under_way = lock(&self.look);
         let running = under_way.as_ref().and_then(WeakShared::upgrade);
@@ -342,7 +342,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    /// A database that nobody looks at.
+    /// An observer that collects nothing.
     #[derive(Debug)]
     struct Toy;
 
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_and_targets_say_which_server_it_is() {
+    fn logs_and_targets_identify_the_server() {
         let database = Database {
             name: String::new(),
             instance: "postgresql://db:5432/app".to_owned(),

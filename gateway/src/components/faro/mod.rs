@@ -1,3 +1,3 @@
-//! Components for what browsers tell of web applications.
+//! Components for frontend telemetry from browsers.
 
 pub mod receiver;

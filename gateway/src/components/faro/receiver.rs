@@ -1,6 +1,6 @@
-//! Receives what Grafana Faro's Web SDK sends of web applications, and answers when it is on disk.
+//! Receives telemetry from the Grafana Faro Web SDK and responds once it is on disk.
 //!
-//! Logs, exceptions, measurements and events become lines, spans go to `otelcol` components.
+//! Logs, exceptions, measurements and events become log entries. Spans go to `otelcol` components.
 //!
 //! ```alloy
 //! faro.receiver "browsers" {
@@ -74,7 +74,7 @@ use crate::{
     },
 };
 
-/// Headers that pages of other origins may send.
+/// Request headers allowed by CORS.
 const HEADERS: [&str; 7] = [
     "content-encoding",
     "content-type",
@@ -85,26 +85,26 @@ const HEADERS: [&str; 7] = [
     "x-scope-orgid",
 ];
 
-/// Bytes of all lines that one request becomes: each has all that is said of the page.
+/// Maximum total size of one request's log lines. Each line repeats the page metadata.
 const LINES_BYTES_MAX: usize = 64 << 20;
 
-/// Applications of which the rate is known: further ones push out those that are quiet.
+/// Maximum number of applications with a rate limiter. Idle ones are evicted first.
 const APPS_MAX: usize = 10_000;
 
-/// Where to listen, and what becomes of what comes.
+/// Arguments of `faro.receiver`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Labels of the lines. One without a value has that of the line's own value of this name, such as `kind` or
-    /// `app_name`.
+    /// Labels to add to log entries. An empty value is replaced by the entry's field of that name,
+    /// such as `kind` or `app_name`.
     #[attr(default)]
     extra_log_labels: BTreeMap<String, String>,
-    /// How lines are written.
+    /// Format of the log lines.
     #[attr(default = LogFormat::Logfmt)]
     log_format: LogFormat,
-    /// The server.
+    /// Configures the HTTP server.
     #[block(default)]
     server: Server,
-    /// Where places in sources come from.
+    /// Configures how source maps are retrieved.
     #[block(default)]
     sourcemaps: SourceMaps,
     /// Where the data goes.
@@ -112,28 +112,28 @@ pub struct Arguments {
     output: Output,
 }
 
-/// How lines are written.
+/// Format of the log lines.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// `key=value`.
     #[keyword("logfmt", "")]
     Logfmt,
-    /// An object.
+    /// A JSON object.
     #[keyword("json")]
     Json,
 }
 
-/// The server.
+/// Configures the HTTP server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Server {
-    /// What clients have to send as `X-API-Key`; nothing if it is empty.
+    /// Required value of the `X-API-Key` header. If empty, no key is required.
     #[attr(default)]
     api_key: Secret,
-    /// Origins whose pages may send; one `*` in each stands for any text.
+    /// Origins allowed by CORS. Each may contain one `*` wildcard.
     #[attr(default)]
     cors_allowed_origins: Vec<String>,
-    /// Whether the tenant is the one that the header `X-Scope-OrgID` names.
+    /// Reads the tenant from the `X-Scope-OrgID` header.
     #[attr(default = false)]
     include_metadata: bool,
     /// Address to listen on.
@@ -142,35 +142,35 @@ pub struct Server {
     /// Port to listen on.
     #[attr(default = 12347)]
     listen_port: u16,
-    /// Largest request that is taken.
+    /// Maximum request size.
     #[attr(default = "5MiB")]
     max_allowed_payload_size: ByteSize,
-    /// How many requests are taken.
+    /// Configures rate limiting.
     #[block(default)]
     rate_limiting: RateLimiting,
 }
 
-/// How many requests are taken.
+/// Configures rate limiting.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct RateLimiting {
-    /// Requests that may come at once.
+    /// Maximum burst of requests.
     #[attr(default = 100.0)]
     burst_size: f64,
-    /// Whether there is a limit.
+    /// Enables rate limiting.
     #[attr(default = true)]
     enabled: bool,
-    /// Requests in a second.
+    /// Allowed requests per second.
     #[attr(default = 50.0)]
     rate: f64,
-    /// For whom the limit is.
+    /// Scope of the rate limit.
     #[attr(default = Strategy::Global)]
     strategy: Strategy,
 }
 
-/// For whom a limit is.
+/// Scope of the rate limit.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strategy {
-    /// For all together.
+    /// One limit for all requests.
     #[keyword("global", "")]
     Global,
     /// For each application and environment.
@@ -181,10 +181,10 @@ pub enum Strategy {
 /// Where the data goes.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Output {
-    /// Who takes the lines.
+    /// Receivers to forward log entries to.
     #[attr(default)]
     logs: Vec<LogsReceiver>,
-    /// Who takes the spans.
+    /// Consumers to forward spans to.
     #[attr(default)]
     traces: Vec<ConsumerHandle>,
 }
@@ -197,7 +197,7 @@ impl Server {
 
     fn cors(&self) -> Result<Cors, String> {
         let headers = HEADERS.map(str::to_owned);
-        // The SDK waits as long as a refusal says, if it may read that.
+        // The SDK honours Retry-After only if CORS exposes the header.
         let exposed = ["retry-after".to_owned()];
         Cors::new(&self.cors_allowed_origins, &headers, &exposed, 0)
     }
@@ -218,11 +218,11 @@ impl Server {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
-/// A server.
+/// The `faro.receiver` component.
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
@@ -250,7 +250,7 @@ impl graph::Component for Component {
             .iter()
             .filter_map(is_missing)
         {
-            tracing::warn!(path, "there is no such folder with source maps");
+            tracing::warn!(path, "source map directory does not exist");
         }
         let http = self.arguments.server.http();
         let service = Service::new(&self.arguments, &http, &self.ctx)?;
@@ -258,7 +258,7 @@ impl graph::Component for Component {
     }
 }
 
-/// What takes requests.
+/// The request handler.
 struct Service {
     arguments: Arguments,
     cors: Cors,
@@ -375,7 +375,7 @@ impl Service {
         is_right(&self.arguments.server.api_key, sent.unwrap_or_default())
     }
 
-    /// Takes a request; says whether its application may send.
+    /// Ingests a request. Returns false if its application is rate limited.
     async fn take(&self, headers: &HeaderMap, body: Incoming) -> Result<bool, Refusal> {
         let tenant = self.logs.tenant(headers).await?;
         let refused = |refusal| self.logs.refused(&tenant, refusal);
@@ -427,7 +427,7 @@ impl Service {
         entrance.submit(Batch { context, payload }).await.map(drop)
     }
 
-    /// Whether the application of a request may send, where each has its own limit.
+    /// Applies the per-application rate limit, if configured.
     fn allows(&self, payload: &Payload<'_>) -> bool {
         let RateLimiting {
             burst_size,
@@ -542,7 +542,7 @@ impl<'a> Lines<'a> {
         };
         self.bytes += line.len();
         if self.bytes > LINES_BYTES_MAX {
-            let why = format!("its lines would have more than {LINES_BYTES_MAX} bytes");
+            let why = format!("the request's log lines would exceed {LINES_BYTES_MAX} bytes");
             return Err(Refusal::invalid("too_large", why));
         }
         self.share

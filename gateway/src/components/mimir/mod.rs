@@ -1,4 +1,4 @@
-//! Components that are about Mimir itself.
+//! Components that configure Mimir.
 
 pub mod alerts;
 pub mod rules;

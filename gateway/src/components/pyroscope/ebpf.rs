@@ -1,7 +1,7 @@
-//! Samples what the processors of this machine work on, and hands on a profile of each target.
+//! Samples CPU usage on this host and forwards a profile for each target.
 //!
-//! Clocks of the kernel take the samples, as `perf` has it; no program is loaded into the kernel. The gateway has
-//! to run as root, or with the capabilities `PERFMON` and `SYS_PTRACE`, and in the machine's PID namespace.
+//! Sampling uses perf events; no eBPF program is loaded. Corten must run in the host PID namespace,
+//! as root or with the `PERFMON` and `SYS_PTRACE` capabilities.
 //!
 //! ```alloy
 //! pyroscope.ebpf "default" {
@@ -53,18 +53,19 @@ use crate::{
     graph::{self, ComponentContext, Health},
 };
 
-/// The longest pause of the thread that reads samples: so long may it take to stop.
+/// Maximum sleep of the sampling thread, which limits its shutdown delay.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// What is measured, and how it is shown.
+/// Arguments of `pyroscope.ebpf`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Who takes the profiles.
+    /// Receivers to forward profiles to.
     #[attr]
     forward_to: Vec<ProfilesReceiver>,
-    /// Whose processes are profiled: `__process_pid__` names one, `__container_id__` or what
-    /// `discovery.kubernetes` and `discovery.docker` say of a container all that are in it.
+    /// Targets to profile. `__process_pid__` selects a process. `__container_id__`, or the
+    /// container labels from `discovery.kubernetes` and `discovery.docker`, select all processes in
+    /// a container.
     #[attr(default)]
     targets: Vec<Target>,
     /// Has no effect: profiles are not joined with the traces of Beyla.
@@ -76,7 +77,7 @@ pub struct Arguments {
     /// Has no effect, as in Alloy.
     #[attr(default)]
     cache_rounds: i64,
-    /// How often profiles are handed on.
+    /// How often to forward profiles.
     #[attr(default = "15s")]
     collect_interval: Duration,
     /// Has no effect, as in Alloy: see `kernel_frames`.
@@ -85,20 +86,20 @@ pub struct Arguments {
     /// Has no effect, as in Alloy.
     #[attr(default = true)]
     collect_user_profile: bool,
-    /// Where the names of threads are: `none`, `label`, `stackframe` or `both`.
+    /// How to report thread names: `none`, `label`, `stackframe` or `both`.
     #[attr(default = "none")]
     comm: String,
     /// Has no effect, as in Alloy.
     #[attr(default = 1024)]
     container_id_cache_size: i64,
-    /// Which names are looked up here.
+    /// Configures symbolization.
     #[block(default)]
     debug_info: DebugInfo,
-    /// How much of the names of C++ and Rust is shown: with `none` they are as the linker has them,
-    /// `simplified` leaves out all parameters, `templates` only those of functions, `full` nothing.
+    /// Demangling of C++ and Rust symbols: `none` keeps mangled names, `simplified` omits all
+    /// parameters, `templates` omits only function parameters, and `full` omits nothing.
     #[attr(default = "none")]
     demangle: String,
-    /// Whether frames of .NET are wanted. See `python_enabled`.
+    /// Requests .NET frames. See `python_enabled`.
     #[attr]
     dotnet_enabled: Option<bool>,
     /// Has no effect: functions of Go are always named.
@@ -107,10 +108,10 @@ pub struct Arguments {
     /// Has no effect, as in Alloy.
     #[attr(default)]
     go_table_fallback: bool,
-    /// Whether frames of Java are wanted. See `python_enabled`.
+    /// Requests Java frames. See `python_enabled`.
     #[attr]
     hotspot_enabled: Option<bool>,
-    /// Whether what the kernel does is shown.
+    /// Includes kernel frames.
     #[attr(default = true)]
     kernel_frames: bool,
     /// Has no effect: without targets nothing is measured anyway.
@@ -125,19 +126,19 @@ pub struct Arguments {
     /// Has no effect: profiles are not joined with the traces of Beyla.
     #[attr(default = true)]
     obi_process_context_enabled: bool,
-    /// Has no effect: only the time on the processor is measured.
+    /// Has no effect: only on-CPU time is profiled.
     #[attr(default)]
     off_cpu_threshold: f64,
-    /// Whether frames of Perl are wanted. See `python_enabled`.
+    /// Requests Perl frames. See `python_enabled`.
     #[attr]
     perl_enabled: Option<bool>,
-    /// Whether frames of PHP are wanted. See `python_enabled`.
+    /// Requests PHP frames. See `python_enabled`.
     #[attr]
     php_enabled: Option<bool>,
     /// Has no effect, as in Alloy.
     #[attr(default = 32)]
     pid_cache_size: i64,
-    /// Whether samples have the number of their process as the label `pid`.
+    /// Adds the process ID to samples as the `pid` label.
     #[attr(default)]
     pid_label: bool,
     /// Has no effect, as in Alloy.
@@ -146,39 +147,39 @@ pub struct Arguments {
     /// Has no effect: there are no probes.
     #[attr(default)]
     probe_links: Vec<String>,
-    /// Whether frames of Python are wanted. They are shown as those of the interpreter; functions have names if
-    /// the process writes them to `/tmp/perf-PID.map`.
+    /// Requests Python frames. They appear as interpreter frames; functions are named if the
+    /// process writes `/tmp/perf-PID.map`.
     #[attr]
     python_enabled: Option<bool>,
-    /// Whether functions without a name are shown by their address; else by their binary alone.
+    /// Reports unsymbolized functions by address instead of only by binary.
     #[attr(default)]
     reporter_unsymbolized_stubs: bool,
-    /// Whether frames of Ruby are wanted. See `python_enabled`.
+    /// Requests Ruby frames. See `python_enabled`.
     #[attr]
     ruby_enabled: Option<bool>,
     /// Has no effect, as in Alloy.
     #[attr(default = 8)]
     same_file_cache_size: i64,
-    /// How many samples are taken in a second, on each processor that works.
+    /// Samples per second on each busy CPU.
     #[attr(default = 19)]
     sample_rate: u32,
-    /// Has no effect: names are looked up where they are.
+    /// Has no effect: symbols are read directly from binaries.
     #[attr(default = "/tmp/symb-cache")]
     symb_cache_path: String,
-    /// Has no effect: names are looked up where they are.
+    /// Has no effect: symbols are read directly from binaries.
     #[attr(default = 2048)]
     symb_cache_size: i64,
     /// Has no effect, as in Alloy.
     #[attr(default = 16384)]
     symbols_map_size: i64,
-    /// Whether processes are left out that are in no target. Else they are one together, whose service is
+    /// Skips processes that match no target. If false, they are grouped under the service
     /// `ebpf/unspecified`.
     #[attr(default = true)]
     targets_only: bool,
     /// Has no effect: there are no probes.
     #[attr(default)]
     u_probe_links: Vec<String>,
-    /// Whether frames of Node.js are wanted. See `python_enabled`.
+    /// Requests Node.js frames. See `python_enabled`.
     #[attr]
     v8_enabled: Option<bool>,
     /// Has no effect.
@@ -186,13 +187,13 @@ pub struct Arguments {
     verbose_mode: bool,
 }
 
-/// Which names are looked up here.
+/// Configures symbolization.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DebugInfo {
     /// Has no effect: no files are sent.
     #[attr(default = 262144)]
     cache_size: i64,
-    /// Whether functions get their names here. Else Pyroscope has to know the binaries.
+    /// Symbolizes profiles locally. If false, Pyroscope needs the binaries.
     #[attr(default = true)]
     on_target_symbolization: bool,
     /// Has no effect: no files are sent.
@@ -238,14 +239,14 @@ impl Arguments {
             ("v8_enabled", self.v8_enabled),
             ("dotnet_enabled", self.dotnet_enabled),
         ];
-        // One sentence does for all of them.
+        // One warning covers all interpreters.
         let no_interpreters = "has no effect: frames of Python, Ruby, Perl, PHP, Java, Node.js and \
                                .NET are shown as those of the interpreter";
         let wanted = interpreters
             .into_iter()
             .find(|(_, wanted)| *wanted == Some(true))
             .map(|(name, _)| (name, no_interpreters));
-        let no_probes = "has no effect: profiles are of the time on the processor alone";
+        let no_probes = "has no effect: only on-CPU time is profiled";
         let rest = [
             (
                 "go_enabled",
@@ -274,7 +275,7 @@ impl Arguments {
                 "none" => Demangle::None,
                 "simplified" => Demangle::Simplified,
                 "templates" => Demangle::Templates,
-                // Alloy takes anything else for it.
+                // Alloy treats any other value as `full`.
                 _ => Demangle::Full,
             },
             with_names: self.debug_info.on_target_symbolization,
@@ -287,7 +288,7 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
@@ -299,11 +300,11 @@ pub struct Component {
     ctx: ComponentContext,
 }
 
-/// What an instance leaves to the next: targets come and go, and the clocks go on.
+/// State kept across reloads, so that sampling continues when targets change.
 #[derive(Default)]
 struct Kept(Mutex<Option<Sampling>>);
 
-/// Clocks that run.
+/// A running sampling session.
 struct Sampling {
     profiler: Profiler,
     rate: u32,
@@ -345,7 +346,7 @@ impl graph::Component for Component {
         if useless > 0 {
             tracing::warn!(
                 component = %id,
-                "{useless} targets name neither a process nor a container, and are left out"
+                "skipping {useless} targets that specify neither a process nor a container"
             );
         }
         let meters = Meters::new(&self.ctx);
@@ -357,7 +358,7 @@ impl graph::Component for Component {
             return Ok(());
         }
         let outlet = Outlet::new(&self.ctx, fanout(&self.arguments.forward_to).of(&self.ctx));
-        // Who hands on has until the next interval; what comes earlier is dropped, not piled up.
+        // Forwarding has one interval to finish; further snapshots are dropped, not queued.
         let (sender, mut receiver) = mpsc::channel(1);
         let (this, token, dropped) = (self.clone(), stop.clone(), meters.dropped.clone());
         let sampling =
@@ -373,7 +374,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Reads what the clocks say until told to stop. Runs on a thread of its own.
+    /// Reads samples until stopped. Runs on a dedicated thread.
     fn sample(
         &self,
         kept: &Kept,
@@ -443,7 +444,7 @@ impl Component {
             };
             made.into_iter().map(pack).collect::<Vec<_>>()
         };
-        // However small they are, to compress them takes a while.
+        // Compression is slow even for small profiles, so always offload it.
         let Ok(made) = offload(usize::MAX, work).await else {
             return;
         };
@@ -475,14 +476,14 @@ impl Component {
 }
 
 impl Kept {
-    /// Leaves this, and gives back what was there.
+    /// Stores a session and returns the previous one.
     fn put(&self, sampling: Option<Sampling>) -> Option<Sampling> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut *kept, sampling)
     }
 }
 
-/// Why the clocks do not run, and what to do.
+/// Explains why sampling failed to start and how to fix it.
 fn explain(error: &Error) -> String {
     let what = "the processors cannot be sampled";
     match error.kind() {
@@ -494,7 +495,7 @@ fn explain(error: &Error) -> String {
     }
 }
 
-/// How it is, by what was seen.
+/// Derives component health from a snapshot.
 fn health(taken: &Snapshot) -> Health {
     match taken.outside > 0 && taken.profiles.is_empty() {
         true => Health::unhealthy(
@@ -505,7 +506,7 @@ fn health(taken: &Snapshot) -> Health {
     }
 }
 
-/// What is counted for each service.
+/// Labels of the per-service metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ServiceLabels {
     component_id: String,
@@ -525,22 +526,22 @@ struct Meters {
 }
 
 impl Meters {
-    /// Counts a session, too.
+    /// Registers the metrics and counts a new session.
     fn new(ctx: &ComponentContext) -> Self {
         let metrics = ctx.services().metrics();
-        let sessions = "Times that sampling began";
+        let sessions = "Number of profiling sessions started";
         counter(ctx, "pyroscope_ebpf_profiling_sessions", sessions).inc();
         Self {
             component_id: ctx.id().to_string(),
             targets: gauge(
                 ctx,
                 "pyroscope_ebpf_active_targets",
-                "Targets that are sampled",
+                "Number of targets being profiled",
             ),
             failed: counter(
                 ctx,
                 "pyroscope_ebpf_profiling_sessions_failing",
-                "Times that sampling could not begin",
+                "Number of profiling sessions that failed to start",
             ),
             dropped: counter(
                 ctx,
@@ -550,9 +551,9 @@ impl Meters {
             lost: counter(
                 ctx,
                 "corten_profiler_dropped_samples",
-                "Samples that found no room, or whose process had ended",
+                "Number of samples dropped because a buffer was full or the process had exited",
             ),
-            profiles: metrics.family("pyroscope_ebpf_pprofs", "Profiles that were made"),
+            profiles: metrics.family("pyroscope_ebpf_pprofs", "Number of profiles collected"),
             bytes: metrics.family("pyroscope_ebpf_pprof_bytes", "Bytes of profiles"),
             samples: metrics.family("pyroscope_ebpf_pprof_samples", "Samples in profiles"),
         }
@@ -587,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_checked_in_alloys_words() {
+    fn validates_arguments_like_alloy() {
         for (text, words) in [
             ("sample_rate = 0", "above zero"),
             ("collect_interval = \"1ms\"", "at least a second"),
@@ -600,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_shown_is_said() {
+    fn warns_about_unsupported_options() {
         let found = |text: &str| warnings::<Arguments>(&format!("forward_to = []\n{text}"));
         assert!(found("").is_empty());
         assert!(found("python_enabled = false").is_empty());
@@ -609,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_not_sample_is_told_what_to_set() {
+    fn permission_errors_explain_the_fix() {
         let why = explain(&ErrorKind::PermissionDenied.into());
         for word in ["PERFMON", "seccomp", "perf_event_paranoid"] {
             assert!(why.contains(word), "{why}");

@@ -1,4 +1,4 @@
-//! Gives profiles labels of the targets that they are of, such as those that discovery finds for their host.
+//! Adds labels from matching discovery targets to profiles.
 //!
 //! ```alloy
 //! pyroscope.enrich "hosts" {
@@ -28,24 +28,24 @@ use crate::{
 /// Where profiles go, and how their targets are found.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the profiles.
+    /// Receivers to forward profiles to.
     #[attr]
     forward_to: Vec<ProfilesReceiver>,
-    /// Labels of the target that profiles get, in place of those that they may have; all if it is empty.
+    /// Target labels to copy, overwriting existing ones. If empty, all are copied.
     #[attr(default)]
     labels_to_copy: Vec<String>,
-    /// The label of a profile that says which target it is of; `target_match_label` if it is empty.
+    /// The profile label to match on. Defaults to `target_match_label`.
     #[attr(default)]
     profiles_match_label: String,
-    /// The label of a target that has the same value.
+    /// The target label to match on.
     #[attr]
     target_match_label: String,
-    /// The targets. Of several with the same value the last counts.
+    /// Targets to match. If several have the same value, the last wins.
     #[attr]
     targets: Vec<Target>,
 }
 
-/// The targets, and the way on.
+/// The `pyroscope.enrich` component.
 pub type Component = Processing<Enricher>;
 
 /// The targets, by the label that profiles name them with.
@@ -95,7 +95,7 @@ impl Processor for Enricher {
 }
 
 impl Enricher {
-    /// Labels with those of the target that they name.
+    /// Returns the labels merged with those of the matching target.
     fn enriched(&self, labels: &Labels) -> Labels {
         let mut enriched = labels.clone();
         let found = self.matcher.labels(|name| labels.get(name));

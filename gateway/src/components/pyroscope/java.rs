@@ -58,29 +58,29 @@ use crate::{
     graph::{self, ComponentContext, Health},
 };
 
-/// The label with the number of a process.
+/// The label that contains the process ID.
 const PID: &str = "__process_pid__";
 
-/// How long to wait before it is tried again with a process that could not be measured.
+/// Delay before retrying a process that could not be profiled.
 const PAUSE: Duration = Duration::from_secs(15);
 
-/// What separates the parts of a request.
+/// The multipart boundary.
 const BOUNDARY: &str = "corten-java-flight-recording";
 
-/// Which processes are measured, and how.
+/// Arguments of `pyroscope.java`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the profiles.
+    /// Receivers to forward profiles to.
     #[attr]
     forward_to: Vec<ProfilesReceiver>,
-    /// The processes: `__process_pid__` says which, as `discovery.process` does.
+    /// Processes to profile, identified by `__process_pid__` as set by `discovery.process`.
     #[attr]
     targets: Vec<Target>,
-    /// Folder with async-profiler, in which there are `bin/asprof` and `lib/libasyncProfiler.so`.
+    /// The async-profiler directory, containing `bin/asprof` and `lib/libasyncProfiler.so`.
     #[attr(default)]
     dist: String,
-    /// Folder for async-profiler.
+    /// Temporary directory for async-profiler.
     #[attr(
         default = "/tmp",
         unused = "async-profiler is not unpacked: it has to be installed"
@@ -95,37 +95,38 @@ pub struct Arguments {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ProfilingConfig {
-    /// Bytes of allocations between two samples; nothing is not to measure them.
+    /// Bytes allocated between samples. An empty string disables allocation profiling.
     #[attr(default = "512k")]
     alloc: String,
-    /// Whether the time on the processor is measured.
+    /// Enables CPU profiling.
     #[attr(default = true)]
     cpu: bool,
-    /// Arguments for `asprof start`, in place of all others here but `interval`.
+    /// Arguments for `asprof start`. They replace all other settings in this block except
+    /// `interval`.
     #[attr(default)]
     custom_arguments: Vec<String>,
-    /// What the time on the processor is measured by: `itimer`, `cpu`, `wall`, ...
+    /// The CPU profiling event, such as `itimer`, `cpu` or `wall`.
     #[attr(default = "itimer")]
     event: String,
     /// How long a recording is.
     #[attr(default = "60s")]
     interval: Duration,
-    /// How long a thread must wait for a lock to be seen; nothing is not to measure it.
+    /// Minimum lock wait to record. An empty string disables lock profiling.
     #[attr(default = "10ms")]
     lock: String,
     /// What async-profiler writes into the output of the process: `TRACE`, `DEBUG`, `INFO`, `WARN`, `ERROR`, `NONE`.
     #[attr(default = "INFO")]
     log_level: String,
-    /// Whether threads are told apart.
+    /// Profiles each thread separately.
     #[attr(default = false)]
     per_thread: bool,
-    /// Whether async-profiler says less.
+    /// Suppresses async-profiler's messages.
     #[attr(default = false, unused = "set log_level instead")]
     quiet: bool,
-    /// Samples of the processor a second.
+    /// CPU samples per second.
     #[attr(default = 100)]
     sample_rate: u32,
-    /// Whether allocations are sampled where a thread gets new room.
+    /// Samples allocations when a thread gets a new thread-local allocation buffer.
     #[attr(default = false)]
     tlab: bool,
 }
@@ -135,7 +136,7 @@ type Wrong = (&'static str, String);
 impl ProfilingConfig {
     fn check(&self) -> Result<(), Wrong> {
         if self.interval < Duration::from_secs(1) {
-            return Err(("interval", "must be a second at least".to_owned()));
+            return Err(("interval", "must be at least a second".to_owned()));
         }
         if !self.custom_arguments.is_empty() {
             return Ok(());
@@ -149,7 +150,7 @@ impl ProfilingConfig {
         }
     }
 
-    /// What `asprof start` is told beside the file and the process.
+    /// Returns the options for `asprof start`, excluding the file and PID.
     fn options(&self) -> Vec<String> {
         let mut options = self.custom_arguments.clone();
         if options.is_empty() {
@@ -175,7 +176,7 @@ impl Arguments {
     fn check(&self) -> Result<(), Wrong> {
         match self.dist.is_empty() || PathBuf::from(&self.dist).is_absolute() {
             true => Ok(()),
-            false => Err(("dist", "must be a path from the root on".to_owned())),
+            false => Err(("dist", "must be an absolute path".to_owned())),
         }
     }
 
@@ -194,7 +195,7 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
@@ -234,7 +235,7 @@ impl graph::Component for Component {
             forwarded: counter(
                 &self.ctx,
                 "pyroscope_forwarded_entries",
-                "Profiles that were handed on",
+                "Number of profiles forwarded",
             ),
             ctx: &self.ctx,
         };
@@ -248,8 +249,8 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// The profiler, once it is there. Only what is measured waits for it: many configurations measure Java where
-    /// there is none, and everything else in them works.
+    /// Waits until async-profiler is installed. Only profiling waits, so the rest of the
+    /// configuration works on hosts without it.
     async fn profiler(&self, stop: &CancellationToken) -> Option<Profiler> {
         let mut said = String::new();
         loop {
@@ -282,7 +283,7 @@ struct Recorder<'r> {
 }
 
 impl Recorder<'_> {
-    /// Makes one recording after the other, for as long as there is the process.
+    /// Records repeatedly until the process exits.
     async fn follow(&self, pid: u32, labels: Labels, stop: &CancellationToken) {
         let mut said = String::new();
         while !stop.is_cancelled() {
@@ -310,7 +311,7 @@ impl Recorder<'_> {
         }
     }
 
-    /// Makes a recording. One that is broken off is handed on as far as it goes.
+    /// Makes one recording. An interrupted recording is still forwarded.
     async fn record(
         &self,
         pid: u32,
@@ -334,7 +335,7 @@ impl Recorder<'_> {
             context: Context::default(),
             payload: Payload::Pyroscope(Pyroscope::new(vec![profile])),
         };
-        // The next recording waits for it, as nothing else keeps this one.
+        // The next recording waits, because this one is not stored anywhere else.
         let taken = self.outlet.forward(&batch, length, interval, stop).await;
         taken.map_err(|refusal| {
             format!("a recording is dropped, no component accepted it: {refusal}")
@@ -365,7 +366,7 @@ fn labels(target: &Target) -> Labels {
     labels
 }
 
-/// A recording as Pyroscope takes it.
+/// Wraps a recording in a Pyroscope ingest request.
 fn profile(labels: &Labels, recording: &[u8], (from, until): (u64, u64), rate: u32) -> Profile {
     let head = format!(
         "--{BOUNDARY}\r\nContent-Disposition: form-data; name=\"jfr\"; filename=\"jfr\"\r\n\
@@ -400,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn the_profiler_is_told_what_alloy_tells_it() {
+    fn profiler_options_match_alloy() {
         for (config, expected) in [
             ("", "-e itimer -i 10000000 --alloc 512k --lock 10ms -L INFO"),
             (
@@ -436,7 +437,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_profiler_nothing_else_waits() {
+    async fn missing_profiler_does_not_block_readiness() {
         let text = "forward_to = []\ntargets = [{ __process_pid__ = \"7\" }]\ndist = \"/none\"";
         let arguments = decode::<Arguments>(text).unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());

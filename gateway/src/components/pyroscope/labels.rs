@@ -1,12 +1,11 @@
-//! What tells profiles apart: their labels, and the text in which `/ingest` has them,
-//! `service{name=value,other=value}`.
+//! Profile labels and their `/ingest` encoding, `service{name=value,other=value}`.
 
 use crate::batch::Labels;
 
 /// The label with the type of a profile, or in `/ingest` with the service's name.
 pub(super) const NAME: &str = "__name__";
 
-/// The label that says whether Pyroscope has to find out what is new in a profile.
+/// The label that specifies whether Pyroscope must compute deltas.
 pub(super) const DELTA: &str = "__delta__";
 
 /// The label with the service's name.
@@ -15,13 +14,13 @@ pub(super) const SERVICE_NAME: &str = "service_name";
 /// The label for the name that is not the service's, as in Alloy.
 const APP_NAME: &str = "app_name";
 
-/// What labels begin with that are for components on the way.
+/// Prefix of internal labels.
 const INTERNAL: &str = "__";
 
-/// Labels that a profile may have. Pyroscope takes 30, unless it is told otherwise.
+/// Maximum labels per profile. Pyroscope's default is 30.
 pub(super) const LABELS_MAX: usize = 256;
 
-/// Bytes that a label's name or value may have. Pyroscope takes 2048, unless it is told otherwise.
+/// Maximum size of a label name or value. Pyroscope's default is 2048 bytes.
 pub(super) const LABEL_BYTES_MAX: usize = 16 << 10;
 
 /// Bytes of a bad label that are shown.
@@ -43,7 +42,7 @@ pub(super) fn read(text: &str) -> Result<Labels, String> {
     }
     let mut labels: Labels = [(NAME, name)].into_iter().collect();
     let inside = rest.split('}').next().unwrap_or_default();
-    // What has no value is no label, as in Pyroscope.
+    // Pairs without a value are skipped, as in Pyroscope.
     for (name, value) in inside.split(',').filter_map(|pair| pair.split_once('=')) {
         labels.set(name.trim(), value.trim());
     }
@@ -62,8 +61,8 @@ pub(super) fn write(labels: &Labels) -> String {
     format!("{}{{{}}}", service.unwrap_or_default(), rest.join(","))
 }
 
-/// Labels as profiles are handed on that somebody sent: with a service. If they name one, what they
-/// call the profile is `app_name`, as in Alloy.
+/// Ensures that a received profile has `service_name`. If it already does, its name becomes
+/// `app_name`, as in Alloy.
 pub(super) fn with_service(mut labels: Labels) -> Labels {
     if let Some(name) = labels.get(NAME).map(str::to_owned) {
         let other = match labels.get(SERVICE_NAME) {
@@ -75,7 +74,7 @@ pub(super) fn with_service(mut labels: Labels) -> Labels {
     labels
 }
 
-/// The labels that Pyroscope gets to see, with those that all profiles of a component get.
+/// Returns the labels to send to Pyroscope, including external labels.
 pub(super) fn shown(labels: &Labels, external: &Labels) -> Labels {
     let kept = labels.iter().filter(|(name, value)| {
         !value.is_empty() && (!name.starts_with(INTERNAL) || matches!(*name, NAME | DELTA))
@@ -99,10 +98,10 @@ pub(super) fn check(labels: &Labels) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether labels are so many or so long that nobody wants them.
+/// Checks the number and size of labels.
 ///
 /// # Errors
-/// A sentence that names the limit.
+/// If a limit is exceeded.
 pub(super) fn check_size<'l>(
     labels: impl Iterator<Item = (&'l str, &'l str)>,
 ) -> Result<(), String> {
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_for_components_are_not_shown() {
+    fn internal_labels_are_removed() {
         let all = labels(&[
             ("__address__", "h:1"),
             ("__delta__", "false"),
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_labels_are_refused_by_their_limit() {
+    fn rejects_labels_over_the_limits() {
         let name = |number: usize| format!("l{number}");
         let many: Labels = (0..=LABELS_MAX).map(|number| (name(number), "x")).collect();
         let error = check_size(many.iter()).unwrap_err();

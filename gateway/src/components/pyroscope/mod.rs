@@ -1,4 +1,4 @@
-//! Components of Pyroscope's family: profiles and their labels.
+//! Pyroscope components, which collect, process and send profiles.
 
 #[cfg(feature = "ebpf")]
 pub mod ebpf;
@@ -19,7 +19,7 @@ use std::fmt::Write;
 
 use crate::batch::{Content, Pyroscope};
 
-/// Profiles in words, for people who watch what flows.
+/// Describes profiles for live debugging.
 pub(super) fn describe(pyroscope: &Pyroscope) -> String {
     let mut text = String::new();
     for profile in pyroscope.profiles() {

@@ -1,4 +1,4 @@
-//! Profiles in pprof's form that have to be looked into.
+//! Decompression and validation of pprof profiles.
 
 use std::io::Read;
 
@@ -10,23 +10,23 @@ use crate::{
     net::share::Share,
 };
 
-/// Bytes of a profile without compression. Pyroscope takes 4 MiB, unless it is told otherwise.
+/// Maximum uncompressed profile size. Pyroscope's default is 4 MiB.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// How compressed profiles begin.
 const GZIP: &[u8] = b"\x1f\x8b";
 
-/// Bytes that are inflated of a profile whose beginning is looked at.
+/// Bytes decompressed for a prefix check.
 const HEAD_BYTES: usize = 2 << 10;
 
-/// Bytes of a compressed profile below which all of it is looked at: that costs little more.
+/// Compressed profiles below this size are fully validated, which costs little more.
 const PEEKED_MIN: usize = 4 << 10;
 
-/// How many times its own length a profile may say that it becomes, and be believed. Profiles reach 3 to 10. The last
-/// bytes of one that is cut off say any number, which is seldom so small.
+/// Maximum plausible compression ratio. Real profiles reach 3 to 10. The trailer of a truncated
+/// profile is arbitrary and rarely this small.
 const RATIO_MAX: u64 = 20;
 
-/// A profile that was looked at.
+/// A validated profile.
 pub(super) struct Plain {
     /// The profile without compression.
     pub(super) bytes: Bytes,
@@ -36,10 +36,10 @@ pub(super) struct Plain {
     _share: Share,
 }
 
-/// Looks at a profile.
+/// Decompresses and validates a profile.
 ///
 /// # Errors
-/// If it is none, is too large, or there is no memory for it.
+/// If it is malformed or too large, or the memory budget is exhausted.
 pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<Plain, Refusal> {
     let codec = match profile.starts_with(GZIP) {
         true => Codec::Gzip,
@@ -57,8 +57,8 @@ pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<Plain, Refu
     })
 }
 
-/// Whether a large compressed profile begins as one, and ends with a length that it may have. To inflate all of it would
-/// be two fifths of what it costs to pass it on. If not, [`open`] tells whether something is wrong, and what.
+/// Checks the prefix and length trailer of a large compressed profile. Full decompression would be
+/// 40% of the forwarding cost. If this fails, [`open`] determines whether the profile is invalid.
 pub(super) fn seems_whole(profile: &[u8]) -> bool {
     let packed = profile.len() as u64;
     let said = profile.last_chunk().map(|bytes| u32::from_le_bytes(*bytes));
@@ -84,7 +84,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_profile_that_is_cut_off_hardly_ever_seems_whole() {
+    fn truncated_profiles_rarely_pass_quick_check() {
         let packed = Codec::Gzip.compress(&large());
         assert!(seems_whole(&packed));
         let cuts = (0..packed.len()).filter(|end| seems_whole(&packed[..*end]));

@@ -1,13 +1,13 @@
-//! Receives profiles as Pyroscope does, by its push API and by `/ingest`, and answers when they are on
+//! Receives profiles through Pyroscope's push API and `/ingest`, and responds once they are on
 //! disk.
 //!
-//! What comes by `/ingest` may be in any of its forms (pprof, JFR, folded stacks, tree, trie, lines,
-//! speedscope), and goes on as it is. The push API is there over Connect, gRPC and gRPC-Web. Debug
-//! information is not taken: it is sent to Pyroscope itself.
+//! `/ingest` accepts all formats (pprof, JFR, folded stacks, tree, trie, lines, speedscope) and
+//! forwards them unchanged. The push API supports Connect, gRPC and gRPC-Web. Debug information is
+//! not accepted; send it directly to Pyroscope.
 //!
-//! What is pushed has to be in pprof's form. Of a compressed profile of 4 KiB or more, the beginning and the
-//! length are checked, and all of it with `--storage.deduplication-window`. One that is damaged further in is
-//! refused by Pyroscope, and becomes a dead letter.
+//! Pushed profiles must be pprof. For compressed profiles of 4 KiB or more, only the prefix and
+//! length are checked, unless `--storage.deduplication-window` is set. A profile with corruption
+//! elsewhere is rejected by Pyroscope and becomes a dead letter.
 //!
 //! ```alloy
 //! pyroscope.receive_http "default" {
@@ -47,10 +47,10 @@ use crate::{
     graph::{self, ComponentContext},
 };
 
-/// Where to listen, and who takes the profiles.
+/// Arguments of `pyroscope.receive_http`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the profiles.
+    /// Receivers to forward profiles to.
     #[attr]
     forward_to: Vec<ProfilesReceiver>,
     /// Where to listen.
@@ -59,12 +59,13 @@ pub struct Arguments {
     /// A second server.
     #[block(unused = "nothing would be served over gRPC")]
     grpc: Option<GrpcServer>,
-    /// Where the tenant's name comes from. Without this block nobody has a tenant. Corten's own.
+    /// Configures how the tenant is determined. Without this block, requests have no tenant. Corten
+    /// extension.
     #[block]
     tenant: Option<Tenant>,
 }
 
-/// Nothing can be referred to.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
@@ -80,7 +81,7 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        // Certificates are tried here, so that a bad one changes nothing.
+        // Load certificates here so that an invalid one fails the reload.
         arguments.http.server()?;
         Ok(Self { arguments, ctx })
     }

@@ -1,4 +1,4 @@
-//! `ProfilesReceiver`: what components export that take profiles.
+//! `ProfilesReceiver`: the export of components that receive profiles.
 
 use std::{any::Any, sync::Arc};
 
@@ -10,7 +10,7 @@ use crate::graph::{Fanout, Port};
 #[derive(Clone, Debug)]
 pub struct ProfilesReceiver(pub Arc<Port>);
 
-/// The way out to these receivers.
+/// Returns a fanout to these receivers.
 pub fn fanout(receivers: &[ProfilesReceiver]) -> Fanout {
     Fanout::new(receivers.iter().map(|receiver| receiver.0.clone()))
 }
@@ -51,10 +51,10 @@ impl FromValue for ProfilesReceiver {
     }
 }
 
-/// What every component exports that takes profiles and nothing else.
+/// Exports of components that only export a receiver.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct ReceiverExports {
-    /// Takes profiles.
+    /// Receives profiles.
     #[attr]
     pub receiver: ProfilesReceiver,
 }

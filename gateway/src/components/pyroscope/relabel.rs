@@ -39,17 +39,17 @@ use crate::{
 /// Where profiles go, and the rules for them.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
-    /// Who takes the profiles that are kept.
+    /// Receivers to forward the remaining profiles to.
     #[attr]
     forward_to: Vec<ProfilesReceiver>,
     #[squash]
     relabel: RelabelArguments,
 }
 
-/// What can be referred to.
+/// Exported fields.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {
-    /// Takes profiles.
+    /// Receives profiles.
     #[attr]
     receiver: ProfilesReceiver,
     /// The rules, for components that apply the same ones.
@@ -57,7 +57,7 @@ pub struct Exports {
     rules: Rules,
 }
 
-/// The rules, and the way on.
+/// The `pyroscope.relabel` component.
 pub type Component = Processing<Relabel>;
 
 /// The rules, and what is counted of them.
@@ -84,18 +84,18 @@ impl Processor for Relabel {
         let cache = [
             metric(
                 "pyroscope_relabel_cache_hits",
-                "Profiles whose labels were known",
+                "Number of relabel cache hits",
             ),
             metric(
                 "pyroscope_relabel_cache_misses",
-                "Profiles whose labels were new",
+                "Number of relabel cache misses",
             ),
         ];
         Ok(Self {
             relabeller: Relabeller::new(&arguments.relabel, cache)?,
             processed: metric(
                 "pyroscope_relabel_profiles_processed",
-                "Profiles that came in",
+                "Number of profiles processed",
             ),
             written: metric(
                 "pyroscope_relabel_profiles_written",
@@ -108,7 +108,7 @@ impl Processor for Relabel {
             known: gauge(
                 ctx,
                 "pyroscope_relabel_cache_size",
-                "Sets of labels that are remembered",
+                "Number of label sets in the relabel cache",
             ),
         })
     }

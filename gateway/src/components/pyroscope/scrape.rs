@@ -1,8 +1,7 @@
-//! Asks targets for their profiles at intervals, and hands them on.
+//! Scrapes profiles from targets and forwards them.
 //!
-//! Each kind of profile of each target has a loop of its own. Of what Go counts since a process began
-//! (allocations, and waiting for locks and channels) only what happened since the last profile is handed
-//! on; so the first one is only remembered.
+//! Each profile type of each target has its own scrape loop. Cumulative Go profiles (allocations,
+//! mutex and block) are converted to deltas, so the first scrape only sets the baseline.
 //!
 //! ```alloy
 //! pyroscope.scrape "shop" {
@@ -40,25 +39,24 @@ use crate::{
 
 pub use kinds::{CustomProfile, Profile, ProfilingConfig};
 
-/// Whom to ask, and for what.
+/// Arguments of `pyroscope.scrape`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Who takes the profiles.
+    /// Receivers to forward profiles to.
     #[attr]
     forward_to: Vec<ProfilesReceiver>,
-    /// Whom to ask: `__address__` says where. Where `service_name` is missing, it is the name that the
-    /// annotation `pyroscope.io/service_name` of a pod has, or that of the container; else
-    /// `unspecified`.
+    /// Targets to scrape at `__address__`. `service_name` defaults to the pod annotation
+    /// `pyroscope.io/service_name`, then the container name, then `unspecified`.
     #[attr]
     targets: Vec<Target>,
     #[squash]
     client: HttpClientArguments,
-    /// Whether targets are shared out in the cluster.
+    /// Distributes targets across the cluster.
     #[block]
     clustering: Option<Clustering>,
-    /// For how long targets measure where they have to be asked for a time: what has `delta = true`.
-    /// When it is not set, a second less than `scrape_interval`.
+    /// Duration of profiles with `delta = true`. Defaults to one second less than
+    /// `scrape_interval`.
     #[attr]
     delta_profiling_duration: Option<Duration>,
     /// Value of the label `job` where a target has none. If it is empty, there is no such label.
@@ -67,16 +65,16 @@ pub struct Arguments {
     /// Parameters of the request.
     #[attr(default)]
     params: BTreeMap<String, Vec<String>>,
-    /// Which profiles are asked for.
+    /// The profile types to scrape.
     #[block(default)]
     profiling_config: ProfilingConfig,
     /// `http` or `https`.
     #[attr(default = "http")]
     scheme: String,
-    /// How often each target is asked.
+    /// How often to scrape each target.
     #[attr(default = "15s")]
     scrape_interval: Duration,
-    /// How long a target may take to answer, beyond the time for which it measures.
+    /// Scrape timeout, in addition to the profiling duration.
     #[attr(default = "10s")]
     scrape_timeout: Duration,
 }
@@ -114,7 +112,7 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
@@ -125,7 +123,7 @@ pub struct Component {
     client: HttpClient,
     ctx: ComponentContext,
     statuses: Arc<Statuses>,
-    /// What is wrong with targets that are left out.
+    /// Errors of the skipped targets.
     faults: Vec<String>,
 }
 
@@ -172,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_that_do_not_fit_are_refused_in_alloys_words() {
+    fn rejects_invalid_durations_like_alloy() {
         for (text, words) in [
             (
                 "scrape_interval = \"0.5s\"",

@@ -4,7 +4,7 @@ use common::scrape::target::given;
 
 use crate::discovery::Target;
 
-/// What a service is called that says nothing of it.
+/// The fallback service name.
 const UNSPECIFIED: &str = "unspecified";
 
 /// The service that a target belongs to, as Alloy infers it. That of a container in a cluster begins with

@@ -1,8 +1,7 @@
 //! Sends profiles to Pyroscope.
 //!
-//! Each endpoint has a queue of its own in the log for each tenant, so a Pyroscope that is down costs only
-//! its own lag. Every profile is a request of its own, ready to be sent: what Pyroscope refuses costs no
-//! other, and what it takes is not sent twice on account of another.
+//! Each endpoint has its own WAL queue per tenant, so an outage delays only that endpoint. Each
+//! profile is a separate request, so a rejection or retry does not affect other profiles.
 //!
 //! ```alloy
 //! pyroscope.write "default" {
@@ -34,15 +33,15 @@ use crate::{
     graph::{self, ComponentContext},
 };
 
-/// Requests of a tenant that may be under way to an endpoint, while it answers as fast as usual. Each is one profile, so
-/// the usual ten would be 500 profiles a second to a Pyroscope that takes 20 ms.
+/// Maximum requests in flight per tenant and endpoint at normal latency. Each carries one profile,
+/// so the usual 10 would allow only 500 profiles per second at 20 ms.
 const REQUESTS_MAX: usize = 32;
 
 /// Where to send profiles.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// Labels that each profile gets, in place of those of the same name.
+    /// Labels to add to every profile, overwriting existing ones.
     #[attr(default)]
     external_labels: BTreeMap<String, String>,
     /// A Pyroscope.
@@ -134,7 +133,7 @@ impl Consumer for Component {
             let mut staged = Staged::nothing();
             for profile in batch.payload.pyroscope()?.profiles() {
                 match self.request(profile) {
-                    // What all endpoints want is one body, which the log keeps once.
+                    // All endpoints share one body, which the WAL stores once.
                     Ok((headers, body)) => {
                         for sender in &self.senders {
                             let (key, body) = (key.clone(), body.clone());
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_that_cannot_be_used_are_refused_by_name() {
+    fn rejects_invalid_arguments_by_name() {
         for (text, argument) in [
             (
                 "endpoint {\n url = \"http://a\"\n headers = {\"a b\" = \"c\"}\n}",

@@ -1,4 +1,5 @@
-//! What the Web SDK sends, and the lines that become of it: the names are those of Alloy, by which dashboards go.
+//! Web SDK payloads and their conversion to log lines. Field names match Alloy's because dashboards
+//! depend on them.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,7 +7,7 @@ use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::Error};
 use serde_json::{Value as Json, value::RawValue};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A request. Its items are read one after the other, so that many small ones take no memory.
+/// A request. Items are parsed one at a time to limit memory use.
 #[derive(Deserialize)]
 pub(super) struct Payload<'a> {
     #[serde(borrow, default, deserialize_with = "items")]
@@ -28,7 +29,7 @@ fn items<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Vec<&'a RawValue>
     Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
-/// Reads what applications write: `null` is what is not there.
+/// Deserializes a value, treating `null` as absent.
 pub(super) fn told<'de, T: DeserializeOwned, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     let mut value = Json::deserialize(from)?;
     forget_nulls(&mut value);
@@ -49,7 +50,7 @@ fn forget_nulls(value: &mut Json) {
     }
 }
 
-/// A text, for which applications also write numbers and anything else.
+/// A string field that accepts any JSON value.
 #[derive(Debug, Default)]
 struct Text(String);
 
@@ -69,7 +70,7 @@ impl std::ops::Deref for Text {
 
 type Texts = BTreeMap<String, Text>;
 
-/// What is said of all items: from where they come.
+/// Metadata shared by all items of a request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Meta {
@@ -158,7 +159,7 @@ struct Trace {
     span_id: String,
 }
 
-/// Something that an application writes.
+/// An application log message.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Log {
@@ -169,7 +170,7 @@ pub(super) struct Log {
     trace: Trace,
 }
 
-/// An error, with where it happened.
+/// An error and its stack trace.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Exception {
@@ -182,14 +183,14 @@ pub(super) struct Exception {
     context: Texts,
 }
 
-/// Who called whom.
+/// A stack trace.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Stacktrace {
     pub(super) frames: Vec<Frame>,
 }
 
-/// A place in a program.
+/// A stack frame.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
 pub(super) struct Frame {
@@ -212,7 +213,7 @@ pub(super) struct Measurement {
     context: Texts,
 }
 
-/// Something that happened.
+/// An application event.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Event {
@@ -241,7 +242,7 @@ impl Pairs {
         }
     }
 
-    /// An empty text says nothing.
+    /// Sets a field unless the string is empty.
     fn text(&mut self, name: impl Into<String>, text: &str) {
         if !text.is_empty() {
             self.set(name.into(), text.into());
@@ -269,14 +270,14 @@ impl Pairs {
         Some(shown(&self.pairs[*self.places.get(name)?].1))
     }
 
-    /// Each name with its value as a text.
+    /// Returns each name with its value as a string.
     pub(super) fn texts_of(&self) -> impl Iterator<Item = (&str, String)> {
         self.pairs
             .iter()
             .map(|(name, value)| (name.as_str(), shown(value)))
     }
 
-    /// An object, sorted by names.
+    /// Encodes the pairs as a JSON object with sorted keys.
     pub(super) fn json(&self) -> String {
         let sorted: BTreeMap<&String, &Json> = self
             .pairs
@@ -306,7 +307,8 @@ fn number(number: f64) -> Json {
     }
 }
 
-/// A time as Go writes it: `2021-09-30 10:46:17.68 +0000 UTC`. What is none stays as it is.
+/// Formats a timestamp as Go does: `2021-09-30 10:46:17.68 +0000 UTC`. Invalid input is returned
+/// unchanged.
 fn time(text: &str) -> String {
     if text.is_empty() {
         return "0001-01-01 00:00:00 +0000 UTC".to_owned();

@@ -1,4 +1,4 @@
-//! From places in minified programs to those in their sources.
+//! Maps positions in minified scripts to positions in their sources.
 
 use std::{
     collections::HashMap,
@@ -19,58 +19,61 @@ use tokio::{
 
 use super::payload::Frame;
 
-/// The largest program or source map that is read.
+/// Maximum size of a script or source map.
 const FILE_BYTES_MAX: usize = 64 << 20;
 
-/// Source maps that are kept: who sends exceptions says for which programs.
+/// Maximum number of cached source maps. Clients control the cache keys.
 const MAPS_MAX: usize = 500;
 
-/// How long the frames of one request may take: after that they stay as they are.
+/// Time limit for mapping one request's frames. Remaining frames stay unmapped.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Where source maps come from.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct SourceMaps {
-    /// Whether programs are asked for where their URLs say, for their source maps.
+    /// Downloads scripts from their URLs to find their source maps.
     #[attr(default = true)]
     download: bool,
-    /// Origins that are asked; `*` is any text. `*` alone leaves out this machine and link-local addresses, since who
-    /// sends exceptions says what is asked for.
+    /// Origins to download from; `*` is a wildcard. `*` alone excludes loopback and link-local
+    /// addresses, because clients control the URLs.
     #[attr(default = ["*"])]
     download_from_origins: Vec<String>,
-    /// How long an answer may take; zero is for ever.
+    /// Download timeout. Zero means no timeout.
     #[attr(default = "1s")]
     download_timeout: Duration,
-    /// How long source maps are kept.
+    /// Configures the source map cache.
     #[block(default)]
     cache: Cache,
-    /// Folders with source maps, which are looked into first.
+    /// Directories with source maps, searched before downloading.
     #[block(name = "location")]
     locations: Vec<Location>,
 }
 
-/// How long source maps are kept.
+/// Configures the source map cache.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct Cache {
-    /// How often is looked for what is not kept any longer.
-    #[attr(default = "30s", unused = "it is looked whenever one is added")]
+    /// How often to check for expired entries.
+    #[attr(
+        default = "30s",
+        unused = "expired entries are removed whenever one is added"
+    )]
     cleanup_check_interval: Duration,
-    /// How long it is remembered that there is none.
+    /// How long a failed lookup is cached.
     #[attr(default = "1h")]
     error_cleanup_interval: Duration,
-    /// How long one is kept that nobody needs; without it for as long as there is room.
+    /// How long an unused source map is cached. If unset, it stays until the cache is full.
     #[attr]
     ttl: Option<Duration>,
 }
 
-/// A folder with source maps.
+/// A directory with source maps.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub(super) struct Location {
-    /// How the URLs of programs begin whose source maps are there.
+    /// URL prefix of the scripts whose source maps are in this directory.
     #[attr]
     minified_path_prefix: String,
-    /// The folder, in which `{{ .Release }}` stands for the release that the application names.
+    /// The directory. `{{ .Release }}` is replaced by the application's release.
     #[attr]
     path: String,
 }
@@ -86,7 +89,7 @@ impl Location {
         }
     }
 
-    /// The folder of a release, whose name cannot lead out of it.
+    /// Returns the directory of a release, guarding against path traversal.
     fn folder(&self, release: &str) -> Option<PathBuf> {
         let release = release.replace(['/', '\\'], "");
         let mut parts = self.path.split("{{");
@@ -102,7 +105,7 @@ impl Location {
         Some(folder.into())
     }
 
-    /// Where the source map of a program would be.
+    /// Returns the expected path of a script's source map.
     fn file(&self, program: &str, release: &str) -> Option<PathBuf> {
         let path = program
             .split('?')
@@ -121,7 +124,7 @@ impl Location {
     }
 }
 
-/// A source map, and the URL from which its sources are seen.
+/// A source map and the base URL of its sources.
 struct Found {
     map: SourceMap,
     url: String,
@@ -133,7 +136,7 @@ type Slot = Arc<OnceCell<Option<Found>>>;
 pub(super) struct Store {
     arguments: SourceMaps,
     client: HttpClient,
-    /// By program and release, with when they were last needed.
+    /// Source maps and their last use, by script and release.
     known: Mutex<HashMap<(String, String), (Slot, Instant)>>,
 }
 
@@ -146,7 +149,7 @@ impl Store {
         })
     }
 
-    /// Puts places in sources in the stead of those in programs, where they are known.
+    /// Replaces minified positions with source positions where possible.
     pub(super) async fn map(&self, frames: &mut [Frame], release: &str, since: Instant) {
         for frame in frames {
             let until = since + REQUEST_TIME_MAX;
@@ -187,7 +190,7 @@ impl Store {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let (key, now) = ((program.to_owned(), release.to_owned()), Instant::now());
         if let Some((slot, used)) = known.get_mut(&key) {
-            // That there is none is asked again some time after it was found out.
+            // Failed lookups expire and are retried.
             let is_missing = slot.get().is_some_and(Option::is_none);
             let kept = self.arguments.cache.error_cleanup_interval;
             if !is_missing || now.duration_since(*used) < kept {
@@ -219,7 +222,7 @@ impl Store {
         let (content, url) = match found {
             Ok(found) => found?,
             Err(why) => {
-                tracing::debug!(program, "its source map was not found: {why}");
+                tracing::debug!(program, "source map not found: {why}");
                 return None;
             }
         };
@@ -227,7 +230,7 @@ impl Store {
         match parsed {
             Ok(Ok(map)) => Some(Found { map, url }),
             Ok(Err(error)) => {
-                tracing::debug!(program, "its source map cannot be read: {error}");
+                tracing::debug!(program, "failed to parse source map: {error}");
                 None
             }
             Err(_) => None,
@@ -245,7 +248,7 @@ impl Store {
         None
     }
 
-    /// Asks for a program, and for the source map that it names.
+    /// Downloads a script and the source map it references.
     async fn download(&self, program: &str) -> Result<Option<(Vec<u8>, String)>, String> {
         let Ok(url) = program.parse::<Uri>() else {
             return Ok(None);
@@ -266,7 +269,7 @@ impl Store {
             };
             return Ok(Some((data, format!("{program}.map"))));
         }
-        let place = resolve(&url, place).ok_or_else(|| format!("{place:?} is no URL"))?;
+        let place = resolve(&url, place).ok_or_else(|| format!("{place:?} is not a valid URL"))?;
         let is_asked = self.is_asked(&place.to_string(), &place);
         match is_asked {
             true => Ok(Some((self.get(&place).await?, place.to_string()))),
@@ -295,12 +298,12 @@ impl Store {
             .await?;
         match answer.status() {
             StatusCode::OK => Ok(answer.into_body().to_vec()),
-            status => Err(format!("{url} answered {status}")),
+            status => Err(format!("{url} responded with {status}")),
         }
     }
 }
 
-/// Whether a host is this machine, or one that only machines nearby reach, such as a cloud's metadata server.
+/// Whether a host is local or link-local, such as a cloud metadata server.
 fn is_near(host: &str) -> bool {
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
     host.eq_ignore_ascii_case("localhost")
@@ -314,12 +317,12 @@ fn is_near(host: &str) -> bool {
         })
 }
 
-/// Whether a text matches a pattern in which `*` is any text and `?` any letter.
+/// Matches a glob in which `*` is any string and `?` any character.
 fn is_match(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) =
         (pattern.chars().collect(), text.chars().collect());
     let (mut at, mut place) = (0, 0);
-    // Where to go on if a star has to take one letter more.
+    // The backtracking position of the last `*`.
     let mut star = None;
     while place < text.len() {
         match pattern.get(at) {
@@ -342,7 +345,7 @@ fn is_match(pattern: &str, text: &str) -> bool {
     pattern[at..].iter().all(|letter| *letter == '*')
 }
 
-/// Where the last line of a program says that its source map is.
+/// Returns the source map URL in the last line of a script.
 fn map_url(program: &str) -> Option<&str> {
     let line = program.trim_end().lines().next_back()?;
     let at = line
@@ -353,7 +356,7 @@ fn map_url(program: &str) -> Option<&str> {
     (is_comment && !url.is_empty() && !url.contains(' ')).then_some(url)
 }
 
-/// Whether a path is a folder that can be read; who sets one that is none should know.
+/// Returns the location's path if it has no template and is not a directory.
 pub(super) fn is_missing(location: &Location) -> Option<&str> {
     let is_fixed = !location.path.contains("{{");
     (is_fixed && !Path::new(&location.path).is_dir()).then_some(&location.path)
@@ -388,7 +391,7 @@ mod tests {
         r#"{"version":3,"sources":["../src/app.ts"],"names":["greet"],"mappings":"UAEIA"}"#;
 
     #[tokio::test]
-    async fn places_in_programs_become_places_in_sources() {
+    async fn maps_minified_positions_to_sources() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("v1")).unwrap();
         std::fs::write(folder.path().join("v1/app.js.map"), MAP).unwrap();
@@ -417,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_makes_this_machine_ask_itself() {
+    fn wildcard_origin_excludes_local_addresses() {
         let any = Store::new(&arguments("").unwrap()).unwrap();
         let named = r#"download_from_origins = ["http://localhost:*", "https://*.shop.com"]"#;
         let named = Store::new(&arguments(named).unwrap()).unwrap();

@@ -27,7 +27,7 @@ const LOG: &str = r#"{"message": "React Router Future Flag Warning", "level": "i
     "trace": {"trace_id": "a363d4f4417aa83158c437febd2d8838", "span_id": "42876ecc4c1feafa"}}"#;
 
 #[test]
-fn lines_are_those_of_alloy() {
+fn log_lines_match_alloy() {
     let exception = r#"{"type": "Error", "value": "Cannot read property 'find' of undefined",
         "timestamp": "2021-09-30T10:46:17.680Z", "stacktrace": {"frames": [
             {"function": "?", "filename": "http://fe:3002/static/js/vendors~main.chunk.js", "lineno": 8639, "colno": 42},
@@ -64,7 +64,7 @@ fn lines_are_those_of_alloy() {
 }
 
 #[test]
-fn a_null_is_nothing_and_a_number_can_be_a_text() {
+fn ignores_nulls_and_accepts_numbers_as_strings() {
     let request = r#"{"logs": null, "meta": {"user": {"id": 7, "email": null}, "session": null},
         "events": [{"name": "lcp", "trace": null, "attributes": {"size": 5, "is_last": true, "element": null}}]}"#;
     let payload: Payload<'_> = read(request);
@@ -87,7 +87,7 @@ fn a_null_is_nothing_and_a_number_can_be_a_text() {
 }
 
 #[test]
-fn labels_have_values_of_their_own_or_of_the_line() {
+fn labels_use_static_or_entry_values() {
     let arguments = arguments(
         r#"log_format = "json"
         extra_log_labels = { app = "shop", kind = "", nothing = "" }"#,
@@ -101,7 +101,7 @@ fn labels_have_values_of_their_own_or_of_the_line() {
 }
 
 #[test]
-fn a_request_cannot_become_more_lines_than_fit() {
+fn limits_total_log_size_per_request() {
     let (arguments, mut meta) = (arguments(""), payload::Meta::default());
     meta.app.name = "x".repeat(LINES_BYTES_MAX / 10);
     let meta = meta.pairs();
@@ -112,7 +112,7 @@ fn a_request_cannot_become_more_lines_than_fit() {
 }
 
 #[test]
-fn spans_are_read_and_what_is_none_is_refused() {
+fn parses_spans_and_refuses_malformed_ones() {
     let traces = r#"{"traces": {"resourceSpans": [{"scopeSpans": [{"spans": [
         {"traceId": "a363d4f4417aa83158c437febd2d8838", "spanId": "42876ecc4c1feafa", "name": "click"}]}]}]}}"#;
     let payload: Payload<'_> = read(traces);

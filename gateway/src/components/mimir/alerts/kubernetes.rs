@@ -1,10 +1,10 @@
-//! Writes the `AlertmanagerConfig` resources of a Kubernetes cluster to Mimir's Alertmanager, merged with a common
-//! configuration.
+//! Writes the `AlertmanagerConfig` resources of a Kubernetes cluster to Mimir's Alertmanager,
+//! merged with a global configuration.
 //!
-//! It asks the cluster that Corten runs in, or the one of the file that `KUBECONFIG` names. Of the nodes of a cluster
-//! one writes. A resource that cannot be used is left out, and the others go on. Secrets that resources refer to are
-//! read, which the role has to allow: `get` and `watch` for `secrets` and `configmaps`. Certificates go to Mimir as
-//! texts, since it reads no files.
+//! It uses the cluster that Corten runs in, or the one in `KUBECONFIG`. Only one node of a Corten
+//! cluster writes. Invalid resources are skipped. Reading referenced secrets requires `get` and
+//! `watch` on `secrets` and `configmaps`. Certificates are sent inline, because Mimir reads no
+//! files.
 //!
 //! ```alloy
 //! mimir.alerts.kubernetes "default" {
@@ -49,53 +49,54 @@ use tokio_util::sync::CancellationToken;
 
 use crate::graph::{self, ComponentContext, Health};
 
-/// The pause before resources are looked at: many are often changed at once.
+/// Debounce delay: resources often change in bursts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What is done when a resource is refused, as Prometheus's operator calls it.
+/// The event action for a rejected resource, as in the Prometheus Operator.
 const ACTION: &str = "SelectingAlertmanagerConfigResources";
 
-/// The shortest and the longest pause after Mimir has failed.
+/// Minimum and maximum backoff after a failed write.
 const RETRIES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// Where Mimir is, and what it is told.
+/// Arguments of `mimir.alerts.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// URL of Mimir.
     #[attr]
     address: String,
-    /// What the Alertmanager is told beside the resources, in its own YAML; it needs a `route`.
+    /// Base Alertmanager configuration in YAML. It must have a `route`.
     #[attr]
     global_config: Secret,
     /// Templates by the names of their files.
     #[attr(default)]
     template_files: BTreeMap<String, String>,
-    /// How often it is written although nothing has changed here: others may have changed it.
+    /// How often to rewrite an unchanged configuration, to undo external changes.
     #[attr(default = "5m")]
     sync_interval: Duration,
     #[squash]
     client: HttpClientArguments,
-    /// The resources that count.
+    /// Selects the resources to use.
     #[block(default)]
     alertmanagerconfig_selector: SelectorBlock,
-    /// The namespaces whose resources count.
+    /// Selects the namespaces to read resources from.
     #[block(default)]
     alertmanagerconfig_namespace_selector: SelectorBlock,
-    /// Which alerts the routes of a resource see.
+    /// Configures which alerts a resource's routes match.
     #[block(default)]
     alertmanagerconfig_matcher: MatcherBlock,
 }
 
-/// Which alerts the routes of a resource see.
+/// Configures which alerts a resource's routes match.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct MatcherBlock {
-    /// `OnNamespace`: those whose label `namespace` is the resource's. `OnNamespaceExceptForAlertmanagerNamespace`:
-    /// the same, but resources in one namespace see all. `None`: all.
+    /// `OnNamespace` matches alerts whose `namespace` label is the resource's namespace.
+    /// `OnNamespaceExceptForAlertmanagerNamespace` does the same, but resources in
+    /// `alertmanager_namespace` match all alerts. `None` matches all alerts.
     #[attr(default = "OnNamespace")]
     strategy: String,
-    /// The namespace whose resources see all.
+    /// The namespace whose resources match all alerts.
     #[attr(default)]
     alertmanager_namespace: String,
 }
@@ -137,9 +138,9 @@ impl Arguments {
         common.map(drop).map_err(|why| ("global_config", why))
     }
 
-    /// The common part as JSON.
+    /// Parses `global_config` into JSON.
     fn common(&self) -> Result<Json, String> {
-        // What is wrong is said by its line alone: the text is a secret.
+        // Report only the error's position, because the content is secret.
         let place = |why: String| why.split(": ").take(2).collect::<Vec<_>>().join(": ");
         let common = parse_yaml(self.global_config.expose()).map_err(place)?;
         let common = ruler::json(&common);
@@ -150,7 +151,7 @@ impl Arguments {
     }
 }
 
-/// It exports nothing.
+/// This component has no exports.
 #[derive(syntax::Exports, Clone, Debug)]
 pub struct Exports {}
 
@@ -181,11 +182,15 @@ impl graph::Component for Component {
             },
             common: arguments.common()?,
             strategy: strategy.map_err(|(_, why)| why)?,
-            updates: counter(&ctx, "mimir_alerts_events", "Updates of the Alertmanager"),
+            updates: counter(
+                &ctx,
+                "mimir_alerts_events",
+                "Number of Alertmanager configuration updates",
+            ),
             failures: counter(
                 &ctx,
                 "mimir_alerts_events_failed",
-                "Updates of the Alertmanager that failed",
+                "Number of failed Alertmanager configuration updates",
             ),
             arguments,
             ctx,
@@ -204,7 +209,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    /// Follows the cluster, until a watch fails.
+    /// Watches the cluster until a watch fails.
     async fn follow(&self, access: &Access) -> Result<(), String> {
         let board = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
@@ -227,11 +232,11 @@ impl Component {
         let resources = label(&self.arguments.alertmanagerconfig_selector)?;
         let resources = watches.everywhere::<AlertmanagerConfig>(&resources, &events);
         let namespaces = label(&self.arguments.alertmanagerconfig_namespace_selector)?;
-        // Where all of them count they are not looked at, which needs a permission of its own.
+        // Watching namespaces needs an extra permission, so skip it without a selector.
         let namespaces = (!namespaces.label.is_empty())
             .then(|| watches.everywhere::<Namespace>(&namespaces, &events));
         let mut retry = RETRIES.0;
-        // What Mimir has, and when it is to be told again.
+        // The last configuration written, and when to rewrite it.
         let mut written: Option<(Bytes, Instant)> = None;
         let mut problems = BTreeMap::new();
         loop {
@@ -267,7 +272,7 @@ impl Component {
                 board.changed().await;
                 continue;
             }
-            // Without the resources that refer to it, Mimir would lose routes that are right.
+            // Writing without the resources that use an unread reference would remove valid routes.
             if let Some(why) = references.unanswered() {
                 let why = format!("nothing is written for now: {why}");
                 self.ctx.report(Health::unhealthy(why));
@@ -306,7 +311,7 @@ impl Component {
                 }
                 None => {
                     let why = problem.unwrap_or_default();
-                    tracing::warn!(component = %self.ctx.id(), "{why}; it is tried again in {retry:?}");
+                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {retry:?}");
                     let until = Instant::now() + retry;
                     retry = (retry * 2).min(RETRIES.1);
                     until
@@ -319,7 +324,7 @@ impl Component {
         }
     }
 
-    /// What Mimir is told. JSON is YAML.
+    /// Builds the request body. JSON is valid YAML.
     fn body(&self, merged: &Merged) -> Result<Bytes, String> {
         let config = serde_json::to_string_pretty(&merged.config);
         let config = config.map_err(|error| error.to_string())?;
@@ -347,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_work_is_refused() {
+    fn rejects_invalid_arguments() {
         let with = |more: &str| {
             let route =
                 "global_config = \"route:\\n  receiver: a\\nglobal:\\n  smtp_require_tls: false\"";

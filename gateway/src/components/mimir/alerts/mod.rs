@@ -1,3 +1,3 @@
-//! Components that tell Mimir's Alertmanager what to do.
+//! Components that configure Mimir's Alertmanager.
 
 pub mod kubernetes;

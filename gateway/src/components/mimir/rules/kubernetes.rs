@@ -1,8 +1,8 @@
-//! Writes the rules of `PrometheusRule` resources of a Kubernetes cluster to Mimir's ruler, and removes those that
-//! are gone.
+//! Synchronizes the `PrometheusRule` resources of a Kubernetes cluster to Mimir's ruler, including
+//! deletions.
 //!
-//! It asks the cluster that Corten runs in, or the one of the file that `KUBECONFIG` names. Of the nodes of a
-//! cluster one writes. A resource that cannot be used costs nothing but its own changes: its last rules stay.
+//! It uses the cluster that Corten runs in, or the one in `KUBECONFIG`. Only one node of a Corten
+//! cluster writes. An invalid resource keeps its previous rules and does not affect others.
 //!
 //! ```alloy
 //! mimir.rules.kubernetes "default" {
@@ -18,23 +18,23 @@ use common::ruler::{self, Database, Language, Naming, Ruler};
 /// The component.
 pub type Component = Ruler<Mimir>;
 
-/// Where rules are written, and which.
+/// Arguments of `mimir.rules.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     #[squash]
     common: ruler::Arguments,
-    /// What the names of Mimir's namespaces begin with. Deployments with different rules need different ones: each
-    /// removes what it does not know.
+    /// Prefix of the Mimir namespaces. Deployments with different rules need different prefixes,
+    /// because each deletes unknown rules under its prefix.
     #[attr(default = "alloy")]
     mimir_namespace_prefix: String,
-    /// What stands between the parts of the names.
+    /// Separator between the parts of a namespace name.
     #[attr(default = "/")]
     mimir_namespace_separator: String,
-    /// The path below which Mimir has Prometheus's API.
+    /// Path prefix of Mimir's Prometheus API.
     #[attr(default = "/prometheus")]
     prometheus_http_prefix: String,
-    /// How often Mimir is asked for its rules, which others may have changed.
+    /// How often to fetch Mimir's rules to detect external changes.
     #[attr(default = "5m")]
     sync_interval: Duration,
 }

@@ -1,4 +1,4 @@
-//! What this process works on itself, whatever the configuration says.
+//! CPU profiling of Corten itself, independent of the configuration.
 
 use std::{io::ErrorKind, process, thread::sleep, time::Duration};
 
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::profiles::{Look, whole};
 
-/// Samples of a second, on each thread that works: as many as programs in Go take.
+/// Samples per second on each busy thread, as in Go's profiler.
 const RATE: u32 = 100;
 
 /// How its functions are shown.
@@ -23,11 +23,11 @@ const LOOK: Look = Look {
     threads_are_frames: false,
 };
 
-/// Watches this process for so long, on the thread that asks for it; `is_wanted` says whether anybody still waits for
-/// the profile, which is in the form of pprof.
+/// Profiles this process for `duration`, blocking the calling thread, and returns pprof data. Stops
+/// early if `is_wanted` returns false.
 ///
 /// # Errors
-/// If the system does not let us: why, and what to do about it.
+/// If sampling is unavailable. The message explains the fix.
 pub fn profile(duration: Duration, is_wanted: impl Fn() -> bool) -> Result<Vec<u8>, String> {
     let (begun, taken_at) = (Instant::now(), clock::nanoseconds());
     let mut profiler = Profiler::start_own(RATE).map_err(|error| match error.kind() {

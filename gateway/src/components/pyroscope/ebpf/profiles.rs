@@ -1,4 +1,4 @@
-//! From stacks to a profile of each target.
+//! Builds a profile per target from sampled stacks.
 
 use std::{borrow::Cow, collections::HashMap, time::Duration};
 
@@ -7,30 +7,30 @@ use protos::pprof::{Mapping, ProfileBuilder, Times};
 
 use super::targets::Targets;
 
-/// How profiles look.
+/// Profile rendering options.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Look {
     pub(super) demangle: Demangle,
-    /// Whether functions have names; else whoever gets the profile has to find them.
+    /// Whether to symbolize functions locally.
     pub(super) with_names: bool,
-    /// Whether places without a name are shown by their addresses.
+    /// Whether to report unsymbolized frames by address.
     pub(super) with_addresses: bool,
     pub(super) with_kernel: bool,
     pub(super) with_pids: bool,
-    /// Whether the names of threads are labels, and whether they stand below their stacks.
+    /// Whether thread names are added as labels, and as root frames.
     pub(super) threads_are_labels: bool,
     pub(super) threads_are_frames: bool,
 }
 
 /// A profile that was made.
 pub(super) struct Made {
-    /// The number of its target.
+    /// The index of its target.
     pub(super) target: usize,
     pub(super) samples: u64,
     pub(super) profile: Vec<u8>,
 }
 
-/// Makes a profile for each target of which something was seen; in `period` lies one sample.
+/// Builds a profile for each sampled target. `period` is the sampling period.
 pub(super) fn make(
     taken: &Snapshot,
     targets: &Targets,
@@ -60,7 +60,7 @@ pub(super) fn make(
     made.collect()
 }
 
-/// Makes one profile of all that was seen.
+/// Builds one profile from all samples.
 pub(super) fn whole(taken: &Snapshot, look: Look, mut times: Times, period: Duration) -> Vec<u8> {
     times.period = period.as_nanos() as u64;
     let mut making = Making::new(&taken.frames, look);
@@ -78,7 +78,7 @@ struct Making<'t> {
     look: Look,
     maker: ProfileBuilder,
     samples: u64,
-    /// Numbers of what was described.
+    /// IDs of the entries already added to the profile.
     locations: HashMap<u32, u64>,
     threads: HashMap<String, u64>,
     binaries: HashMap<&'t str, u64>,
@@ -184,7 +184,7 @@ impl<'t> Making<'t> {
     }
 }
 
-/// What a place is called. Where a function has no name, it is that of its binary.
+/// Returns a frame's name, falling back to the name of its binary.
 fn name(frame: &Frame, look: Look) -> Option<Cow<'_, str>> {
     let binary = match &frame.origin {
         Origin::Binary(binary) => binary,
@@ -208,7 +208,7 @@ fn name(frame: &Frame, look: Look) -> Option<Cow<'_, str>> {
         return Some(format!("$ {path} + {:#x}", frame.address).into());
     }
     let name = path.rsplit('/').next().unwrap_or_default();
-    // The kernel's own pieces have the brackets already.
+    // Kernel-provided mappings are already in brackets.
     Some(format!("[{}]", name.trim_matches(['[', ']'])).into())
 }
 
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_looks_as_it_should() {
+    fn applies_rendering_options() {
         let look = Look {
             demangle: Demangle::None,
             with_addresses: true,

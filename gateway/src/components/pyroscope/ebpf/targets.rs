@@ -13,39 +13,39 @@ use crate::{
     discovery::Target,
 };
 
-/// Labels that say whom a target means.
+/// Labels that select a container or process.
 const CONTAINER: &str = "__container_id__";
 const PROCESS: &str = "__process_pid__";
 
 /// What stands before the ids of containers in Kubernetes.
 const ENGINES: [&str; 3] = ["docker://", "containerd://", "cri-o://"];
 
-/// What profiles of the time on the processor are called.
+/// The name of CPU profiles.
 const KIND: &str = "process_cpu";
 
-/// The service of processes that no target means.
+/// The service name of processes that match no target.
 const OTHERS: &str = "ebpf/unspecified";
 
-/// Labels that say what has measured, unless the target has its own.
+/// Default instrumentation scope labels.
 const SCOPE: [(&str, &str); 2] = [
     ("otel.scope.name", "corten/pyroscope.ebpf"),
     ("otel.scope.version", env!("CARGO_PKG_VERSION")),
 ];
 
-/// The targets, by what they mean.
+/// Targets indexed by process and container.
 #[derive(Debug, Default)]
 pub(super) struct Targets {
     labels: Vec<Labels>,
     processes: HashMap<u32, usize>,
     containers: HashMap<String, usize>,
-    /// The target of all others.
+    /// The catch-all target.
     others: Option<usize>,
-    /// Targets that mean nobody.
+    /// Number of targets that select no process or container.
     pub(super) useless: usize,
 }
 
 impl Targets {
-    /// Targets as they were discovered; with `with_others` all other processes are one, too.
+    /// Indexes discovered targets. `with_others` adds a catch-all target.
     pub(super) fn new(discovered: &[Target], with_others: bool) -> Self {
         let mut targets = Self::default();
         for target in discovered {
@@ -71,8 +71,8 @@ impl Targets {
         targets
     }
 
-    /// The number of the target that a process belongs to. Who names the process means it more than who
-    /// names its container.
+    /// Returns the index of a process's target. A PID match takes precedence over a container
+    /// match.
     pub(super) fn find(&self, pid: u32, container: Option<&str>) -> Option<usize> {
         let process = self.processes.get(&pid);
         let found = process.or_else(|| self.containers.get(container?));
@@ -85,7 +85,7 @@ impl Targets {
     }
 }
 
-/// The id of the container that a target means.
+/// Returns a target's container ID.
 fn container(target: &Target) -> Option<&str> {
     if let Some(id) = given(target, CONTAINER) {
         return Some(id);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn processes_are_known_by_their_number_and_their_container() {
+    fn matches_processes_by_pid_and_container() {
         let targets = targets(false);
         assert_eq!(of(&targets, 8, Some(ID)).as_deref(), Some("ebpf/ns/app"));
         assert_eq!(of(&targets, 7, Some(ID)).as_deref(), Some("own"));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn all_others_are_a_target_if_that_is_wanted() {
+    fn catch_all_target_matches_other_processes() {
         let targets = targets(true);
         assert_eq!(of(&targets, 9, None).as_deref(), Some("ebpf/unspecified"));
         assert_eq!(of(&targets, 7, None).as_deref(), Some("own"));

@@ -1,7 +1,7 @@
-//! Files that a process sees, which may be in a container.
+//! Accesses files in the root of a process, which may be in a container.
 //!
-//! What is in there belongs to others. So paths are followed as the process would follow them, and no link in it leads to
-//! a file of this machine.
+//! These files are untrusted. Paths are resolved inside that root, so symlinks cannot reach host
+//! files.
 
 use std::{
     fs::{self, File},
@@ -16,7 +16,7 @@ use rustix::{
 };
 use sha2::{Digest, Sha256};
 
-/// Bytes of a recording: one of a minute has some megabytes at most.
+/// Maximum recording size. One minute takes a few megabytes at most.
 const RECORDING_BYTES_MAX: u64 = 256 << 20;
 
 /// Whether there is such a process.
@@ -24,7 +24,7 @@ pub(super) fn is_there(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
-/// Sees to it that a process can load a library. Where that is, if it is not where we see it.
+/// Makes a library available to a process. Returns its path if it had to be copied.
 pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, String> {
     if has_our_root(pid)? {
         return Ok(None);
@@ -53,7 +53,7 @@ pub(super) fn lend(pid: u32, library: &Path) -> Result<Option<String>, String> {
         if present.is_ok_and(is_whole) {
             return Ok(());
         }
-        // It is written beside its place, so that nobody loads half of it.
+        // Write to a temporary file and rename it, so that a partial library is never loaded.
         let part = format!("{name}.{}", std::process::id());
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
         let _ = unlinkat(&folder, &part, AtFlags::empty());
@@ -77,7 +77,7 @@ pub(super) fn take(pid: u32, path: &str) -> Result<Vec<u8>, String> {
     let file = file.map_err(|error| failed(error.into()))?;
     let about = fstat(&file).map_err(|error| failed(error.into()))?;
     if FileType::from_raw_mode(about.st_mode) != FileType::RegularFile {
-        return Err(format!("the recording {path} is no file"));
+        return Err(format!("the recording {path} is not a regular file"));
     }
     let mut recorded = Vec::new();
     let read = File::from(file)
@@ -91,16 +91,16 @@ pub(super) fn take(pid: u32, path: &str) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Whether a process sees the same files.
+/// Whether a process has the same root directory as Corten.
 fn has_our_root(pid: u32) -> Result<bool, String> {
     let place = |path: &str| {
-        let about = fs::metadata(path).map_err(|error| format!("cannot look at {path}: {error}"));
+        let about = fs::metadata(path).map_err(|error| format!("failed to stat {path}: {error}"));
         about.map(|about| (about.dev(), about.ino()))
     };
     Ok(place(&format!("/proc/{pid}/root/"))? == place("/")?)
 }
 
-/// Opens what a process finds at a path.
+/// Opens a path inside the root of a process.
 fn open(pid: u32, path: &str, flags: OFlags, mode: Mode) -> Result<OwnedFd, Errno> {
     let root = rustix::fs::openat(
         CWD,
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recordings_are_files_and_no_links() {
+    fn recordings_must_be_regular_files() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
         let own = std::process::id();
@@ -129,12 +129,16 @@ mod tests {
         symlink(at("secret"), at("link")).unwrap();
         assert!(take(own, &at("link")).is_err());
         fs::create_dir(at("folder")).unwrap();
-        assert!(take(own, &at("folder")).unwrap_err().contains("no file"));
+        assert!(
+            take(own, &at("folder"))
+                .unwrap_err()
+                .contains("not a regular file")
+        );
         assert!(take(own, &at("missing")).is_err());
     }
 
     #[test]
-    fn who_sees_the_same_files_is_lent_nothing() {
+    fn library_is_not_copied_for_same_root() {
         let own = std::process::id();
         assert_eq!(lend(own, Path::new("/nonexistent")), Ok(None));
         assert!(is_there(own) && !is_there(u32::MAX));

@@ -11,7 +11,7 @@ use tokio::{process::Command, time::timeout};
 
 use super::files;
 
-/// How long `asprof` may take: a process that stands still does not answer it.
+/// Timeout for `asprof`, which hangs if the process is stopped.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Where the program and its library are.
@@ -31,7 +31,7 @@ pub(super) struct Recording<'p> {
 }
 
 impl Profiler {
-    /// The one in a folder, or the first in `PATH`.
+    /// Finds async-profiler in `dist`, or in `PATH`.
     pub(super) fn find(dist: &str) -> Result<Self, String> {
         let program = match dist {
             "" => {
@@ -45,7 +45,7 @@ impl Profiler {
             }
             dist => Path::new(dist).join("bin/asprof"),
         };
-        // It may be a link to where its library is.
+        // Resolve symlinks to locate the library.
         let real = program.canonicalize();
         let real = real.map_err(|error| format!("cannot use {}: {error}", program.display()))?;
         let folder = real.parent().and_then(Path::parent).unwrap_or(&real);
@@ -63,7 +63,7 @@ impl Profiler {
             .stdin(Stdio::null())
             .kill_on_drop(true);
         let output = timeout(LIMIT, command.output()).await;
-        let output = output.map_err(|_| format!("asprof takes longer than {LIMIT:?}"))?;
+        let output = output.map_err(|_| format!("asprof timed out after {LIMIT:?}"))?;
         let output = output.map_err(|error| format!("cannot run asprof: {error}"))?;
         if output.status.success() {
             return Ok(());
@@ -71,10 +71,10 @@ impl Profiler {
         let said = [&output.stderr[..], &output.stdout].concat();
         let said = String::from_utf8_lossy(&said);
         let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-        Err(format!("asprof ends with {}: {said}", output.status))
+        Err(format!("asprof failed with {}: {said}", output.status))
     }
 
-    /// Begins a recording, which ends by itself after a while, should nobody end it.
+    /// Starts a recording that stops automatically after `interval`.
     pub(super) async fn start(
         &self,
         pid: u32,
@@ -93,7 +93,7 @@ impl Profiler {
         }
         arguments.extend(["start", "--timeout", &seconds, &process]);
         let mut started = self.run(&arguments).await;
-        // Whoever was here before was killed, and its recording goes on.
+        // A killed profiler left its recording running.
         if let Err(why) = &started
             && why.contains("already started")
         {
@@ -111,7 +111,7 @@ impl Profiler {
 }
 
 impl Recording<'_> {
-    /// Ends it, and gives what was recorded.
+    /// Stops the recording and returns its data.
     pub(super) async fn finish(mut self) -> Result<Vec<u8>, String> {
         let pid = self.pid.to_string();
         let stopped = self.profiler.run(&["stop", "-o", "jfr", &pid]).await;
@@ -119,7 +119,7 @@ impl Recording<'_> {
         let (pid, file) = (self.pid, self.file.clone());
         let taken = tokio::task::spawn_blocking(move || files::take(pid, &file)).await;
         let taken = taken.map_err(|error| error.to_string())?;
-        // It may just have ended by itself: then it is there all the same.
+        // Stopping fails if the recording just timed out, but the file is still valid.
         match (taken, stopped) {
             (Ok(recorded), _) => Ok(recorded),
             (Err(_), Err(why)) | (Err(why), Ok(())) => Err(why),
@@ -131,7 +131,7 @@ impl Drop for Recording<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
             // It ends by itself. The file is written over by the next one.
-            tracing::debug!(pid = self.pid, "a recording was left alone");
+            tracing::debug!(pid = self.pid, "recording was abandoned");
         }
     }
 }
@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    /// A program that writes down what it is told, and records into the file that it is told.
+    /// A fake `asprof` that logs its arguments and writes the requested file.
     const STAND_IN: &str = r#"#!/bin/sh
 here=$(dirname "$0")
 echo "$@" >>"$here/told"
@@ -166,7 +166,7 @@ exit 0
     }
 
     #[tokio::test]
-    async fn a_recording_is_made_and_taken_away() {
+    async fn recording_is_read_and_removed() {
         let folder = tempfile::tempdir().unwrap();
         let profiler = stand_in(folder.path());
         let own = std::process::id();
@@ -188,7 +188,7 @@ exit 0
     }
 
     #[tokio::test]
-    async fn what_is_missing_is_said() {
+    async fn reports_missing_profiler_and_failures() {
         let folder = tempfile::tempdir().unwrap();
         let missing = Profiler::find(folder.path().to_str().unwrap()).unwrap_err();
         assert!(missing.contains("bin/asprof"), "{missing}");

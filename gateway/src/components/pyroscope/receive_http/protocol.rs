@@ -1,5 +1,4 @@
-//! The protocols in which profiles come. A request's path and type say which one it is, and it is answered
-//! in the same.
+//! Detects a request's protocol from its path and content type, and responds in the same protocol.
 
 use bytes::Bytes;
 use http::{
@@ -31,10 +30,10 @@ const GRPC_WEB: &str = "application/grpc-web+proto";
 /// An empty message, and behind it the trailers, which in gRPC-Web are a part of the body.
 const GRPC_WEB_SUCCESS: &[u8] = b"\0\0\0\0\0\x80\0\0\0\x10grpc-status: 0\r\n";
 
-/// What an answer says.
+/// A response body.
 pub(super) type Body = Either<Full<Bytes>, Reply>;
 
-/// How a client speaks.
+/// The client's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {
     /// As to Pyroscope's `/ingest`.
@@ -89,7 +88,7 @@ impl Protocol {
         }
     }
 
-    /// The answer when all is taken: an empty message.
+    /// Returns the success response: an empty message.
     pub(super) fn succeed(self) -> Response<Body> {
         let (kind, message) = match self {
             Self::Ingest => return Response::new(Either::Left(Full::default())),
@@ -104,7 +103,7 @@ impl Protocol {
         answer
     }
 
-    /// The answer when something is not.
+    /// Returns the error response.
     pub(super) fn refuse(self, refusal: &Refusal) -> Response<Body> {
         match self {
             Self::Ingest => answer::refuse(refusal).map(Either::Left),
@@ -120,7 +119,7 @@ impl Protocol {
     }
 }
 
-/// A refusal in gRPC's words, with the codes of Connect's.
+/// Converts a refusal to a gRPC error, using the same codes as for Connect.
 fn grpc_error(refusal: &Refusal) -> Response<Reply> {
     grpc::refuse(match refusal.kind {
         RefusalKind::TooLarge => grpc::invalid(&refusal.message),
@@ -128,8 +127,8 @@ fn grpc_error(refusal: &Refusal) -> Response<Reply> {
     })
 }
 
-/// A refusal in Connect's words. Clients send again what is `unavailable` or `resource_exhausted`, so a
-/// request that is too large is neither.
+/// Converts a refusal to a Connect error. Clients retry `unavailable` and `resource_exhausted`, so
+/// oversized requests use neither.
 fn connect_error(refusal: &Refusal) -> Answer {
     let (status, code) = match refusal.kind {
         RefusalKind::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
@@ -158,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_may_succeed_later_is_sent_again() {
+    fn only_transient_errors_are_retryable() {
         let retry_after = Duration::from_secs(1);
         for (kind, status, code) in [
             (RefusalKind::Unavailable { retry_after }, 503, "unavailable"),

@@ -19,17 +19,17 @@ use crate::{
     net::share::Share,
 };
 
-/// Bytes of a request without the compression that is around all of it.
+/// Maximum request size after decompression.
 pub(super) const PLAIN_BYTES_MAX: u64 = 64 << 20;
 
-/// Profiles in one request: whoever has more sends several.
+/// Maximum profiles per request.
 const PROFILES_MAX: usize = 10_000;
 
-/// Bytes that a profile and a label take in memory beside their texts.
+/// Memory overhead of a profile and a label, excluding strings.
 const PROFILE_BYTES: u64 = size_of::<Profile>() as u64;
 const LABEL_BYTES: u64 = size_of::<(String, String)>() as u64;
 
-/// Bytes that an object of JSON takes in memory at most, beside its texts.
+/// Maximum memory overhead of a JSON object, excluding strings.
 const JSON_BYTES: u64 = 96;
 
 /// How a request is written.
@@ -39,7 +39,7 @@ pub(super) enum Form {
     Json,
 }
 
-/// How much of a large compressed profile is looked at.
+/// How much of a large compressed profile is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Depth {
     /// Its beginning and its length.
@@ -133,7 +133,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Takes a profile, or notes why not. Ends with a refusal of the whole request.
+    /// Adds a profile or records why it is refused. An error refuses the whole request.
     fn take<'l>(
         &mut self,
         labels: impl Iterator<Item = (&'l str, &'l str)> + Clone,
@@ -146,7 +146,7 @@ impl Reader<'_> {
         }
         let checked = check_size(labels.clone())
             .map_err(|message| Refusal::invalid("invalid_labels", message))
-            // What goes on is the profile as it came.
+            // The profile is forwarded unchanged.
             .and_then(|()| self.check(&bytes));
         let profile = match checked {
             Ok(time) => {
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_say_the_same() {
+    fn json_and_protobuf_are_equivalent() {
         let text = base64::engine::general_purpose::STANDARD.encode(PROFILE);
         let json = format!(
             r#"{{"series": [{{"labels": [{{"name": "__name__", "value": "process_cpu"}},
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_large_profile_is_looked_for_only_where_it_is_needed() {
+    fn large_profile_timestamp_is_read_only_when_needed() {
         let body = request(&Codec::Gzip.compress(&pprof::tests::large()));
         for (depth, has_times) in [(Depth::Ends, false), (Depth::Whole, true)] {
             let push = push_to(depth, Form::Protobuf, &body);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_profile_costs_no_other() {
+    fn invalid_profile_does_not_affect_others() {
         let packed = Codec::Gzip.compress(PROFILE);
         let bomb = Codec::Gzip.compress_at(&vec![0; 65 << 20], 9);
         let mut body = Vec::new();
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_refused_with_words() {
+    fn refuses_malformed_requests() {
         for (form, body, words) in [
             (Form::Json, &b"["[..], "not JSON"),
             (Form::Json, br#"{"series": 1}"#, "expected a sequence"),

@@ -9,14 +9,14 @@ use percent_encoding::percent_decode_str;
 pub(super) struct Query {
     /// The service and its labels, as text.
     pub(super) name: String,
-    /// The others, as they are in the URL. They always say from when to when the profile is: it may be
-    /// sent much later than it came.
+    /// The other parameters, URL-encoded. They always include the time range, because delivery may
+    /// be delayed.
     pub(super) rest: String,
     /// Whether the client said when the profile was taken.
     pub(super) has_time: bool,
 }
 
-/// Reads the parameters of a request that came so many seconds after 1970.
+/// Parses the parameters of a request received at Unix time `now`.
 pub(super) fn read(query: &str, now: u64) -> Query {
     let (mut name, mut rest) = (String::new(), Vec::new());
     let mut times = [("from", None), ("until", None)];
@@ -48,8 +48,8 @@ fn decode(text: &str) -> Cow<'_, str> {
     Cow::Owned(decoded.into_owned())
 }
 
-/// A time as a number: `now-10min` is another one when the profile is sent. Pyroscope takes what it does
-/// not know for now.
+/// Converts a relative time such as `now-10min` to Unix time, so that delayed delivery does not
+/// shift it. Unknown values mean now, as in Pyroscope.
 fn absolute(time: String, now: u64) -> String {
     if time.bytes().all(|byte| byte.is_ascii_digit()) {
         return time;

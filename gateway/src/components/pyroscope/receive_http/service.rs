@@ -1,4 +1,4 @@
-//! Takes the profiles of requests.
+//! Handles profile ingestion requests.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -29,7 +29,7 @@ use crate::{
 /// Bytes of a body on the wire: a JFR recording of some minutes has ten megabytes.
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
-/// What answers requests.
+/// The request handler.
 #[derive(Debug)]
 pub(super) struct Service {
     pub(super) entrance: PushIngest,

@@ -1,4 +1,4 @@
-//! What becomes of a target when its time has come.
+//! Scrapes one target and forwards its profile.
 
 use std::time::Duration;
 
@@ -29,16 +29,16 @@ use crate::{
     graph::{ComponentContext, Fanout},
 };
 
-/// Bytes that an answer may have: a profile of a large Go process has some megabytes.
+/// Maximum response size. Profiles of large Go processes are a few megabytes.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Labels that say what has measured, which all profiles have that Pyroscope's own collectors take.
+/// Instrumentation scope labels, as set by Pyroscope's own collectors.
 const SCOPE: [(&str, &str); 2] = [
     ("otel.scope.name", "corten/pyroscope.scrape"),
     ("otel.scope.version", env!("CARGO_PKG_VERSION")),
 ];
 
-/// What instances of a component leave to the next.
+/// State kept across reloads.
 pub(super) type Pool = schedule::Pool<Memory>;
 
 /// What the loops have in common.
@@ -57,10 +57,10 @@ pub(super) struct Job {
 #[derive(Debug)]
 pub(super) struct Memory {
     labels: Labels,
-    /// What its profiles count from the beginning of the process, and the last of them.
+    /// The cumulative sample types and the previous profile.
     counted: Option<Counted>,
     delta: Option<Delta>,
-    /// The profile that is to be handed on.
+    /// The profile to forward.
     made: Option<Bytes>,
 }
 
@@ -74,12 +74,12 @@ impl Job {
             targets: gauge(
                 ctx,
                 "pyroscope_scrape_targets",
-                "Targets that this component asks, once for each kind of profile",
+                "Number of scrape targets, counted once per profile type",
             ),
             forwarded: counter(
                 ctx,
                 "pyroscope_forwarded_entries",
-                "Profiles that were handed on",
+                "Number of profiles forwarded",
             ),
             lost: counter(
                 ctx,
@@ -102,7 +102,7 @@ impl Job {
     }
 }
 
-/// What is new in a profile, compressed; nothing if there was none before.
+/// Returns the compressed delta since the previous profile, or `None` for the first.
 fn new_in(
     profile: &[u8],
     delta: &mut Delta,
@@ -123,7 +123,7 @@ impl Scraper for Job {
         for (name, value) in target.discovered.iter() {
             labels.set(name, value);
         }
-        // Of some it is the target that says what is new.
+        // Some targets compute deltas themselves.
         let counted = match labels.get(DELTA) {
             Some("false") => None,
             _ => labels.get(NAME).and_then(counted),
@@ -163,7 +163,8 @@ impl Scraper for Job {
             (made, delta)
         };
         let worked = offload(length, work).await;
-        let (made, delta) = worked.map_err(|error| format!("it was not looked at: {error}"))?;
+        let (made, delta) =
+            worked.map_err(|error| format!("failed to process the profile: {error}"))?;
         memory.delta = delta;
         memory.made = made?;
         Ok(())
@@ -202,7 +203,7 @@ impl Scraper for Job {
         length
     }
 
-    /// Profiles do not end.
+    /// Profiles have no staleness markers.
     async fn end(&self, _gone: Vec<Memory>, _stop: &CancellationToken) {}
 
     fn count(&self, targets: i64) {

@@ -1,9 +1,9 @@
-//! The `profiling_config` block: which profiles a target is asked for, and where it has them.
+//! The `profiling_config` block: the profile types to scrape and their paths.
 
-/// Which profiles are asked for. Each kind has a block; what a block does not say is as by default.
+/// The profile types to scrape. Each type has a block; unset arguments keep their defaults.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct ProfilingConfig {
-    /// What stands in front of all paths.
+    /// Prefix for all profile paths.
     #[attr(default)]
     pub path_prefix: String,
     /// Waiting for channels and locks. By default on, at `/debug/pprof/block`.
@@ -12,22 +12,22 @@ pub struct ProfilingConfig {
     /// Profiles of another name, which is the block's label.
     #[block(name = "profile.custom")]
     pub custom: Vec<CustomProfile>,
-    /// Time on and off the processor, of fgprof. By default off, at `/debug/fgprof` with `delta`.
+    /// On-CPU and off-CPU time from fgprof. By default off, at `/debug/fgprof` with `delta`.
     #[block(name = "profile.fgprof")]
     pub fgprof: Option<Profile>,
-    /// As `profile.block`, of which godeltaprof says only what is new. By default off, at
+    /// Delta version of `profile.block` from godeltaprof. By default off, at
     /// `/debug/pprof/delta_block`.
     #[block(name = "profile.godeltaprof_block")]
     pub godeltaprof_block: Option<Profile>,
-    /// As `profile.memory`, of which godeltaprof says only what is new. By default off, at
+    /// Delta version of `profile.memory` from godeltaprof. By default off, at
     /// `/debug/pprof/delta_heap`.
     #[block(name = "profile.godeltaprof_memory")]
     pub godeltaprof_memory: Option<Profile>,
-    /// As `profile.mutex`, of which godeltaprof says only what is new. By default off, at
+    /// Delta version of `profile.mutex` from godeltaprof. By default off, at
     /// `/debug/pprof/delta_mutex`.
     #[block(name = "profile.godeltaprof_mutex")]
     pub godeltaprof_mutex: Option<Profile>,
-    /// Goroutines that there are. By default on, at `/debug/pprof/goroutine`.
+    /// Current goroutines. By default on, at `/debug/pprof/goroutine`.
     #[block(name = "profile.goroutine")]
     pub goroutine: Option<Profile>,
     /// Allocations. By default on, at `/debug/pprof/allocs`.
@@ -36,7 +36,7 @@ pub struct ProfilingConfig {
     /// Waiting for mutexes. By default on, at `/debug/pprof/mutex`.
     #[block(name = "profile.mutex")]
     pub mutex: Option<Profile>,
-    /// Time on the processor. By default on, at `/debug/pprof/profile` with `delta`.
+    /// CPU time. By default on, at `/debug/pprof/profile` with `delta`.
     #[block(name = "profile.process_cpu")]
     pub process_cpu: Option<Profile>,
 }
@@ -44,10 +44,10 @@ pub struct ProfilingConfig {
 /// A kind of profile. What is not set is as its kind has it by default.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Profile {
-    /// Whether the target measures for a time and says what happened in it.
+    /// Requests a profile over a duration, using the `seconds` parameter.
     #[attr]
     pub delta: Option<bool>,
-    /// Whether it is asked for.
+    /// Enables scraping of this profile type.
     #[attr]
     pub enabled: Option<bool>,
     /// Path on the target.
@@ -60,24 +60,24 @@ pub struct Profile {
 pub struct CustomProfile {
     #[label]
     pub name: String,
-    /// Whether it is asked for.
+    /// Enables scraping of this profile type.
     #[attr]
     pub enabled: bool,
     /// Path on the target.
     #[attr]
     pub path: String,
-    /// Whether the target measures for a time and says what happened in it.
+    /// Requests a profile over a duration, using the `seconds` parameter.
     #[attr(default = false)]
     pub delta: bool,
 }
 
-/// Names and units of values that a process counts from its beginning.
+/// Names and units of cumulative sample types.
 pub(super) type Counted = &'static [(&'static str, &'static str)];
 
 const ALLOCATIONS: Counted = &[("alloc_objects", "count"), ("alloc_space", "bytes")];
 const WAITING: Counted = &[("contentions", "count"), ("delay", "nanoseconds")];
 
-/// A kind of profile that is asked for.
+/// An enabled profile type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Kind {
     /// The profile's type: its label `__name__`.
@@ -85,11 +85,11 @@ pub(super) struct Kind {
     pub(super) path: String,
     /// Whether the target is asked to measure for some seconds.
     pub(super) lasts: bool,
-    /// Whether it is godeltaprof's, who says itself what is new.
+    /// Whether the target computes deltas itself, with godeltaprof.
     pub(super) is_new: bool,
 }
 
-/// What a profile of this type counts from the beginning of its process, if it does.
+/// Returns the cumulative sample types of a profile type, if any.
 pub(super) fn counted(name: &str) -> Option<Counted> {
     match name {
         "memory" => Some(ALLOCATIONS),
@@ -99,7 +99,7 @@ pub(super) fn counted(name: &str) -> Option<Counted> {
 }
 
 impl ProfilingConfig {
-    /// The kinds that are asked for.
+    /// Returns the enabled profile types.
     pub(super) fn kinds(&self) -> Vec<Kind> {
         const ON: bool = true;
         const OFF: bool = false;
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_changes_what_it_says_and_nothing_else() {
+    fn block_overrides_only_its_arguments() {
         let found = paths(
             "profile.memory { enabled = false }
             profile.block { enabled = false }

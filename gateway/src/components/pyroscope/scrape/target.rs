@@ -1,4 +1,4 @@
-//! Targets as `pyroscope.scrape` asks them: one for each kind of profile.
+//! Expands each target into one scrape target per profile type.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{
 const PATH: &str = "__profile_path__";
 const PATH_PREFIX: &str = "__profile_path_prefix__";
 
-/// The targets of the arguments with each kind of profile, each once, and what is wrong with others.
+/// Returns the deduplicated scrape targets and the errors of invalid ones.
 pub(super) fn resolve(arguments: &Arguments) -> (Vec<Resolved>, Vec<String>) {
     let kinds = arguments.profiling_config.kinds();
     let each = arguments.targets.iter().flat_map(|target| {
@@ -61,7 +61,7 @@ fn one(arguments: &Arguments, target: &Target, kind: &Kind) -> Result<Resolved, 
         let seconds = measuring(arguments).as_secs().to_string();
         params.insert("seconds".to_owned(), vec![seconds]);
     }
-    // Who measures for a time answers only then.
+    // The target responds only after the profiling duration.
     let wait = match params.contains_key("seconds") {
         true => arguments
             .scrape_interval
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_those_that_alloy_asks() {
+    fn urls_match_alloy() {
         let local = r#"{"__address__" = "localhost:9090"}"#;
         let expected = [
             "http://localhost:9090/debug/pprof/allocs",
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_say_what_was_measured_of_what() {
+    fn labels_identify_target_and_profile_type() {
         let (targets, _) = resolved(r#"{"__address__" = "h:1", "foo" = "bar", "none" = ""}"#, "");
         let labels: Vec<(&str, &str)> = targets[4]
             .discovered
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_cannot_be_asked_costs_no_other() {
+    fn invalid_target_does_not_affect_others() {
         let bad = r#"{"__address__" = "http://a/b"}, {"a" = "b"}, {"__address__" = "a:1"}"#;
         let (targets, faults) = resolved(bad, "");
         assert_eq!((targets.len(), faults.len()), (5, 10));

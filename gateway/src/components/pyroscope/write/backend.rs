@@ -1,4 +1,4 @@
-//! One attempt at a Pyroscope, and what its answer means.
+//! Sends one request to Pyroscope and classifies the response.
 
 use std::time::SystemTime;
 
@@ -19,10 +19,10 @@ use crate::{
 /// Where the push API takes profiles.
 const PUSH: &str = "/push.v1.PusherService/Push";
 
-/// What the log keeps beside the bodies of other requests: their path with its query.
+/// WAL metadata key for the path and query of an `/ingest` request.
 const PATH: &str = ":path";
 
-/// ... and what their bodies are.
+/// WAL metadata key for its content type.
 const CONTENT_TYPE: &str = "content-type";
 
 /// The headers of a request to `/ingest`.
@@ -36,7 +36,7 @@ pub(super) fn ingest(name: &str, query: &str, content_type: &str) -> Metadata {
 /// A Pyroscope.
 pub(super) struct Backend {
     pusher: Pusher,
-    /// Whether the configuration says whose data it is.
+    /// Whether the configuration sets the tenant header.
     names_tenant: bool,
     retries_429: bool,
     metrics: WriteMetrics,
@@ -136,8 +136,8 @@ fn below(url: &Uri, path: &str) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-/// Words in which Pyroscope says that a profile can never be taken, and the reasons by which these are
-/// counted. They come under codes and statuses that mean other things too.
+/// Fragments of Pyroscope's permanent errors, and their `reason` labels. Status codes alone are
+/// ambiguous.
 const REASONS: [(&str, &str); 10] = [
     ("outside of ingestion window", "not_in_ingestion_window"),
     ("payload size exceeds limit", "profile_size_limit"),
@@ -159,9 +159,8 @@ struct Fault {
     message: String,
 }
 
-/// What an answer of Pyroscope's means. It answers 422 to whatever goes wrong behind `/ingest`, also when
-/// one of its own parts is not there: so that is tried again, until it is proved that the others are
-/// taken.
+/// Classifies a response. Pyroscope returns 422 for any `/ingest` failure, including internal
+/// outages, so it is retried until other requests are shown to succeed.
 fn judge(status: StatusCode, headers: &HeaderMap, body: &[u8], retries_429: bool) -> Verdict {
     let fault = match media_type(headers) {
         "application/json" if !status.is_success() => serde_json::from_slice::<Fault>(body).ok(),
@@ -256,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn every_answer_of_pyroscope_has_its_meaning() {
+    fn classifies_pyroscope_responses() {
         const JSON: &str = "application/json";
         let fault =
             |code: &str, message: &str| format!(r#"{{"code":"{code}","message":"{message}"}}"#);

@@ -9,7 +9,7 @@ use prometheus_client::{
 
 use crate::graph::ComponentContext;
 
-/// What an endpoint has done. Cheap to clone.
+/// Metrics of one endpoint. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct WriteMetrics {
     labels: Labels,
@@ -46,7 +46,7 @@ fn times() -> Histogram {
 }
 
 impl WriteMetrics {
-    /// The metrics of an endpoint of the component that stands here.
+    /// Registers the metrics of an endpoint.
     pub(super) fn new(ctx: &ComponentContext, endpoint: &str) -> Self {
         let metrics = ctx.services().metrics();
         let labels = Labels {
@@ -60,7 +60,7 @@ impl WriteMetrics {
         Self {
             sent: Amount {
                 bytes: counter("pyroscope_write_sent_bytes", "Bytes sent to Pyroscope"),
-                profiles: counter("pyroscope_write_sent_profiles", "Profiles that Pyroscope has"),
+                profiles: counter("pyroscope_write_sent_profiles", "Number of profiles accepted by Pyroscope"),
             },
             dropped: Amount {
                 bytes: counter(
@@ -74,7 +74,7 @@ impl WriteMetrics {
             },
             retries: counter(
                 "pyroscope_write_retries",
-                "Requests that failed and are sent again",
+                "Number of retried requests",
             ),
             latency: metrics.histograms(
                 "pyroscope_write_latency",
@@ -86,7 +86,7 @@ impl WriteMetrics {
         }
     }
 
-    /// Something took so long.
+    /// Records a latency.
     pub(super) fn took(&self, kind: &str, time: Duration) {
         let labels = TypeLabels {
             component_id: self.labels.component_id.clone(),

@@ -1,5 +1,5 @@
-//! What an Alertmanager does not take. It refuses all of a configuration for one mistake, so a resource with one is
-//! left out here.
+//! Validates resources. Alertmanager rejects the whole configuration for a single error, so invalid
+//! resources are skipped.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -8,7 +8,8 @@ use url::Url;
 
 use crate::relabel::{Pattern, search};
 
-/// What a kind of receiver needs: one of these members, or else this one of `global`. Each may name a file, too.
+/// Required fields per receiver type: one of the listed fields, or the fallback in `global`. Each
+/// has a `_file` variant.
 const NEEDED: [(&str, &[&str], &str); 17] = [
     ("discord_configs", &["webhook_url"], ""),
     ("email_configs", &["smarthost"], "smtp_smarthost"),
@@ -29,14 +30,14 @@ const NEEDED: [(&str, &[&str], &str); 17] = [
     ("wechat_configs", &["api_secret"], "wechat_api_secret"),
 ];
 
-/// Members that say where notifications go.
+/// Fields that contain notification URLs.
 const URLS: [&str; 3] = ["api_url", "url", "webhook_url"];
 
 const WEEKDAYS: &str = "sunday monday tuesday wednesday thursday friday saturday";
 const MONTHS: &str =
     "january february march april may june july august september october november december";
 
-/// A receiver in the Alertmanager's own words. Its values are not named: they may come from secrets.
+/// Validates a converted receiver. Errors omit values, which may come from secrets.
 pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), String> {
     let has = |object: &Json, member: &str| {
         object.get(member).is_some() || object.get(format!("{member}_file")).is_some()
@@ -60,7 +61,7 @@ pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), Str
                 |member: &&str| config[member].as_str().is_some_and(|text| !is_url(text));
             if let Some(member) = URLS.into_iter().find(is_wrong) {
                 return Err(format!(
-                    "{kind}: {member} is no URL with http:// or https:// and a host"
+                    "{kind}: {member} is not a valid http:// or https:// URL"
                 ));
             }
         }
@@ -68,20 +69,18 @@ pub(super) fn receiver(receiver: &Json, global: Option<&Json>) -> Result<(), Str
     Ok(())
 }
 
-/// What a template makes is not known here.
+/// Templates are accepted because their output is unknown.
 fn is_url(text: &str) -> bool {
     let is_http = |url: Url| matches!(url.scheme(), "http" | "https") && url.has_host();
     text.contains("{{") || Url::parse(text).is_ok_and(is_http)
 }
 
-/// The name of a matcher's label, and its pattern if it has one.
+/// Validates a matcher's label name and regular expression.
 pub(super) fn matcher(name: &str, pattern: Option<&String>) -> Result<(), String> {
     if name.is_empty()
         || name.contains(|letter: char| letter.is_whitespace() || "{}!=~,\\\"'`".contains(letter))
     {
-        return Err(format!(
-            "a matcher needs a label's name, and {name:?} is none"
-        ));
+        return Err(format!("invalid label name {name:?} in matcher"));
     }
     let compiled = pattern.map(|pattern| search(pattern)).transpose();
     compiled
@@ -92,12 +91,12 @@ pub(super) fn matcher(name: &str, pattern: Option<&String>) -> Result<(), String
 pub(super) fn group_by(labels: &[String]) -> Result<(), String> {
     let distinct: BTreeSet<&str> = labels.iter().map(String::as_str).collect();
     match distinct.len() < labels.len() || (distinct.contains("...") && labels.len() > 1) {
-        true => Err("groupBy names each label once, or has nothing but \"...\"".to_owned()),
+        true => Err("groupBy must list each label once, or contain only \"...\"".to_owned()),
         false => Ok(()),
     }
 }
 
-/// A time of a route, as Prometheus writes it.
+/// Validates a Prometheus duration.
 pub(super) fn duration(name: &str, text: &str) -> Result<(), String> {
     static DURATION: LazyLock<Option<Pattern>> = LazyLock::new(|| {
         Pattern::new(r"0|(\d+y)?(\d+w)?(\d+d)?(\d+h)?(\d+m)?(\d+s)?(\d+ms)?").ok()
@@ -113,7 +112,7 @@ pub(super) fn duration(name: &str, text: &str) -> Result<(), String> {
     }
 }
 
-/// From a time of a day to a later one.
+/// Validates a time-of-day range.
 pub(super) fn times(start: &str, end: &str) -> Result<(), String> {
     let minute = |text: &str| {
         let (hours, minutes) = text
@@ -133,7 +132,7 @@ pub(super) fn times(start: &str, end: &str) -> Result<(), String> {
     }
 }
 
-/// Days of a month. Those below zero count from its end.
+/// Validates a range of days. Negative days count from the end of the month.
 pub(super) fn days(start: i32, end: i32) -> Result<(), String> {
     let is_day = |day: i32| (1..=31).contains(&day.unsigned_abs());
     // As in the shortest month.
@@ -146,7 +145,7 @@ pub(super) fn days(start: i32, end: i32) -> Result<(), String> {
     }
 }
 
-/// Each is one, or a range such as `monday:friday`.
+/// Validates single values and ranges such as `monday:friday`.
 pub(super) fn calendar(
     weekdays: &[String],
     months: &[String],
@@ -177,7 +176,7 @@ fn ranges(
         let (first, last) = range.split_once(':').unwrap_or((range, range));
         if !matches!((number(first), number(last)), (Some(first), Some(last)) if first <= last) {
             return Err(format!(
-                "{member} have {range:?}, which is not one of them, nor from one to a later one"
+                "{member} contains {range:?}, which is not a valid value or ascending range"
             ));
         }
     }

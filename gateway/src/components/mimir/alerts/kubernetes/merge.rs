@@ -1,5 +1,4 @@
-//! One configuration of an Alertmanager out of a common one and the resources of a cluster, as Prometheus's operator
-//! merges them.
+//! Merges resources into the global Alertmanager configuration, as the Prometheus Operator does.
 
 use std::{
     borrow::Cow,
@@ -18,10 +17,10 @@ use serde_json::{Map, Value as Json};
 
 use super::{check, receivers};
 
-/// The label by which a resource sees the alerts of its own namespace alone.
+/// The label that restricts a resource to alerts from its namespace.
 const NAMESPACE: &str = "namespace";
 
-/// A resource. What it says is read later: so one that cannot be read does not cost the others.
+/// A resource. Its spec is parsed later so that an invalid one does not affect the others.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct AlertmanagerConfig {
     metadata: ObjectMeta,
@@ -58,26 +57,26 @@ impl Resource for AlertmanagerConfig {
     }
 }
 
-/// Which alerts a resource sees.
+/// Which alerts a resource matches.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Strategy {
     /// Those of its namespace.
     OnNamespace,
-    /// The same, but resources in this namespace see all.
+    /// Alerts from its namespace, except that resources in this namespace match all alerts.
     OnNamespaceExcept(String),
     /// All.
     None,
 }
 
-/// What has become of resources.
+/// The result of a merge.
 #[derive(Debug)]
 pub(super) struct Merged {
     pub(super) config: Json,
-    /// Resources that are in it.
+    /// Number of merged resources.
     pub(super) count: usize,
-    /// What is wrong with the others, by their names.
+    /// Errors of the skipped resources, by name.
     pub(super) problems: BTreeMap<String, String>,
-    /// What was read for it.
+    /// The references read during the merge.
     pub(super) read: Vec<(Reference, Known)>,
 }
 
@@ -132,14 +131,14 @@ struct InhibitRule {
     equal: Vec<String>,
 }
 
-/// What an alert's label has to be.
+/// A label matcher.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 struct Matcher {
     name: String,
     value: String,
     match_type: String,
-    /// How it was said before there was a type.
+    /// The predecessor of `matchType`.
     regex: bool,
 }
 
@@ -156,7 +155,7 @@ impl Serialize for Matcher {
     }
 }
 
-/// Times by a name.
+/// A named time interval.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all(deserialize = "camelCase"), default)]
 struct Interval {
@@ -208,10 +207,10 @@ struct Part {
     mute_time_intervals: Vec<Json>,
 }
 
-/// Merges resources into a common configuration. One that is broken is left out.
+/// Merges resources into the global configuration, skipping invalid ones.
 ///
 /// # Errors
-/// If the common one has no route.
+/// If the global configuration has no route.
 pub(super) fn merge(
     common: &Json,
     resources: &Objects<AlertmanagerConfig>,
@@ -243,7 +242,7 @@ pub(super) fn merge(
     }
     let route = merged.config.get_mut("route").and_then(Json::as_object_mut);
     let route = route.ok_or("global_config needs a route")?;
-    // An alert goes through all of them, and then through those of the common one.
+    // Alerts pass through all resource routes, then the global ones.
     let common = route.insert("routes".to_owned(), Json::Null);
     let common = common.as_ref().and_then(Json::as_array);
     all.routes.extend(common.into_iter().flatten().cloned());
@@ -331,7 +330,7 @@ fn part(
 }
 
 impl Route {
-    /// Gives names that no other resource has to what it and those below it refer to.
+    /// Validates the route tree and makes the names it references unique across resources.
     fn finish(
         &mut self,
         receivers: &BTreeSet<&str>,
@@ -497,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_alertmanager_refuses_is_left_out() {
+    fn skips_resources_alertmanager_would_reject() {
         let with = |member: &str, more: Json| {
             let mut spec = json!({ "route": { "receiver": "a" }, "receivers": [{ "name": "a" }], "muteTimeIntervals": [{ "name": "t", "timeIntervals": [{}] }] });
             let Json::Object(more) = more else { panic!() };
@@ -515,7 +514,7 @@ mod tests {
         for (spec, words) in [
             (
                 receiver(json!({ "slackConfigs": [{ "apiURL": hidden }] })),
-                "api_url is no URL",
+                "api_url is not a valid",
             ),
             (
                 receiver(json!({ "slackConfigs": [{ "channel": "a" }] })),
@@ -523,7 +522,7 @@ mod tests {
             ),
             (
                 receiver(json!({ "webhookConfigs": [{ "url": "example/x" }] })),
-                "url is no URL",
+                "url is not a valid",
             ),
             (
                 route(json!({ "matchers": [{ "name": "a", "value": "(", "matchType": "=~" }] })),
@@ -531,7 +530,7 @@ mod tests {
             ),
             (
                 route(json!({ "matchers": [{ "value": "b" }] })),
-                "label's name",
+                "invalid label name",
             ),
             (
                 route(json!({ "routes": [{ "groupWait": "5 minutes" }] })),
@@ -568,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_resource_costs_itself_alone() {
+    fn invalid_resource_does_not_affect_others() {
         let receivers = |configs: Json| {
             let mut receiver = json!({ "name": "a" });
             receiver

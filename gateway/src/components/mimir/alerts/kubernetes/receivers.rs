@@ -1,5 +1,5 @@
-//! The receivers of a resource in the Alertmanager's own words. The two say the same by names that follow one rule,
-//! with few exceptions; where a resource names a key in a secret, the Alertmanager wants the text itself.
+//! Converts receivers to Alertmanager's format: field names become snake case, with a few
+//! exceptions, and secret references are inlined.
 
 use common::kubernetes::references::{AnyKey, Key, Reader};
 use serde::Deserialize;
@@ -16,7 +16,7 @@ const EXCEPTIONS: [(&str, &str); 7] = [
     ("useFIPSSTSEndpoint", "use_fips_sts_endpoint"),
 ];
 
-/// Objects whose members have names that somebody else has given.
+/// Objects with user-defined keys, which are not renamed.
 const MAPS: [&str; 3] = ["attributes", "endpointParams", "proxyConnectHeader"];
 
 /// A receiver with a name that no other resource has.
@@ -44,7 +44,7 @@ pub(super) fn convert(
     Ok(converted.into())
 }
 
-/// What one kind of receiver says by another name or in another way.
+/// Applies conversions specific to one receiver type.
 fn special(kind: &str, mut config: Map<String, Json>) -> Map<String, Json> {
     let mut rename = |from: &str, to: &str| {
         if let Some(value) = config.remove(from) {
@@ -76,7 +76,7 @@ fn special(kind: &str, mut config: Map<String, Json>) -> Map<String, Json> {
     config
 }
 
-/// An object without what is not said: an empty text would take the place of a default.
+/// Converts an object, omitting empty values because they would override defaults.
 fn object(
     members: Option<&Map<String, Json>>,
     reader: &Reader<'_>,
@@ -98,7 +98,7 @@ fn object(
             _ => value(member, reader).map_err(|why| format!("{name}: {why}"))?,
         };
         match member {
-            // Who writes a secret by `echo` has a line feed at its end.
+            // Secrets created with `echo` end in a newline.
             Json::String(text) if to.ends_with("url") => {
                 let text = text.trim();
                 if !text.is_empty() {
