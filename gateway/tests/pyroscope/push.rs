@@ -377,7 +377,7 @@ async fn invalid_profiles_are_refused_and_counted() {
             &[PROTO],
             push(&good, &[("a b", "c")]),
             400,
-            "no name of a label",
+            "not a valid label name",
         ),
         (PUSH, &[PROTO], push(&good, &[]), 400, "no labels"),
         (
@@ -422,7 +422,7 @@ async fn invalid_profiles_are_refused_and_counted() {
             &[],
             b"x".to_vec(),
             400,
-            "no name of a service",
+            "not a valid service name",
         ),
         ("/nowhere", &[], Vec::new(), 404, "not found"),
         (

@@ -58,7 +58,7 @@ impl CloudProvider {
         match blocks.into_iter().filter(|is_there| *is_there).count() {
             0 | 1 => Ok(()),
             _ => {
-                let why = "cannot stand beside another provider: a database has one";
+                let why = "cannot be combined with another cloud provider";
                 let second = if self.gcp.is_some() { "gcp" } else { "azure" };
                 Err((second, why.to_owned()))
             }
@@ -69,7 +69,11 @@ impl CloudProvider {
     fn warnings(&self) -> Vec<Wrong> {
         let none = self.provider().is_none();
         let unread = [
-            ("aws", self.aws.is_some(), "arn is no Amazon Resource Name"),
+            (
+                "aws",
+                self.aws.is_some(),
+                "arn is not a valid Amazon Resource Name",
+            ),
             (
                 "gcp",
                 self.gcp.is_some(),
@@ -131,7 +135,7 @@ impl Choice<'_> {
         for (list, names) in lists {
             for name in names {
                 if !self.known.iter().any(|(known, _)| known == name) {
-                    let why = format!("has {name:?}, which is no collector that can be chosen");
+                    let why = format!("has {name:?}, which is not a known collector");
                     found.push((list, why));
                 }
             }

@@ -1,5 +1,4 @@
-//! Tells what MySQL and MariaDB servers do: their statements, what they wait for and how they go about them, and their
-//! tables.
+//! Collects queries, wait events, execution plans and table definitions from MySQL and MariaDB servers.
 //!
 //! ```alloy
 //! database_observability.mysql "orders" {
@@ -25,7 +24,7 @@
 //! }
 //! ```
 //!
-//! The server has to measure. In the configuration of MySQL this adds what statements wait for; MariaDB needs all of it:
+//! The Performance Schema must be enabled. MySQL needs these settings for wait events; MariaDB needs all of them:
 //!
 //! ```ini
 //! performance_schema = ON
@@ -35,7 +34,7 @@
 //! performance_schema_consumer_events_waits_history = ON
 //! ```
 //!
-//! The user needs this:
+//! The user needs these privileges:
 //!
 //! ```sql
 //! CREATE USER corten@'127.0.0.1' IDENTIFIED BY '...' WITH MAX_USER_CONNECTIONS 5;
@@ -43,13 +42,12 @@
 //! GRANT SLAVE MONITOR ON *.* TO corten@'127.0.0.1'; -- MariaDB only
 //! ```
 //!
-//! With `SELECT` on `performance_schema.*` alone, tables and plans are missing. No statement is run for its plan. What
-//! users wrote into their statements is not told unless `disable_query_redaction` is set.
+//! With `SELECT` on `performance_schema.*` only, tables and plans are not collected. Queries are never executed to
+//! obtain a plan. Literal values are redacted unless `disable_query_redaction` is set.
 //!
-//! Lines have the labels `job`, `instance`, `server_id` and `op`, which says what they are about: `query_sample`,
-//! `wait_event`, `query_association`, `query_parsed_table_name`, `table_detection`, `create_statement`,
-//! `explain_plan_output`, `query_data_locks` and `health_status`. MariaDB keeps no statements whose plans could be asked
-//! for, and does not tell of locks.
+//! Log entries have the labels `job`, `instance`, `server_id` and `op`, which is one of `query_sample`, `wait_event`,
+//! `query_association`, `query_parsed_table_name`, `table_detection`, `create_statement`, `explain_plan_output`,
+//! `query_data_locks` and `health_status`. Plans and locks are not available on MariaDB.
 
 use std::{
     collections::BTreeSet,

@@ -1,5 +1,4 @@
-//! Tells what a PostgreSQL server does: its statements, what they wait for and how it goes about them, its tables, and
-//! the errors in its log.
+//! Collects queries, wait events, execution plans, table definitions and logged errors from a PostgreSQL server.
 //!
 //! ```alloy
 //! database_observability.postgres "orders" {
@@ -30,8 +29,8 @@
 //! }
 //! ```
 //!
-//! It needs version 14 or later with `pg_stat_statements` in `shared_preload_libraries`, and in the database that is
-//! named:
+//! Requires version 14 or later with `pg_stat_statements` in `shared_preload_libraries`. Run this in the configured
+//! database:
 //!
 //! ```sql
 //! CREATE EXTENSION pg_stat_statements;
@@ -39,13 +38,13 @@
 //! GRANT pg_monitor, pg_read_all_data TO corten;
 //! ```
 //!
-//! Plans are asked for with `pg_read_all_data` alone; without it the rest is told. No statement is run for them. What
-//! users wrote into their statements is not told unless `disable_query_redaction` is set.
+//! Only plans require `pg_read_all_data`. Queries are never executed to obtain a plan. Literal values are redacted
+//! unless `disable_query_redaction` is set.
 //!
-//! Lines have the labels `job`, `instance`, `server_id` and `op`, which says what they are about: `query_sample`,
-//! `wait_event`, `query_association`, `query_parsed_table_name`, `table_detection`, `create_statement`,
-//! `explain_plan_output`, `health_status`, and `error_message` if `logs` says so. Errors are found where
-//! `log_line_prefix` of the server is `%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a`.
+//! Log entries have the labels `job`, `instance`, `server_id` and `op`, which is one of `query_sample`, `wait_event`,
+//! `query_association`, `query_parsed_table_name`, `table_detection`, `create_statement`, `explain_plan_output`,
+//! `health_status` and, if enabled in `logs`, `error_message`. Error detection requires the server's `log_line_prefix`
+//! to be `%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a`.
 
 use std::{
     sync::{Arc, Mutex},
@@ -480,7 +479,7 @@ mod tests {
             ),
             (
                 "cloud_provider {\naws {\narn = \"a\"\n}\ngcp {\nconnection_name = \"b\"\n}\n}",
-                "a database has one",
+                "another cloud provider",
             ),
         ] {
             let error = decode::<Arguments>(&format!("{start}{text}")).unwrap_err();

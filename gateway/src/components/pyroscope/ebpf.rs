@@ -485,13 +485,13 @@ impl Kept {
 
 /// Explains why sampling failed to start and how to fix it.
 fn explain(error: &Error) -> String {
-    let what = "the processors cannot be sampled";
+    let what = "failed to start CPU sampling";
     match error.kind() {
         ErrorKind::PermissionDenied => format!(
             "{what}: {error}. Run as root, or with the capabilities PERFMON and SYS_PTRACE, and with a seccomp \
              profile that allows perf_event_open; or set the sysctl kernel.perf_event_paranoid to 0"
         ),
-        _ => format!("{what}: {error}. The kernel has to have perf events"),
+        _ => format!("{what}: {error}. The kernel must support perf events"),
     }
 }
 
@@ -499,7 +499,7 @@ fn explain(error: &Error) -> String {
 fn health(taken: &Snapshot) -> Health {
     match taken.outside > 0 && taken.profiles.is_empty() {
         true => Health::unhealthy(
-            "the processes that work are in another PID namespace: run in that of the machine \
+            "the sampled processes are in another PID namespace: run in the host PID namespace \
              (hostPID: true in Kubernetes, --pid=host in Docker)",
         ),
         false => Health::healthy("samples are taken"),

@@ -1,4 +1,4 @@
-//! Measures Java processes on this machine with async-profiler, all the time.
+//! Continuously profiles Java processes on this host with async-profiler.
 //!
 //! ```alloy
 //! discovery.process "all" { }
@@ -25,10 +25,10 @@
 //! }
 //! ```
 //!
-//! [async-profiler](https://github.com/async-profiler/async-profiler) is in the container image. Elsewhere it has to be
-//! installed: its program `asprof` is looked for in `PATH`, or in the folder `dist`. Corten needs to be root, or the user
-//! of the processes, and to see them (`--pid=host` in a container). What it records goes to Pyroscope in the form of Java's
-//! Flight Recorder; Pyroscope makes profiles of it as Alloy does before it sends them.
+//! The container image includes [async-profiler](https://github.com/async-profiler/async-profiler). Elsewhere, install
+//! it so that `asprof` is in `PATH`, or set `dist`. Corten must run as root or as the user of the processes, and must
+//! be able to see them (`--pid=host` in a container). Recordings are sent in Java Flight Recorder format and converted
+//! by Pyroscope, whereas Alloy converts them before sending.
 
 mod files;
 mod profiler;
@@ -86,12 +86,12 @@ pub struct Arguments {
         unused = "async-profiler is not unpacked: it has to be installed"
     )]
     tmp_dir: String,
-    /// What is measured.
+    /// Configures the profiler.
     #[block(default)]
     profiling_config: ProfilingConfig,
 }
 
-/// What is measured.
+/// Configures the profiler.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct ProfilingConfig {
@@ -114,7 +114,7 @@ pub struct ProfilingConfig {
     /// Minimum lock wait to record. An empty string disables lock profiling.
     #[attr(default = "10ms")]
     lock: String,
-    /// What async-profiler writes into the output of the process: `TRACE`, `DEBUG`, `INFO`, `WARN`, `ERROR`, `NONE`.
+    /// Level of async-profiler's logs in the process output: `TRACE`, `DEBUG`, `INFO`, `WARN`, `ERROR`, `NONE`.
     #[attr(default = "INFO")]
     log_level: String,
     /// Profiles each thread separately.
@@ -345,7 +345,7 @@ impl Recorder<'_> {
     }
 }
 
-/// The labels of what is measured of a target.
+/// Returns the labels of a target's profiles.
 fn labels(target: &Target) -> Labels {
     let shown = target.iter();
     let shown = shown.filter(|(name, value)| !name.starts_with("__") && !value.is_empty());

@@ -29,7 +29,7 @@ const SHOWN_BYTES: usize = 50;
 /// Reads the text of a `name` parameter.
 ///
 /// # Errors
-/// A sentence that says what is wrong.
+/// A message that describes the invalid name.
 pub(super) fn read(text: &str) -> Result<Labels, String> {
     let (name, rest) = text.split_once('{').unwrap_or((text, ""));
     let name = name.trim();
@@ -38,7 +38,7 @@ pub(super) fn read(text: &str) -> Result<Labels, String> {
         return Err("the name of the service is missing".to_owned());
     }
     if !name.chars().all(is_name) {
-        return Err(format!("{:?} is no name of a service", cut(name)));
+        return Err(format!("{:?} is not a valid service name", cut(name)));
     }
     let mut labels: Labels = [(NAME, name)].into_iter().collect();
     let inside = rest.split('}').next().unwrap_or_default();
@@ -85,14 +85,14 @@ pub(super) fn shown(labels: &Labels, external: &Labels) -> Labels {
 /// Whether Pyroscope can take these labels.
 ///
 /// # Errors
-/// A sentence that says what is wrong.
+/// A message that describes the invalid name.
 pub(super) fn check(labels: &Labels) -> Result<(), String> {
     if labels.is_empty() {
         return Err("the profile has no labels, and so no service".to_owned());
     }
     for (name, _) in labels.iter() {
         if name.is_empty() || !name.chars().all(is_label) {
-            return Err(format!("{:?} is no name of a label", cut(name)));
+            return Err(format!("{:?} is not a valid label name", cut(name)));
         }
     }
     Ok(())
@@ -147,7 +147,7 @@ mod tests {
         ] {
             assert_eq!(read(text), Ok(labels(expected)), "{text}");
         }
-        for (text, reason) in [("", "missing"), ("a b", "no name of a service")] {
+        for (text, reason) in [("", "missing"), ("a b", "not a valid service name")] {
             let error = read(text).unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");
         }

@@ -1,6 +1,6 @@
 //! Changes the labels of profiles, and drops profiles, by rules.
 //!
-//! It sees the labels that stand beside a profile, and not those inside of it. What has no labels passes
+//! Rules apply to the series labels, not to sample labels inside a profile. A profile without labels is forwarded
 //! as it is.
 //!
 //! ```alloy
@@ -60,7 +60,7 @@ pub struct Exports {
 /// The `pyroscope.relabel` component.
 pub type Component = Processing<Relabel>;
 
-/// The rules, and what is counted of them.
+/// The relabeling rules and their metrics.
 pub struct Relabel {
     relabeller: Relabeller,
     processed: Counter,

@@ -152,7 +152,7 @@ impl Consumer for Component {
 }
 
 impl Component {
-    /// The request that a profile becomes: what its headers say beside those of all, and its body.
+    /// Builds the request-specific headers and the body for a profile.
     ///
     /// # Errors
     /// If Pyroscope cannot take its labels.

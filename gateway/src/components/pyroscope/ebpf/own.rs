@@ -35,7 +35,7 @@ pub fn profile(duration: Duration, is_wanted: impl Fn() -> bool) -> Result<Vec<u
             "this process may not sample itself: {error}. Set the sysctl kernel.perf_event_paranoid to 2 or less, or give \
              it the capability PERFMON; in a container the seccomp profile has to allow perf_event_open"
         ),
-        _ => format!("this process cannot sample itself: {error}. The kernel has to have perf events"),
+        _ => format!("this process cannot sample itself: {error}. The kernel must support perf events"),
     })?;
     let (pause, own) = (profiler.pause(), process::id());
     while begun.elapsed() < duration && is_wanted() {

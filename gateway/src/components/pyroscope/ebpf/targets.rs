@@ -17,7 +17,7 @@ use crate::{
 const CONTAINER: &str = "__container_id__";
 const PROCESS: &str = "__process_pid__";
 
-/// What stands before the ids of containers in Kubernetes.
+/// Prefixes of container IDs in Kubernetes.
 const ENGINES: [&str; 3] = ["docker://", "containerd://", "cri-o://"];
 
 /// The name of CPU profiles.

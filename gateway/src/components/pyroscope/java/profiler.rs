@@ -39,7 +39,7 @@ impl Profiler {
                 let mut places = env::split_paths(&path).map(|folder| folder.join("asprof"));
                 let found = places.find(|place| place.is_file());
                 found.ok_or(
-                    "asprof is not in PATH: install async-profiler, or name its folder in dist (in a container, \
+                    "asprof is not in PATH: install async-profiler, or set dist to its directory (in a container, \
                      the one where it is mounted)",
                 )?
             }

@@ -22,7 +22,7 @@ const PUSH: &str = "/push.v1.PusherService/Push";
 /// Where profiles come in any form.
 const INGEST: &str = "/ingest";
 
-/// Where Alloy takes debug information, which it hands on to Pyroscope.
+/// Path prefix of Alloy's debug information proxy.
 const DEBUG_INFO: &str = "/debuginfo.";
 
 const GRPC_WEB: &str = "application/grpc-web+proto";
@@ -55,7 +55,7 @@ impl Protocol {
         let no = |status, text: String| Err(Box::new(plain(status, text + "\n")));
         let path = head.uri.path();
         if path.starts_with(DEBUG_INFO) {
-            let text = "debug information is not taken here, send it to Pyroscope itself";
+            let text = "debug information is not accepted here; send it to Pyroscope itself";
             return no(StatusCode::NOT_FOUND, text.to_owned());
         }
         if !matches!(path, PUSH | INGEST) {
@@ -80,7 +80,7 @@ impl Protocol {
             },
             other => {
                 let text = format!(
-                    "{other:?} is not taken, use application/proto, application/json, \
+                    "{other:?} is not supported; use application/proto, application/json, \
                      application/grpc or application/grpc-web"
                 );
                 no(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)

@@ -48,7 +48,7 @@ pub(super) enum Depth {
     Whole,
 }
 
-/// What a request holds.
+/// A parsed push request.
 pub(super) struct Push {
     /// The profiles, and why others are refused.
     pub(super) profiles: Vec<Result<Profile, Refusal>>,
@@ -109,7 +109,7 @@ impl Reader<'_> {
 
     fn json(&mut self, request: &[u8]) -> Result<(), Refusal> {
         let objects = request.iter().filter(|byte| **byte == b'{').count() as u64;
-        // Once more for the texts, and for the profiles that come out of them.
+        // Reserve the request size twice: for the strings and for the decoded profiles.
         self.hold(objects * JSON_BYTES + 2 * request.len() as u64)?;
         let request: Request = serde_json::from_slice(request).map_err(|error| {
             let message = format!("the push request is not JSON of Pyroscope's form: {error}");

@@ -53,7 +53,7 @@ impl Service {
     /// Takes the profiles of a request.
     ///
     /// # Errors
-    /// If one of them is refused; the others are taken all the same, as in Pyroscope.
+    /// If one of them is refused; the others are still accepted, as in Pyroscope.
     async fn take(&self, head: &Parts, protocol: Protocol, body: Incoming) -> Result<(), Refusal> {
         let tenant = self.entrance.tenant(&head.headers).await?;
         let read = match protocol {
@@ -174,7 +174,7 @@ impl Service {
 /// How a request is compressed.
 ///
 /// # Errors
-/// If it is in none of the known ways.
+/// If the encoding is not supported.
 fn codec(
     headers: &HeaderMap,
     name: HeaderName,
@@ -183,7 +183,7 @@ fn codec(
     let encoding = headers.get(&name).map_or(Ok(""), HeaderValue::to_str);
     let encoding = encoding.unwrap_or("?");
     known(encoding).ok_or_else(|| {
-        let message = format!("{name} {encoding:?} is not taken, use gzip");
+        let message = format!("{name} {encoding:?} is not supported; use gzip");
         Refusal::invalid("unsupported", message)
     })
 }

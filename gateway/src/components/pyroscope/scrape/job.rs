@@ -41,7 +41,7 @@ const SCOPE: [(&str, &str); 2] = [
 /// State kept across reloads.
 pub(super) type Pool = schedule::Pool<Memory>;
 
-/// What the loops have in common.
+/// State shared by the scrape loops.
 #[derive(Debug)]
 pub(super) struct Job {
     client: HttpClient,
@@ -53,7 +53,7 @@ pub(super) struct Job {
     lost: Counter,
 }
 
-/// What is kept of a target.
+/// Per-target state.
 #[derive(Debug)]
 pub(super) struct Memory {
     labels: Labels,

@@ -41,7 +41,7 @@ pub struct ProfilingConfig {
     pub process_cpu: Option<Profile>,
 }
 
-/// A kind of profile. What is not set is as its kind has it by default.
+/// A profile type. Unset arguments use the type's defaults.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct Profile {
     /// Requests a profile over a duration, using the `seconds` parameter.

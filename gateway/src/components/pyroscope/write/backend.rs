@@ -46,7 +46,7 @@ impl Backend {
     /// A Pyroscope that nothing has been sent to yet.
     ///
     /// # Errors
-    /// A sentence that names the argument at fault.
+    /// A message that names the invalid argument.
     pub(super) fn new(endpoint: &PushEndpoint, metrics: WriteMetrics) -> Result<Self, String> {
         let (headers, private) = (endpoint.headers.keys(), endpoint.client.http_headers.keys());
         let is_tenant = |name: &String| name.eq_ignore_ascii_case(TENANT_HEADER.as_str());
@@ -69,7 +69,7 @@ impl Backend {
             Err(message) => return Verdict::Pause { message },
         };
         let Some(url) = url else {
-            return Verdict::refused("invalid", format!("{path:?} is no path"));
+            return Verdict::refused("invalid", format!("{path:?} is not a valid path"));
         };
         let mut content = HeaderMap::new();
         let content_type = said(CONTENT_TYPE).unwrap_or("application/proto");
