@@ -143,9 +143,10 @@ fn find(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
 /// Derives a component's name from its file path. A `mod.rs` is named after its directory.
 fn name(root: &Path, file: &Path) -> String {
     let path = file.strip_prefix(root).unwrap_or(file).with_extension("");
-    let path = match path.file_name().is_some_and(|name| name == "mod") {
-        true => path.parent().unwrap_or(&path).to_owned(),
-        false => path,
+    let path = if path.file_name().is_some_and(|name| name == "mod") {
+        path.parent().unwrap_or(&path).to_owned()
+    } else {
+        path
     };
     let steps = path.iter().map(|step| step.to_string_lossy());
     steps.collect::<Vec<_>>().join(".")
@@ -162,9 +163,10 @@ fn comment(source: &str) -> String {
             is_configuration = line == "```alloy";
         }
         let text = line.trim_start_matches("    ");
-        match is_configuration {
-            true => "\t".repeat((line.len() - text.len()) / 4) + text,
-            false => line.to_owned(),
+        if is_configuration {
+            "\t".repeat((line.len() - text.len()) / 4) + text
+        } else {
+            line.to_owned()
         }
     });
     lines.collect::<Vec<_>>().join("\n")

@@ -118,9 +118,10 @@ impl App {
 
     /// The graph that contains the component with this ID.
     pub fn graph_of(&self, id: &str) -> &Engine {
-        match is_remote(id) {
-            true => &self.remote,
-            false => &self.engine,
+        if is_remote(id) {
+            &self.remote
+        } else {
+            &self.engine
         }
     }
 
@@ -400,9 +401,10 @@ fn run_beside(engine: Arc<Engine>) -> RunBeside {
                 let engine = engine.clone();
                 tokio::spawn(async move { engine.follow().await });
             }
-            let files = match text.is_empty() {
-                true => Vec::new(),
-                false => vec![SourceFile::new(REMOTE, text)],
+            let files = if text.is_empty() {
+                Vec::new()
+            } else {
+                vec![SourceFile::new(REMOTE, text)]
             };
             match engine.load(&files).await {
                 Ok(loaded) => {

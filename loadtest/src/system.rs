@@ -90,9 +90,10 @@ impl System {
             ],
             Kind::Prometheus => vec![
                 // Prometheus 3 has a flag for agent mode, and Prometheus 2 a feature flag.
-                match self.has_agent_flag() {
-                    true => "--agent".to_owned(),
-                    false => "--enable-feature=agent".to_owned(),
+                if self.has_agent_flag() {
+                    "--agent".to_owned()
+                } else {
+                    "--enable-feature=agent".to_owned()
                 },
                 format!("--config.file={file}"),
                 format!("--web.listen-address={admin}"),

@@ -156,9 +156,10 @@ impl TestBed {
             ready,
             process: None,
         };
-        let started = match start {
-            true => peer.start().await.map(drop),
-            false => Ok(()),
+        let started = if start {
+            peer.start().await.map(drop)
+        } else {
+            Ok(())
         };
         if started.is_err() {
             self.keep_directory();

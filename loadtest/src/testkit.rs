@@ -170,14 +170,13 @@ impl Gateway {
                 None => sleep(INTERVAL).await,
             }
         };
-        match status.success() {
-            true => Ok(()),
-            false => {
-                let log = self.log();
-                Err(Error::new(format!(
-                    "the gateway exited with {status}: {log}"
-                )))
-            }
+        if status.success() {
+            Ok(())
+        } else {
+            let log = self.log();
+            Err(Error::new(format!(
+                "the gateway exited with {status}: {log}"
+            )))
         }
     }
 }

@@ -270,13 +270,13 @@ impl<'a> Reader<'a> {
             }
         }
         let name = &self.text[start..self.at];
-        match is_escaped {
-            true => name
-                .replace("\\,", ",")
+        if is_escaped {
+            name.replace("\\,", ",")
                 .replace("\\=", "=")
                 .replace("\\ ", " ")
-                .into(),
-            false => name.into(),
+                .into()
+        } else {
+            name.into()
         }
     }
 
@@ -368,9 +368,10 @@ impl SeriesContext {
     }
 
     fn temporality(&self) -> i32 {
-        match self.is_delta {
-            true => AggregationTemporality::Delta.into(),
-            false => AggregationTemporality::Cumulative.into(),
+        if self.is_delta {
+            AggregationTemporality::Delta.into()
+        } else {
+            AggregationTemporality::Cumulative.into()
         }
     }
 }
@@ -584,13 +585,14 @@ impl Metrics {
             value: Some(value),
             ..NumberDataPoint::default()
         }];
-        let data = match is_sum {
-            true => Data::Sum(Sum {
+        let data = if is_sum {
+            Data::Sum(Sum {
                 data_points,
                 aggregation_temporality: context.temporality(),
                 is_monotonic: true,
-            }),
-            false => Data::Gauge(Gauge { data_points }),
+            })
+        } else {
+            Data::Gauge(Gauge { data_points })
         };
         self.push(name, context, data)
     }

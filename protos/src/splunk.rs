@@ -163,9 +163,10 @@ pub fn events(
         opened.map_err(|error| fail(0)(error.into()))?;
     }
     loop {
-        let has_more = match is_list {
-            true => parser.element(count == 0),
-            false => Ok(parser.peek().is_some()),
+        let has_more = if is_list {
+            parser.element(count == 0)
+        } else {
+            Ok(parser.peek().is_some())
         };
         if !has_more.map_err(|error| fail(count)(error.into()))? {
             break;
@@ -262,9 +263,10 @@ impl Event {
                 _ => parser.skip()?,
             }
         }
-        match event.fields.iter().any(|(_, value)| is_nested(value)) {
-            true => Err(Reason::Fields),
-            false => Ok(event),
+        if event.fields.iter().any(|(_, value)| is_nested(value)) {
+            Err(Reason::Fields)
+        } else {
+            Ok(event)
         }
     }
 

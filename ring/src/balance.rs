@@ -95,9 +95,10 @@ impl Pins {
             let Some((key, to)) = table.shift() else {
                 break;
             };
-            match ring.home(key) == Some(to) {
-                true => drop(owners.remove(&key)),
-                false => drop(owners.insert(key, ring.members()[to].clone())),
+            if ring.home(key) == Some(to) {
+                drop(owners.remove(&key))
+            } else {
+                drop(owners.insert(key, ring.members()[to].clone()))
             }
             is_better = true;
         }

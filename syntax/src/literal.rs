@@ -159,9 +159,10 @@ fn is_printable(ch: char) -> bool {
     static PRINTABLE: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"^[\p{L}\p{M}\p{N}\p{P}\p{S}]$").expect("the pattern is a constant")
     });
-    match ch.is_ascii() {
-        true => matches!(ch, ' '..='~'),
-        false => PRINTABLE.is_match(ch.encode_utf8(&mut [0; 4])),
+    if ch.is_ascii() {
+        matches!(ch, ' '..='~')
+    } else {
+        PRINTABLE.is_match(ch.encode_utf8(&mut [0; 4]))
     }
 }
 

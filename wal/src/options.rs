@@ -123,9 +123,10 @@ impl Options {
         let rocksdb = self.rocksdb_bytes() * 7 / 4 + self.segment_bytes() as usize;
         let memtables = self.memtable_bytes + rocksdb + self.group_bytes_max;
         let reading = 2 * AHEAD_BYTES + self.chunks_bytes;
-        let requests = match self.request_age.is_zero() {
-            true => 0,
-            false => self.request_keys_max * REQUEST_BYTES,
+        let requests = if self.request_age.is_zero() {
+            0
+        } else {
+            self.request_keys_max * REQUEST_BYTES
         };
         let bytes = memtables
             + TABLE_BYTES

@@ -148,9 +148,12 @@ fn latency(encoder: &mut DescriptorEncoder<'_>, sync: &wal::Latency) -> fmt::Res
         MetricType::Histogram,
     )?;
     let last = sync.buckets.len() - 1;
-    let bound = |index| match index == last {
-        true => f64::INFINITY,
-        false => wal::Latency::bound(index).as_secs_f64(),
+    let bound = |index| {
+        if index == last {
+            f64::INFINITY
+        } else {
+            wal::Latency::bound(index).as_secs_f64()
+        }
     };
     let buckets: Vec<(f64, u64)> = sync
         .buckets

@@ -112,9 +112,10 @@ fn flows(before: &[NodeView], after: &[NodeView], module: &str, window: Duration
             let targets: Vec<(String, u64)> = targets.filter(|(_, items)| *items > 0).collect();
             let handed_on = targets.iter().map(|(_, items)| *items).max();
             // A component without outputs shows its input rate.
-            let count = handed_on.unwrap_or(match view.sends_to.is_empty() {
-                true => own[signal as usize],
-                false => 0,
+            let count = handed_on.unwrap_or(if view.sends_to.is_empty() {
+                own[signal as usize]
+            } else {
+                0
             });
             if count > 0 {
                 flows.push(Flow {

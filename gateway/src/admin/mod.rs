@@ -71,9 +71,10 @@ pub fn router(app: Arc<App>, options: Options<'_>) -> Router {
         has_support,
         has_pprof,
     } = options;
-    let reloading = match csrf::may_reload_by_get(listen) {
-        true => get(reload).post(reload),
-        false => get(refuse_get).post(reload),
+    let reloading = if csrf::may_reload_by_get(listen) {
+        get(reload).post(reload)
+    } else {
+        get(refuse_get).post(reload)
     };
     let access = Arc::new(auth::AccessPolicy {
         gate: app.services().gate().clone(),

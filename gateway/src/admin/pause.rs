@@ -66,9 +66,10 @@ pub(super) async fn change(app: &App, choice: &Choice, deed: PauseAction) -> Res
     };
     let is_meant = |known: &String| *known == name || owner(known) == name;
     if !known.iter().any(is_meant) {
-        let names = match known.is_empty() {
-            true => "there are none".to_owned(),
-            false => format!("choose one of: {}", known.join(", ")),
+        let names = if known.is_empty() {
+            "there are none".to_owned()
+        } else {
+            format!("choose one of: {}", known.join(", "))
         };
         let component = owner(&name);
         let sentence = match deed {

@@ -78,9 +78,10 @@ impl App {
         }
         let rate = |view: &NodeView| {
             let taken = view.taken.map(|items| items as f64);
-            let items = match taken.iter().sum::<f64>() > 0.0 {
-                true => taken,
-                false => brought.get(&*view.id).copied().unwrap_or_default(),
+            let items = if taken.iter().sum::<f64>() > 0.0 {
+                taken
+            } else {
+                brought.get(&*view.id).copied().unwrap_or_default()
             };
             let growth = self.flow.look(&view.id, items);
             // The counts restart when a component is replaced.

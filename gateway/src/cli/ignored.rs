@@ -90,9 +90,10 @@ pub(crate) fn flags() -> &'static [IgnoredFlag] {
 
 impl IgnoredFlag {
     fn is(&self, flag: &str) -> bool {
-        match self.name.ends_with('.') {
-            true => flag.starts_with(self.name),
-            false => flag == self.name,
+        if self.name.ends_with('.') {
+            flag.starts_with(self.name)
+        } else {
+            flag == self.name
         }
     }
 

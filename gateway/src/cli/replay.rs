@@ -46,9 +46,10 @@ pub struct ReplayOptions {
 
 fn label(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').unwrap_or_default();
-    match name.is_empty() || value.is_empty() {
-        true => Err("expected NAME=VALUE, such as cluster=eu".to_owned()),
-        false => Ok((name.to_owned(), value.to_owned())),
+    if name.is_empty() || value.is_empty() {
+        Err("expected NAME=VALUE, such as cluster=eu".to_owned())
+    } else {
+        Ok((name.to_owned(), value.to_owned()))
     }
 }
 

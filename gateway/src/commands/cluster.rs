@@ -37,16 +37,16 @@ fn status(options: &StatusOptions) -> ExitCode {
         Err(reason) => return fail(reason),
     };
     let (table, is_healthy) = describe(&answer);
-    let text = match options.json {
-        true => format!("{answer:#}\n"),
-        false => table,
+    let text = if options.json {
+        format!("{answer:#}\n")
+    } else {
+        table
     };
-    match is_healthy {
-        true => print(&text),
-        false => {
-            print(&text);
-            ExitCode::FAILURE
-        }
+    if is_healthy {
+        print(&text)
+    } else {
+        print(&text);
+        ExitCode::FAILURE
     }
 }
 

@@ -39,9 +39,10 @@ pub fn fmt(options: &FmtOptions) -> ExitCode {
             }
         }
     }
-    match is_well {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if is_well {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 

@@ -177,9 +177,10 @@ fn report_open_error(storage: &Path, error: OfflineError) -> ExitCode {
 // === Text output ===
 
 fn contents_text(contents: &Contents) -> String {
-    let closed = match contents.closed {
-        true => "closed cleanly",
-        false => "not closed cleanly (the process was killed, or ran on another host)",
+    let closed = if contents.closed {
+        "closed cleanly"
+    } else {
+        "not closed cleanly (the process was killed, or ran on another host)"
     };
     let mut text = format!(
         "format {}, {closed}, {} on disk\n",
@@ -276,9 +277,10 @@ fn repaired_text(repaired: &Repaired) -> String {
 }
 
 fn adopted_text(adopted: &Adopted) -> String {
-    let mut text = match adopted.repaired.recovery.is_damaged() {
-        true => repaired_text(&adopted.repaired),
-        false => String::new(),
+    let mut text = if adopted.repaired.recovery.is_damaged() {
+        repaired_text(&adopted.repaired)
+    } else {
+        String::new()
     };
     text.push_str(&corruption_text("unreadable", &adopted.damage));
     let _ = writeln!(text, "adopted: {}", counts(&adopted.taken));

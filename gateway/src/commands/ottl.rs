@@ -82,20 +82,17 @@ fn apply(
         each.join("\n")
     };
     let (mode, client) = (ErrorMode::Ignore, Client::default());
-    let applied = match options.filter {
-        true => {
-            let conditions = match level {
-                Some(level) => Conditions::new(signal, level, &text, pattern).map(|one| vec![one]),
-                None => Conditions::infer(signal, &text, pattern),
-            };
-            let filter = Filter::new(signal, mode, conditions.map_err(explain)?);
-            filter.remove(body, &client, note)
-        }
-        false => {
-            let none: [&str; 0] = [];
-            let statements = Statements::new(signal, level, &text, &none, mode, pattern);
-            statements.map_err(explain)?.apply(body, &client, note)
-        }
+    let applied = if options.filter {
+        let conditions = match level {
+            Some(level) => Conditions::new(signal, level, &text, pattern).map(|one| vec![one]),
+            None => Conditions::infer(signal, &text, pattern),
+        };
+        let filter = Filter::new(signal, mode, conditions.map_err(explain)?);
+        filter.remove(body, &client, note)
+    } else {
+        let none: [&str; 0] = [];
+        let statements = Statements::new(signal, level, &text, &none, mode, pattern);
+        statements.map_err(explain)?.apply(body, &client, note)
     };
     applied.map_err(|failure| failure.to_string())
 }
@@ -149,20 +146,20 @@ const fn signal_of(level: Level) -> Option<Signal> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let read = match path == Path::new("-") {
-        true => {
-            let mut input = Vec::new();
-            io::stdin().lock().read_to_end(&mut input).map(|_| input)
-        }
-        false => fs::read(path),
+    let read = if path == Path::new("-") {
+        let mut input = Vec::new();
+        io::stdin().lock().read_to_end(&mut input).map(|_| input)
+    } else {
+        fs::read(path)
     };
     read.map_err(|error| about(path, &format!("cannot be read: {error}")))
 }
 
 fn about(path: &Path, what: &str) -> String {
-    match path == Path::new("-") {
-        true => format!("standard input {what}"),
-        false => format!("{} {what}", path.display()),
+    if path == Path::new("-") {
+        format!("standard input {what}")
+    } else {
+        format!("{} {what}", path.display())
     }
 }
 

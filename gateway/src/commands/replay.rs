@@ -194,9 +194,10 @@ impl Replay {
 
     async fn added(&mut self) -> Result<(), String> {
         self.count += 1;
-        match self.count < REQUEST_SAMPLES {
-            true => Ok(()),
-            false => self.flush().await,
+        if self.count < REQUEST_SAMPLES {
+            Ok(())
+        } else {
+            self.flush().await
         }
     }
 

@@ -186,13 +186,10 @@ async fn serve(
         () = signals.stop() => {}
     }
 
-    match drain.is_zero() {
-        true => tracing::info!("stopping: refusing new data; queued data stays in the WAL"),
-        false => {
-            tracing::info!(
-                "stopping: refusing new data; delivering queued data for up to {drain:?}"
-            )
-        }
+    if drain.is_zero() {
+        tracing::info!("stopping: refusing new data; queued data stays in the WAL")
+    } else {
+        tracing::info!("stopping: refusing new data; delivering queued data for up to {drain:?}")
     }
     let deadline = options.shutdown_deadline.saturating_add(drain);
     tokio::select! {

@@ -25,9 +25,10 @@ pub fn status(options: &StatusOptions) -> ExitCode {
         Ok(answer) => answer,
         Err(reason) => return fail(reason),
     };
-    let text = match options.json {
-        true => format!("{answer:#}\n"),
-        false => describe(&answer, usize::MAX),
+    let text = if options.json {
+        format!("{answer:#}\n")
+    } else {
+        describe(&answer, usize::MAX)
     };
     match write_out(&text) {
         Err(reason) => fail(reason),

@@ -42,12 +42,13 @@ async fn stream_batches(options: &TapOptions) -> Result<(), String> {
             continue;
         };
         for text in texts.add(&data)? {
-            let text = match options.json {
-                true => format!(
+            let text = if options.json {
+                format!(
                     "{}\n",
                     json!({ "component": options.component, "text": text })
-                ),
-                false => format!("{}\n", plain(text.trim_end())),
+                )
+            } else {
+                format!("{}\n", plain(text.trim_end()))
             };
             left -= 1;
             if !write_streaming(&text)? || left == 0 {

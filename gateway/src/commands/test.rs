@@ -86,9 +86,10 @@ fn run(options: &TestOptions) -> Result<(Vec<TestResult>, bool), String> {
             });
         }
     }
-    match outcomes.is_empty() && !has_errors {
-        true => Err("no test matches --run".to_owned()),
-        false => Ok((outcomes, has_errors)),
+    if outcomes.is_empty() && !has_errors {
+        Err("no test matches --run".to_owned())
+    } else {
+        Ok((outcomes, has_errors))
     }
 }
 

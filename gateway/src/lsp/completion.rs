@@ -234,9 +234,12 @@ fn references(unit: &Configuration, context: &Context, wanted: &str) -> Vec<Sugg
             suggestions
                 .extend(exports.map(|block| reference(export(block), "export", String::new())));
         } else if let Some(definition) = VOCABULARY.definition(&name) {
-            let fits = |field: &&Field| match wanted.starts_with("capsule(") {
-                true => field.type_name == wanted,
-                false => !field.type_name.starts_with("capsule("),
+            let fits = |field: &&Field| {
+                if wanted.starts_with("capsule(") {
+                    field.type_name == wanted
+                } else {
+                    !field.type_name.starts_with("capsule(")
+                }
             };
             let exports = (definition.exports)().fields.iter().filter(fits);
             suggestions.extend(exports.map(|export| {

@@ -47,9 +47,10 @@ impl Context {
             word: word(source, offset),
             in_comment: comments.any(|comment| {
                 // A line comment includes the position after its last character.
-                let last = match comment.text.starts_with("/*") {
-                    true => comment.span.last(),
-                    false => comment.span.end,
+                let last = if comment.text.starts_with("/*") {
+                    comment.span.last()
+                } else {
+                    comment.span.end
                 };
                 comment.span.start < offset && offset <= last
             }),
@@ -60,9 +61,10 @@ impl Context {
         for token in lexed.tokens {
             let text = source.slice(token.span);
             let is_closed = text.len() > 1 && text.ends_with('"');
-            let last = match is_closed {
-                true => token.span.last(),
-                false => token.span.end,
+            let last = if is_closed {
+                token.span.last()
+            } else {
+                token.span.end
             };
             if text.starts_with('"') && token.span.start < offset && offset <= last {
                 context.in_string = true;

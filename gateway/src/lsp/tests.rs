@@ -345,15 +345,14 @@ fn definition_resolves_across_files() {
             "position": { "line": 4, "character": 20 },
         });
         let place = editor.request(GotoDefinition::METHOD, params).unwrap();
-        match in_folder {
-            true => {
-                assert_eq!(place["uri"], uri("b.alloy"));
-                assert_eq!(
-                    place["range"]["start"],
-                    json!({ "line": 1, "character": 0 })
-                );
-            }
-            false => assert!(place.is_null(), "{place}"),
+        if in_folder {
+            assert_eq!(place["uri"], uri("b.alloy"));
+            assert_eq!(
+                place["range"]["start"],
+                json!({ "line": 1, "character": 0 })
+            );
+        } else {
+            assert!(place.is_null(), "{place}")
         }
         editor.stop();
     }

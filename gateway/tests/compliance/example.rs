@@ -66,9 +66,10 @@ impl Example {
     /// Validates the example as `corten validate` does.
     pub(crate) fn check(&self) -> Result<(), String> {
         let found = app::check(Stability::Experimental, &self.files());
-        match found.has_errors() {
-            true => Err(found.render()),
-            false => Ok(()),
+        if found.has_errors() {
+            Err(found.render())
+        } else {
+            Ok(())
         }
     }
 
@@ -133,9 +134,10 @@ fn each_component_has_a_complete_example_in_canonical_form() {
         let checked = Example::of(definition).and_then(|example| {
             example.check()?;
             let canonical = syntax::print(&syntax::parse(&example.files()[0]).0);
-            match canonical == example.text {
-                true => Ok(()),
-                false => Err(format!("`corten fmt` formats its example as\n{canonical}")),
+            if canonical == example.text {
+                Ok(())
+            } else {
+                Err(format!("`corten fmt` formats its example as\n{canonical}"))
             }
         });
         faults.extend(

@@ -38,9 +38,10 @@ pub(crate) fn value(field: &Field, text: &str) -> String {
 fn of_type(type_name: &str, name: &str, text: &str) -> String {
     let element = |prefix| type_name.strip_prefix(prefix)?.strip_suffix(')');
     if let Some(element) = element("list(") {
-        return match element.starts_with("capsule") {
-            true => "[]".to_owned(),
-            false => format!("[{}]", of_type(element, name, text)),
+        return if element.starts_with("capsule") {
+            "[]".to_owned()
+        } else {
+            format!("[{}]", of_type(element, name, text))
         };
     }
     if let Some(element) = element("map(") {

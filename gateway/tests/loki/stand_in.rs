@@ -94,12 +94,13 @@ impl Inner<Arrived> {
                 self.taken.entry(key.clone()).or_default().push(arrived);
             }
         }
-        match poisoned {
-            true => (
+        if poisoned {
+            (
                 StatusCode::BAD_REQUEST,
                 "entry too far behind, oldest is\nnow",
-            ),
-            false => (StatusCode::NO_CONTENT, ""),
+            )
+        } else {
+            (StatusCode::NO_CONTENT, "")
         }
     }
 }

@@ -175,10 +175,7 @@ async fn push_api_supports_grpc() {
     let gateway = Gateway::start(folder.path(), &config(&endpoint(&address, "")), free()).await;
     for (time, compressed) in [(1, false), (2, true)] {
         let request = request(&CPU, [time]);
-        let message = match compressed {
-            true => gzip(&request),
-            false => request,
-        };
+        let message = if compressed { gzip(&request) } else { request };
         let answer = call(&gateway, compressed, message).await.unwrap();
         assert!(answer.bytes.is_empty());
     }

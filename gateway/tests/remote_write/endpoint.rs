@@ -285,9 +285,10 @@ fn read(headers: &HeaderMap, content_type: &str, body: &[u8]) -> Result<Taken, S
     let plain = snap::raw::Decoder::new()
         .decompress_vec(body)
         .map_err(|error| error.to_string())?;
-    let (arrived, metadata) = match is_v2 {
-        false => first(&v1::WriteRequest::decode(&*plain).map_err(|error| error.to_string())?)?,
-        true => second(&v2::Request::decode(&*plain).map_err(|error| error.to_string())?)?,
+    let (arrived, metadata) = if !is_v2 {
+        first(&v1::WriteRequest::decode(&*plain).map_err(|error| error.to_string())?)?
+    } else {
+        second(&v2::Request::decode(&*plain).map_err(|error| error.to_string())?)?
     };
     Ok(Taken {
         headers: headers.clone(),
@@ -386,12 +387,13 @@ fn checked<'a>(
     let has_values = labels
         .iter()
         .all(|(name, value)| !name.is_empty() && !value.is_empty());
-    match is_sorted && has_values && !labels.is_empty() {
-        true => Ok(labels
+    if is_sorted && has_values && !labels.is_empty() {
+        Ok(labels
             .into_iter()
             .map(|(n, v)| (n.to_owned(), v.to_owned()))
-            .collect()),
-        false => Err(format!("labels {labels:?}")),
+            .collect())
+    } else {
+        Err(format!("labels {labels:?}"))
     }
 }
 

@@ -102,15 +102,16 @@ async fn rejected_series_does_not_affect_others() {
                 .arrived
                 .iter()
                 .any(|one| one.labels["instance"] == "host-7");
-            match is_bad {
-                true => Answer {
+            if is_bad {
+                Answer {
                     body,
                     ..Answer::status(status)
-                },
-                false => Answer {
+                }
+            } else {
+                Answer {
                     keeps: true,
                     ..Answer::status(204)
-                },
+                }
             }
         });
         let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
@@ -134,15 +135,16 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
     }]);
     backend.judge(|taken| {
         let is_known = taken.arrived.iter().any(|one| one.timestamp == THEN + 1);
-        match is_known {
-            true => Answer {
+        if is_known {
+            Answer {
                 body: "out of order sample",
                 ..Answer::status(400)
-            },
-            false => Answer {
+            }
+        } else {
+            Answer {
                 keeps: true,
                 ..Answer::status(204)
-            },
+            }
         }
     });
     let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;

@@ -31,9 +31,10 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         ("io.prometheus.write.v2.Request", false),
     ] {
         let folder = tempfile::tempdir().unwrap();
-        let backend = match knows_v2 {
-            true => Endpoint::start().await,
-            false => Endpoint::start().await.knows_v1_only(),
+        let backend = if knows_v2 {
+            Endpoint::start().await
+        } else {
+            Endpoint::start().await.knows_v1_only()
         };
         let more = format!("protobuf_message = \"{message}\"\n send_native_histograms = true");
         let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), &more)).await;

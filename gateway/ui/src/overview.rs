@@ -195,9 +195,10 @@ impl Overview {
             Some((active, all)) if active == all => format!(", all {all} nodes are active"),
             Some((active, all)) => format!(", {active} of {all} nodes are active"),
         };
-        let balance = match self.accounts.iter().all(Account::balances) {
-            true => ", and every accepted item is accounted for.",
-            false => ".",
+        let balance = if self.accounts.iter().all(Account::balances) {
+            ", and every accepted item is accounted for."
+        } else {
+            "."
         };
         html! { p { (healthy) (cluster) (balance) } }
     }

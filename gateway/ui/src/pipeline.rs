@@ -331,9 +331,10 @@ fn curve(path: &mut String, way: &[(f64, f64)]) {
     for (to_x, to_y) in rest {
         let (to_x, to_y) = (to_x.round(), to_y.round());
         let middle = ((x + to_x) / 2.0).round();
-        let _ = match y == to_y {
-            true => write!(path, "H{to_x}"),
-            false => write!(path, "C{middle} {y} {middle} {to_y} {to_x} {to_y}"),
+        let _ = if y == to_y {
+            write!(path, "H{to_x}")
+        } else {
+            write!(path, "C{middle} {y} {middle} {to_y} {to_x} {to_y}")
         };
         (x, y) = (to_x, to_y);
     }

@@ -68,9 +68,10 @@ fn three_digits(number: f64) -> String {
         _ if number >= 9.995 => format!("{number:.1}"),
         _ => format!("{number:.2}"),
     };
-    match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text,
+    if text.contains('.') {
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    } else {
+        text
     }
 }
 

@@ -344,12 +344,13 @@ async fn relieve(rig: &mut Rig) -> Result<(), Error> {
         rig.inject(protocol, backend::Fault::Healthy).await?;
     }
     let less = |test_bed: &TestBed| test_bed.outstanding() < BACKLOG_MAX / 2;
-    match rig.wait_until(RELIEF_LIMIT, less).await? {
-        true => Ok(()),
-        false => Err(Error::new(format!(
+    if rig.wait_until(RELIEF_LIMIT, less).await? {
+        Ok(())
+    } else {
+        Err(Error::new(format!(
             "{} items are still queued after {RELIEF_LIMIT:?} without faults",
             rig.test_bed.outstanding()
-        ))),
+        )))
     }
 }
 
@@ -404,9 +405,10 @@ async fn first_start(
             let signals = crate::Signal::ALL.iter();
             signals.map(|one| test_bed.gauge(*one).sent().acked).min() >= Some(FIRST_ITEMS)
         };
-        match rig.wait_until(READY_LIMIT, enough).await? {
-            true => Ok(()),
-            false => Err(Error::new("no data is accepted after a first start")),
+        if rig.wait_until(READY_LIMIT, enough).await? {
+            Ok(())
+        } else {
+            Err(Error::new("no data is accepted after a first start"))
         }
     };
     if let Err(error) = struck.await {

@@ -172,9 +172,10 @@ impl Disk {
         }
         let result = meanwhile.await;
         // `wait` closes its standard input, which thaws the disk.
-        match freezer.wait().await.context(doing)?.success() {
-            true => Ok(result),
-            false => Err(Error::new("cannot thaw the disk")),
+        if freezer.wait().await.context(doing)?.success() {
+            Ok(result)
+        } else {
+            Err(Error::new("cannot thaw the disk"))
         }
     }
 

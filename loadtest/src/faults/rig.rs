@@ -216,11 +216,12 @@ impl Rig {
     pub(super) async fn take(&mut self, items: u64) -> Result<(), Error> {
         let goal = self.acked() + items;
         let taken = move |test_bed: &TestBed| test_bed.sent().acked >= goal;
-        match self.wait_until(TAKE_LIMIT, taken).await? {
-            true => Ok(()),
-            false => Err(Error::new(format!(
+        if self.wait_until(TAKE_LIMIT, taken).await? {
+            Ok(())
+        } else {
+            Err(Error::new(format!(
                 "fewer than {items} items were accepted in {TAKE_LIMIT:?}"
-            ))),
+            )))
         }
     }
 

@@ -123,12 +123,13 @@ fn directory() -> Result<tempfile::TempDir, Error> {
 
 /// Fails if items were lost, which invalidates the measurement.
 fn complete(system: &System, given: u64, arrived: u64) -> Result<(), Error> {
-    match arrived >= given {
-        true => Ok(()),
-        false => Err(Error::new(format!(
+    if arrived >= given {
+        Ok(())
+    } else {
+        Err(Error::new(format!(
             "{} delivered {arrived} of {given} items",
             system.name()
-        ))),
+        )))
     }
 }
 

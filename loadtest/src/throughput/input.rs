@@ -271,9 +271,10 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
 /// Counts the profiles of a push request. Gzip is detected by its magic bytes, which no valid
 /// message starts with.
 pub(super) fn count_profiles(body: &[u8]) -> Option<Found> {
-    let encoding = match body.starts_with(&[0x1f, 0x8b]) {
-        true => Encoding::Gzip,
-        false => Encoding::Identity,
+    let encoding = if body.starts_with(&[0x1f, 0x8b]) {
+        Encoding::Gzip
+    } else {
+        Encoding::Identity
     };
     let request = Profiles::decode(&encoding.decompress(body).ok()?[..]).ok()?;
     let profiles = request.series.iter().map(|series| series.samples.len());

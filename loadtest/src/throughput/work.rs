@@ -214,9 +214,10 @@ impl Sender {
     async fn send(&mut self, body: &Bytes) -> Result<(), Error> {
         let doing = || format!("push to {}", self.path);
         loop {
-            let kind = match self.path.starts_with("/push") {
-                true => "application/proto",
-                false => "application/x-protobuf",
+            let kind = if self.path.starts_with("/push") {
+                "application/proto"
+            } else {
+                "application/x-protobuf"
             };
             let request = Request::post(self.path)
                 .header(header::HOST, self.address.to_string())

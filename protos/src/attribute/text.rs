@@ -88,9 +88,10 @@ fn write_number(out: &mut String, number: f64) {
         return;
     }
     let text = format!("{number:e}");
-    match text.contains("e-") {
-        true => out.push_str(&text),
-        false => out.push_str(&text.replace('e', "e+")),
+    if text.contains("e-") {
+        out.push_str(&text)
+    } else {
+        out.push_str(&text.replace('e', "e+"))
     }
 }
 

@@ -171,9 +171,12 @@ impl<'t> Fields<'t> {
     /// fields.
     fn others(&self) -> impl Iterator<Item = (&'t str, Value)> {
         let is_other = |name: &str, is_inner: bool| {
-            let is_reserved = RESERVED.iter().any(|(reserved, names)| match is_inner {
-                true => names.contains(&name),
-                false => *reserved == name,
+            let is_reserved = RESERVED.iter().any(|(reserved, names)| {
+                if is_inner {
+                    names.contains(&name)
+                } else {
+                    *reserved == name
+                }
             });
             let is_known = TRACE_FIELDS.contains(&name)
                 || TIMES.contains(&name)

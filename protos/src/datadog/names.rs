@@ -103,15 +103,17 @@ pub(super) fn split_tags<'t>(
         let lists = [IMAGE_TAGS, "http.request.header.", "http.response.header."];
         let is_list = lists.iter().any(|head| translated.starts_with(head));
         let value = Value::StringValue(value.to_owned());
-        let value = match is_list {
-            true => Value::ArrayValue(ArrayValue {
+        let value = if is_list {
+            Value::ArrayValue(ArrayValue {
                 values: vec![AnyValue { value: Some(value) }],
-            }),
-            false => value,
+            })
+        } else {
+            value
         };
-        match is_list || known(&name).is_some() {
-            true => resource.put(&translated, value),
-            false => rest.put(&translated, value),
+        if is_list || known(&name).is_some() {
+            resource.put(&translated, value)
+        } else {
+            rest.put(&translated, value)
         }
     }
     (resource, rest)

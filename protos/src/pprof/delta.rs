@@ -291,9 +291,10 @@ impl<'a> Tables<'a> {
                 }
                 (TEXT, Value::Bytes(_)) => {
                     // Unused strings are emptied rather than removed, to preserve indexes.
-                    match needed.texts[text] {
-                        true => out.extend_from_slice(field.raw),
-                        false => write_bytes(&mut out, TEXT, b""),
+                    if needed.texts[text] {
+                        out.extend_from_slice(field.raw)
+                    } else {
+                        write_bytes(&mut out, TEXT, b"")
                     }
                     text += 1;
                 }

@@ -289,9 +289,10 @@ fn check_labels(series: &[u8]) -> Result<LabelOrder, SeriesError> {
         named |= name == NAME && !value.is_empty();
         before = name;
     }
-    match named {
-        true => Ok(order),
-        false => Err(SeriesError::NoName),
+    if named {
+        Ok(order)
+    } else {
+        Err(SeriesError::NoName)
     }
 }
 

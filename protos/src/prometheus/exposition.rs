@@ -216,9 +216,10 @@ impl TextParser {
     }
 
     fn end(&self) -> Result<Option<Entry<'_>>, ParseError> {
-        match self.dialect == Dialect::OpenMetrics && self.lines.is_finished() && !self.ended {
-            true => Err(self.lines.unfinished()),
-            false => Ok(None),
+        if self.dialect == Dialect::OpenMetrics && self.lines.is_finished() && !self.ended {
+            Err(self.lines.unfinished())
+        } else {
+            Ok(None)
         }
     }
 }

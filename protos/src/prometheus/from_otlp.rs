@@ -224,9 +224,10 @@ impl Converter {
         let [name, namespace, instance] = IDENTIFYING.map(text);
         let has_namespace = resource.attribute("service.namespace").is_some();
         let has_name = resource.attribute("service.name").is_some();
-        let job = match has_namespace && has_name {
-            true => format!("{namespace}/{name}"),
-            false => name,
+        let job = if has_namespace && has_name {
+            format!("{namespace}/{name}")
+        } else {
+            name
         };
         self.resource.clear();
         self.resource.push(("job".to_owned(), job));
@@ -389,10 +390,10 @@ impl Converter {
         self.labels.clear();
         // A normalised set has no duplicates.
         let _ = self.set.encode(&mut self.labels);
-        match self.writer.len() + self.labels.len() > self.output_limit.unwrap_or(OUTPUT_BYTES_MAX)
-        {
-            true => Err(OutputLimitError),
-            false => Ok(()),
+        if self.writer.len() + self.labels.len() > self.output_limit.unwrap_or(OUTPUT_BYTES_MAX) {
+            Err(OutputLimitError)
+        } else {
+            Ok(())
         }
     }
 }

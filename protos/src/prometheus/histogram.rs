@@ -236,9 +236,10 @@ impl BucketSum {
         let count = field::varint(encoded, 1);
         if is_float {
             let count = f64::from_bits(field::fixed64(encoded, 2));
-            return match count < 0.0 || zero < 0.0 {
-                true => Err(HistogramError::Negative),
-                false => Ok(()),
+            return if count < 0.0 || zero < 0.0 {
+                Err(HistogramError::Negative)
+            } else {
+                Ok(())
             };
         }
         let zero = field::varint(encoded, 6);
@@ -248,9 +249,10 @@ impl BucketSum {
             .ok_or(HistogramError::Count)?;
         // NaN observations are counted but fall in no bucket.
         let may_be_more = f64::from_bits(field::fixed64(encoded, 3)).is_nan();
-        match sum == count || (may_be_more && sum < count) {
-            true => Ok(()),
-            false => Err(HistogramError::Count),
+        if sum == count || (may_be_more && sum < count) {
+            Ok(())
+        } else {
+            Err(HistogramError::Count)
         }
     }
 }

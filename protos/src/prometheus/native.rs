@@ -47,9 +47,10 @@ pub fn coarser(histogram: &[u8], schema: i32) -> Option<Vec<u8>> {
                 flush(&mut side, index, &mut sum);
             }
             index = at;
-            sum = match is_float {
-                true => (f64::from_bits(sum) + f64::from_bits(count)).to_bits(),
-                false => sum.wrapping_add(count),
+            sum = if is_float {
+                (f64::from_bits(sum) + f64::from_bits(count)).to_bits()
+            } else {
+                sum.wrapping_add(count)
             };
         }
         flush(&mut side, index, &mut sum);
@@ -110,9 +111,10 @@ pub fn from_classic(upto: &[(f64, f64)], count: Option<f64>, sum: f64, out: &mut
             (true, false) => side.add(index as i64, inside as u64),
         }
     }
-    match is_float {
-        true => write_double(out, 2, count),
-        false => write_varint(out, 1, count as u64),
+    if is_float {
+        write_double(out, 2, count)
+    } else {
+        write_varint(out, 1, count as u64)
     }
     write_double(out, 3, sum);
     write_varint(out, 4, zigzag(i64::from(CUSTOM)));

@@ -39,9 +39,10 @@ pub fn select(body: &[u8], wanted: impl Fn(u64) -> bool) -> Vec<u8> {
         if !is_wanted {
             continue;
         }
-        match found == item - start {
-            true => write_bytes(&mut out, 1, series),
-            false => write_bytes(&mut out, 1, &part(series, start..item, &wanted)),
+        if found == item - start {
+            write_bytes(&mut out, 1, series)
+        } else {
+            write_bytes(&mut out, 1, &part(series, start..item, &wanted))
         }
     }
     for metadata in field::all(body, 3) {

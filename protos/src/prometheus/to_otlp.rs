@@ -198,14 +198,16 @@ impl<'a> Conversion<'a> {
                 && is_stale(sample.value)
                 && known.is_some_and(|(family, _)| family == place.name);
             let created = self.created_of(place.name, labels);
-            let form = match is_native {
-                true => OtlpType::Exponential,
-                false => OtlpType::of(kind),
+            let form = if is_native {
+                OtlpType::Exponential
+            } else {
+                OtlpType::of(kind)
             };
             let family = self.family(resource, place, known, form);
-            let is_taken = match is_native {
-                true => family.end_native(labels, sample.timestamp),
-                false => family.sample(labels, place.name, sample, created, exemplars.take()),
+            let is_taken = if is_native {
+                family.end_native(labels, sample.timestamp)
+            } else {
+                family.sample(labels, place.name, sample, created, exemplars.take())
             };
             self.dropped.incomplete += u64::from(!is_taken);
         }

@@ -132,9 +132,10 @@ impl<'a> HistogramView<'a> {
 
     /// Number of observations.
     pub fn count(self) -> f64 {
-        match Fields::new(self.message).any(|field| field.number == 2) {
-            true => f64::from_bits(field::fixed64(self.message, 2)),
-            false => field::varint(self.message, 1) as f64,
+        if Fields::new(self.message).any(|field| field.number == 2) {
+            f64::from_bits(field::fixed64(self.message, 2))
+        } else {
+            field::varint(self.message, 1) as f64
         }
     }
 

@@ -366,9 +366,10 @@ impl Buckets {
     fn trimmed(mut self) -> Self {
         let zeros = self.counts.iter().take_while(|count| **count == 0).count();
         self.counts.drain(..zeros);
-        self.offset = match self.counts.is_empty() {
-            true => 0,
-            false => self.offset.saturating_add(zeros as i32),
+        self.offset = if self.counts.is_empty() {
+            0
+        } else {
+            self.offset.saturating_add(zeros as i32)
         };
         while self.counts.last() == Some(&0) {
             self.counts.pop();

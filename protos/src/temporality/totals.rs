@@ -117,9 +117,10 @@ impl Totals {
         let hash = hash(point);
         if is_interval(point) && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
-            return match point.time_unix_nano() == series.latest {
-                true => Outcome::Changed(series.write(point, series.sent)),
-                false => Outcome::Dropped("repeated"),
+            return if point.time_unix_nano() == series.latest {
+                Outcome::Changed(series.write(point, series.sent))
+            } else {
+                Outcome::Dropped("repeated")
             };
         }
         if !is_new && !series.add(point, &amount) {

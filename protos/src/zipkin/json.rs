@@ -128,9 +128,10 @@ fn read_id(parser: &mut Parser<'_>, bytes: usize) -> Result<Vec<u8>> {
     let wrong = parser.error(Problem::Hex);
     let text = parser.string()?;
     // An empty ID means absent.
-    match text.is_empty() {
-        true => Ok(Vec::new()),
-        false => id(&text, bytes).ok_or_else(|| wrong.into()),
+    if text.is_empty() {
+        Ok(Vec::new())
+    } else {
+        id(&text, bytes).ok_or_else(|| wrong.into())
     }
 }
 

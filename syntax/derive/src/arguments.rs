@@ -114,9 +114,10 @@ fn describe(named: &Named<'_>) -> syn::Result<TokenStream> {
         Kind::Block { default, min } => {
             let (optional, list) = (inner(ty, "Option"), inner(ty, "Vec"));
             let repeated = list.is_some();
-            let min = match repeated {
-                true => *min,
-                false => usize::from(!default && optional.is_none()),
+            let min = if repeated {
+                *min
+            } else {
+                usize::from(!default && optional.is_none())
             };
             let block = optional.or(list).unwrap_or(ty);
             quote! {

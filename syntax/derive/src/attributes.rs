@@ -111,9 +111,10 @@ fn attr(
         } else if meta.path.is_ident("unused") {
             *unused = Some(meta.value()?.parse::<LitStr>()?.value());
         } else if meta.path.is_ident("default") {
-            default = Some(match meta.input.peek(Token![=]) {
-                true => Default::Value(meta.value()?.parse()?),
-                false => Default::OfType,
+            default = Some(if meta.input.peek(Token![=]) {
+                Default::Value(meta.value()?.parse()?)
+            } else {
+                Default::OfType
             });
         } else {
             return Err(meta.error("expected `name`, `default`, `unused` or `file`"));

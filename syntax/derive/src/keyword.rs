@@ -12,9 +12,10 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
         ));
     };
     let (ident, visibility) = (&input.ident, &input.vis);
-    let word = match any_case(input)? {
-        true => quote! { text.to_lowercase().as_str() },
-        false => quote! { text.as_str() },
+    let word = if any_case(input)? {
+        quote! { text.to_lowercase().as_str() }
+    } else {
+        quote! { text.as_str() }
     };
     let (mut variants, mut words, mut arms) = (Vec::new(), Vec::new(), Vec::new());
     for variant in &data.variants {
@@ -87,12 +88,13 @@ fn any_case(input: &DeriveInput) -> syn::Result<bool> {
     let mut found = false;
     for attribute in &input.attrs {
         if attribute.path().is_ident("keyword") {
-            attribute.parse_nested_meta(|meta| match meta.path.is_ident("any_case") {
-                true => {
+            attribute.parse_nested_meta(|meta| {
+                if meta.path.is_ident("any_case") {
                     found = true;
                     Ok(())
+                } else {
+                    Err(meta.error("expected `any_case`"))
                 }
-                false => Err(meta.error("expected `any_case`")),
             })?;
         }
     }

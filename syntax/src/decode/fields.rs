@@ -207,17 +207,19 @@ impl<'f, 'a> Fields<'f, 'a> {
 
     /// Decodes an attribute that may be omitted or null.
     pub fn optional<T: FromValue>(&mut self, name: &str) -> Option<Option<T>> {
-        match self.attributes.contains_key(name) {
-            true => self.value(name),
-            false => Some(None),
+        if self.attributes.contains_key(name) {
+            self.value(name)
+        } else {
+            Some(None)
         }
     }
 
     /// Decodes an attribute, or returns its default if it is omitted.
     pub fn or_else<T: FromValue>(&mut self, name: &str, default: impl Fn() -> T) -> Option<T> {
-        match self.attributes.contains_key(name) {
-            true => self.value(name),
-            false => Some(default()),
+        if self.attributes.contains_key(name) {
+            self.value(name)
+        } else {
+            Some(default())
         }
     }
 

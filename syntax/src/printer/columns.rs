@@ -138,9 +138,10 @@ impl<'a> Section<'a> {
                     (false, 1..) => cell.width + 1,
                     (_, width) => width,
                 };
-                let (fill, count) = match indent {
-                    true => (b'\t', width.div_ceil(TAB_WIDTH)),
-                    false => (b' ', width.saturating_sub(cell.width)),
+                let (fill, count) = if indent {
+                    (b'\t', width.div_ceil(TAB_WIDTH))
+                } else {
+                    (b' ', width.saturating_sub(cell.width))
                 };
                 out.extend(std::iter::repeat_n(fill, count));
             }

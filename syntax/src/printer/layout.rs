@@ -120,13 +120,14 @@ impl<'a> Layout<'a> {
 
     fn write_word(&mut self, text: &str, keep: bool) -> &mut Self {
         let next = self.next;
-        match self
+        if self
             .groups
             .peek()
             .is_some_and(|group| starts_by(group, next))
         {
-            true => self.comments_before(next),
-            false => self.write_waiting(self.waiting.len()),
+            self.comments_before(next)
+        } else {
+            self.write_waiting(self.waiting.len())
         }
         self.write(next, text, keep);
         self.after_number = false;

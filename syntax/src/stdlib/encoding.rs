@@ -82,9 +82,10 @@ fn to_json(arguments: &Arguments<'_>) -> Call {
     let printed = json::print(&Value::Object(object), arguments.budget().text_left());
     let printed = printed.map_err(|error| FunctionError::argument(0, error))?;
     arguments.budget().take_text(printed.text.len())?;
-    Ok(match printed.secret {
-        true => Value::Secret(Secret::new(printed.text)),
-        false => printed.text.into(),
+    Ok(if printed.secret {
+        Value::Secret(Secret::new(printed.text))
+    } else {
+        printed.text.into()
     })
 }
 

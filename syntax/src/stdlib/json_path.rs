@@ -204,17 +204,16 @@ fn slice(
     }
     let end = end.map_or(length, from_end).min(length);
     let stride = usize::try_from(step.unsigned_abs()).unwrap_or(usize::MAX);
-    match step > 0 {
-        true => Box::new((start..end).map(|index| index as usize).step_by(stride)),
-        false => {
-            let end = end.max(-1);
-            Box::new(
-                (end + 1..=start)
-                    .rev()
-                    .map(|index| index as usize)
-                    .step_by(stride),
-            )
-        }
+    if step > 0 {
+        Box::new((start..end).map(|index| index as usize).step_by(stride))
+    } else {
+        let end = end.max(-1);
+        Box::new(
+            (end + 1..=start)
+                .rev()
+                .map(|index| index as usize)
+                .step_by(stride),
+        )
     }
 }
 

@@ -35,9 +35,10 @@ pub(super) fn value(f: &mut fmt::Formatter<'_>, value: &Value, depth: usize) -> 
                 if index > 0 {
                     f.write_str(", ")?;
                 }
-                match is_identifier(key) {
-                    true => f.write_str(key)?,
-                    false => f.write_str(&quote(key))?,
+                if is_identifier(key) {
+                    f.write_str(key)?
+                } else {
+                    f.write_str(&quote(key))?
                 }
                 f.write_str(" = ")?;
                 self::value(f, element, depth + 1)?;

@@ -79,9 +79,10 @@ pub(crate) fn binary(
         }
         (Value::OptionalSecret(a), Value::OptionalSecret(b)) => {
             let joined = format!("{}{}", a.expose(), b.expose());
-            Ok(Value::OptionalSecret(match a.is_secret || b.is_secret {
-                true => OptionalSecret::secret(joined),
-                false => OptionalSecret::plain(joined),
+            Ok(Value::OptionalSecret(if a.is_secret || b.is_secret {
+                OptionalSecret::secret(joined)
+            } else {
+                OptionalSecret::plain(joined)
             }))
         }
         (Value::Number(a), Value::Number(b)) => {

@@ -74,9 +74,10 @@ impl OptionalSecret {
 
 impl fmt::Debug for OptionalSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.is_secret {
-            true => f.write_str("(secret)"),
-            false => write!(f, "{:?}", self.text),
+        if self.is_secret {
+            f.write_str("(secret)")
+        } else {
+            write!(f, "{:?}", self.text)
         }
     }
 }

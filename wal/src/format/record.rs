@@ -121,9 +121,10 @@ impl Draft {
 
     /// Like [`Draft::new`], but does not copy a large payload.
     pub(crate) fn sharing(record: &Record) -> Self {
-        match record.payload.len() >= LARGE {
-            true => Self::of(record, &[], record.payload.clone()),
-            false => Self::new(record),
+        if record.payload.len() >= LARGE {
+            Self::of(record, &[], record.payload.clone())
+        } else {
+            Self::new(record)
         }
     }
 
@@ -238,9 +239,10 @@ impl Stored {
 
     /// The encoding in two slices, of which the first is small.
     pub(crate) fn pieces(&self) -> (&[u8], &[u8]) {
-        match self.shared.is_empty() {
-            true => (&[], &self.value),
-            false => (&self.value, &self.shared),
+        if self.shared.is_empty() {
+            (&[], &self.value)
+        } else {
+            (&self.value, &self.shared)
         }
     }
 
@@ -260,9 +262,10 @@ impl Stored {
     pub(crate) fn record(&self) -> Record {
         let body = HEADER + self.attributes;
         Record {
-            payload: match self.shared.is_empty() {
-                true => self.value.slice(body..),
-                false => self.shared.clone(),
+            payload: if self.shared.is_empty() {
+                self.value.slice(body..)
+            } else {
+                self.shared.clone()
             },
             attributes: self.value.slice(HEADER..body),
             items: self.counts.items,

@@ -295,9 +295,10 @@ fn skip(
             found => whole.extend(found?.map(|value| (place, value))),
         }
     }
-    match good == to && end == to {
-        true => scan.end(),
-        false => scan.seek(RecordKey::new(stream, end)),
+    if good == to && end == to {
+        scan.end()
+    } else {
+        scan.seek(RecordKey::new(stream, end))
     }
     scan.put_before(whole);
     match scan.place() {

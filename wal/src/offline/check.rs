@@ -91,12 +91,13 @@ impl Check {
         if self.missing == 0 {
             return;
         }
-        let place = match self.damage.is_empty() {
-            true => self.torn.first().cloned().unwrap_or_else(|| replayed.cut()),
-            false => Corruption::new(
+        let place = if self.damage.is_empty() {
+            self.torn.first().cloned().unwrap_or_else(|| replayed.cut())
+        } else {
+            Corruption::new(
                 None,
                 "the records after the corruption are missing from the store",
-            ),
+            )
         };
         let whole = found.records.len() as u64;
         let what = match whole {

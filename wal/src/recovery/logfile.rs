@@ -160,17 +160,19 @@ pub(crate) fn defuse(path: &Path, mines: &[u64]) -> io::Result<()> {
 fn fragment(bytes: &[u8], number: Option<u32>) -> Fragment<'_> {
     if bytes.len() < HEADER {
         // A block remainder that is too short for a header is zero-filled.
-        return match bytes.iter().all(|byte| *byte == 0) {
-            true => Fragment::Empty,
-            false => Fragment::Bad("a fragment is cut off"),
+        return if bytes.iter().all(|byte| *byte == 0) {
+            Fragment::Empty
+        } else {
+            Fragment::Bad("a fragment is cut off")
         };
     }
     let kind = bytes[6];
     let body = usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
     if kind == 0 && body == 0 {
-        return match bytes.iter().all(|byte| *byte == 0) {
-            true => Fragment::Empty,
-            false => Fragment::Bad("a fragment was overwritten"),
+        return if bytes.iter().all(|byte| *byte == 0) {
+            Fragment::Empty
+        } else {
+            Fragment::Bad("a fragment was overwritten")
         };
     }
     let (part, with_number) = match kind {

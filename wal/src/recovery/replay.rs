@@ -163,9 +163,10 @@ impl Replay<'_> {
         let synced = frames.values().map(|found| {
             let header = &found.frame.header;
             let sequences = &header.sequences;
-            match !sequences.is_empty() && sequences.end - 1 <= acknowledged {
-                true => header.number,
-                false => header.synced,
+            if !sequences.is_empty() && sequences.end - 1 <= acknowledged {
+                header.number
+            } else {
+                header.synced
             }
         });
         let synced = synced.max().unwrap_or(0);

@@ -105,9 +105,10 @@ pub(crate) fn read(folder: &Path, keep: impl Fn(u64) -> bool) -> io::Result<Salv
                 offset: Some(flaw.offset),
                 ..Corruption::new(Some(name.clone()), flaw.what)
             };
-            match flaw.inside {
-                true => salvage.damage.push(damage),
-                false => salvage.torn.push(damage),
+            if flaw.inside {
+                salvage.damage.push(damage)
+            } else {
+                salvage.torn.push(damage)
             }
         }
     }

@@ -49,9 +49,10 @@ impl Store {
             trims: self.buffer().trims(),
             ..Changes::default()
         };
-        match changes.trims.is_empty() {
-            true => Ok(()),
-            false => self.write(&changes, false),
+        if changes.trims.is_empty() {
+            Ok(())
+        } else {
+            self.write(&changes, false)
         }
     }
 }

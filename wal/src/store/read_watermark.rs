@@ -58,9 +58,10 @@ impl ReadWatermark {
         let mut sequence = [0; 8];
         sequence.copy_from_slice(&place[..8]);
         let sequence = u64::from_le_bytes(sequence);
-        match encode(queue, sequence) == place {
-            true => sequence,
-            false => 0,
+        if encode(queue, sequence) == place {
+            sequence
+        } else {
+            0
         }
     }
 
@@ -81,9 +82,10 @@ impl ReadWatermark {
 
     /// Fsyncs the file if it has changed.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        match self.moved.swap(false, Ordering::Relaxed) {
-            true => self.file().sync_data(),
-            false => Ok(()),
+        if self.moved.swap(false, Ordering::Relaxed) {
+            self.file().sync_data()
+        } else {
+            Ok(())
         }
     }
 }

@@ -295,9 +295,10 @@ async fn disk_that_lost_only_the_last_group_is_reused() {
         resume(&log, &a, 5).await;
         let damage = log.stats().damage;
         assert_eq!(damage[0].records, Some(1), "{damage:?}");
-        let (left, lost) = match are_delivered {
-            true => (&[5][..], 0),
-            false => (&[1, 2, 5][..], record(3, 8).items),
+        let (left, lost) = if are_delivered {
+            (&[5][..], 0)
+        } else {
+            (&[1, 2, 5][..], record(3, 8).items)
         };
         assert_eq!(drain(&a).await, left);
         let stats = a.stats().unwrap();

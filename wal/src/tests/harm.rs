@@ -162,11 +162,12 @@ async fn wal_survives_corruption_of_any_file() {
                     fs::write(&file, noise).unwrap();
                 }
                 _ => {
-                    let theirs = match name.starts_with("segments") {
-                        true => files(&other)
+                    let theirs = if name.starts_with("segments") {
+                        files(&other)
                             .into_iter()
-                            .find(|it| it.starts_with("segments")),
-                        false => Some(name.clone()),
+                            .find(|it| it.starts_with("segments"))
+                    } else {
+                        Some(name.clone())
                     };
                     let Ok(bytes) = fs::read(other.join(theirs.unwrap())) else {
                         continue;

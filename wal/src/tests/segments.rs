@@ -197,11 +197,11 @@ async fn torn_group_is_discarded_whole_and_is_not_corruption() {
             let path = folder.path().join("torn");
             copy(&base, &path);
             let file = writable(&groups(&path)[0].file);
-            match is_cut {
-                true => file.set_len(cut).unwrap(),
-                false => file
-                    .write_all_at(&vec![0x5a; (end - cut).min(512) as usize], cut)
-                    .unwrap(),
+            if is_cut {
+                file.set_len(cut).unwrap()
+            } else {
+                file.write_all_at(&vec![0x5a; (end - cut).min(512) as usize], cut)
+                    .unwrap()
             }
             let check = offline::check(&path).unwrap();
             assert!(check.is_sound(), "{cut}: {check:?}");

@@ -18,9 +18,10 @@ fn write_to(out: &mut String, json: &Json) {
             if size != 0.0 && !(1e-6..1e21).contains(&size) {
                 // Go always writes the exponent's sign, and no leading zeros.
                 let text = format!("{number:e}");
-                out.push_str(&match text.contains("e-") {
-                    true => text,
-                    false => text.replace('e', "e+"),
+                out.push_str(&if text.contains("e-") {
+                    text
+                } else {
+                    text.replace('e', "e+")
                 });
             } else {
                 out.push_str(&number.to_string());

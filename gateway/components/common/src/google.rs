@@ -460,16 +460,15 @@ async fn ask(
     let answer = client.send(request, TIMEOUT).await;
     let answer = answer.map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&answer.body).into_owned();
-    match answer.status.is_success() {
-        true => Ok(text),
-        false => {
-            let why = parse(url, &text).unwrap_or_default();
-            let why = ["error_description", "error"]
-                .into_iter()
-                .find_map(|name| why[name].as_str());
-            let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-            Err(format!("{url} returned {}{why}", answer.status))
-        }
+    if answer.status.is_success() {
+        Ok(text)
+    } else {
+        let why = parse(url, &text).unwrap_or_default();
+        let why = ["error_description", "error"]
+            .into_iter()
+            .find_map(|name| why[name].as_str());
+        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+        Err(format!("{url} returned {}{why}", answer.status))
     }
 }
 

@@ -8,12 +8,11 @@ use sha2::digest::{
 /// Computes the HMAC of `text`.
 pub fn hmac<D: Digest + BlockSizeUser>(key: &[u8], text: &[u8]) -> Output<D> {
     let mut block = Block::<D>::default();
-    match key.len() > block.len() {
-        true => {
-            let key = D::digest(key);
-            block[..key.len()].copy_from_slice(&key);
-        }
-        false => block[..key.len()].copy_from_slice(key),
+    if key.len() > block.len() {
+        let key = D::digest(key);
+        block[..key.len()].copy_from_slice(&key);
+    } else {
+        block[..key.len()].copy_from_slice(key)
     }
     let pad = |with: u8| block.iter().map(|byte| byte ^ with).collect::<Vec<u8>>();
     let inner = D::new().chain_update(pad(0x36)).chain_update(text);

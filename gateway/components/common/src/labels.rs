@@ -140,9 +140,10 @@ impl<'t> Reader<'t> {
                 break;
             }
         }
-        match self.is_done() {
-            true => Ok(labels),
-            false => Err("unexpected text after the closing brace".to_owned()),
+        if self.is_done() {
+            Ok(labels)
+        } else {
+            Err("unexpected text after the closing brace".to_owned())
         }
     }
 
@@ -173,9 +174,10 @@ impl<'t> Reader<'t> {
     /// # Errors
     /// Fails if something else is next.
     pub fn expect(&mut self, sign: &str) -> Result<(), String> {
-        match self.take(sign) {
-            true => Ok(()),
-            false => Err(format!("expected {sign}")),
+        if self.take(sign) {
+            Ok(())
+        } else {
+            Err(format!("expected {sign}"))
         }
     }
 

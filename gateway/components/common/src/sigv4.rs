@@ -72,12 +72,13 @@ impl Sigv4 {
     }
 
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.access_key.is_empty() == self.own_secret().is_none() {
-            true => Ok(()),
-            false => Err((
+        if self.access_key.is_empty() == self.own_secret().is_none() {
+            Ok(())
+        } else {
+            Err((
                 "access_key",
                 "and secret_key must be set together".to_owned(),
-            )),
+            ))
         }
     }
 
@@ -194,9 +195,10 @@ impl Signer {
 
     fn with(block: &Sigv4, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let signer = Self::anywhere(block, variable)?;
-        match signer.scope.region.is_empty() {
-            true => Err("set region, or AWS_REGION in the environment".to_owned()),
-            false => Ok(signer),
+        if signer.scope.region.is_empty() {
+            Err("set region, or AWS_REGION in the environment".to_owned())
+        } else {
+            Ok(signer)
         }
     }
 

@@ -582,10 +582,7 @@ impl ParsedFields {
             let timestamp = local.timestamp();
             zone.to_offset_info(timestamp).abbreviation() == name.as_str()
         });
-        match uses {
-            true => zone.clone(),
-            false => TimeZone::UTC,
-        }
+        if uses { zone.clone() } else { TimeZone::UTC }
     }
 }
 

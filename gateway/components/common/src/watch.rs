@@ -120,9 +120,10 @@ fn names(path: &Path) -> HashSet<OsString> {
 fn watch(path: &Path, sender: mpsc::Sender<()>) -> notify::Result<RecommendedWatcher> {
     // For a directory, every event counts, since symlinks to its files can have any name.
     let whole = path.is_dir();
-    let folder = match whole {
-        true => path.to_owned(),
-        false => folder_of(path).to_owned(),
+    let folder = if whole {
+        path.to_owned()
+    } else {
+        folder_of(path).to_owned()
     };
     let names = names(path);
     let watched = folder.clone();

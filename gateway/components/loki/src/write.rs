@@ -111,9 +111,10 @@ impl graph::Component for Component {
             .endpoints
             .iter()
             .map(|end| end.sender.run(stop.clone()));
-        match self.endpoints.is_empty() {
-            true => stop.cancelled().await,
-            false => drop(try_join_all(runs).await?),
+        if self.endpoints.is_empty() {
+            stop.cancelled().await
+        } else {
+            drop(try_join_all(runs).await?)
         }
         Ok(())
     }

@@ -19,8 +19,9 @@ fn key(key: &str) -> String {
 
 /// Quotes a value if necessary.
 fn value(value: &str) -> String {
-    match value.contains(is_special) {
-        true => serde_json::Value::from(value).to_string(),
-        false => value.to_owned(),
+    if value.contains(is_special) {
+        serde_json::Value::from(value).to_string()
+    } else {
+        value.to_owned()
     }
 }

@@ -217,9 +217,10 @@ fn pairs<'a>(out: &mut String, labels: impl Iterator<Item = (&'a str, &'a str)>)
             && name
                 .chars()
                 .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-        let _ = match is_plain {
-            true => write!(out, "{comma}{name}=\"{}\"", escape(value)),
-            false => write!(out, "{comma}\"{}\"=\"{}\"", escape(name), escape(value)),
+        let _ = if is_plain {
+            write!(out, "{comma}{name}=\"{}\"", escape(value))
+        } else {
+            write!(out, "{comma}\"{}\"=\"{}\"", escape(name), escape(value))
         };
     }
 }

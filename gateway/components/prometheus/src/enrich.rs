@@ -70,14 +70,16 @@ impl Arguments {
     }
 
     fn matcher(&self) -> Matcher {
-        let name = match self.metrics_match_label.is_empty() {
-            true => &self.target_match_label,
-            false => &self.metrics_match_label,
+        let name = if self.metrics_match_label.is_empty() {
+            &self.target_match_label
+        } else {
+            &self.metrics_match_label
         };
         let one = BTreeMap::from([(self.target_match_label.clone(), name.clone())]);
-        let match_labels = match self.target_to_metric_match.is_empty() {
-            true => &one,
-            false => &self.target_to_metric_match,
+        let match_labels = if self.target_to_metric_match.is_empty() {
+            &one
+        } else {
+            &self.target_to_metric_match
         };
         Matcher::new(&self.targets, match_labels, &self.labels_to_copy)
     }

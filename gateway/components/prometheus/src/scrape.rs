@@ -287,9 +287,10 @@ impl Arguments {
     }
 
     fn protocols(&self) -> Vec<Protocol> {
-        match self.wants_native() && self.scrape_protocols == Protocol::DEFAULT {
-            true => Protocol::NATIVE.to_vec(),
-            false => self.scrape_protocols.clone(),
+        if self.wants_native() && self.scrape_protocols == Protocol::DEFAULT {
+            Protocol::NATIVE.to_vec()
+        } else {
+            self.scrape_protocols.clone()
         }
     }
 

@@ -42,9 +42,10 @@ impl Audit {
 
     /// Updates the sum of all members' claims.
     pub(super) fn seen(self, claimed: Claim, now: Instant) -> Self {
-        let differs_since = match claimed == self.all {
-            true => None,
-            false => self.differs_since.or(Some(now)),
+        let differs_since = if claimed == self.all {
+            None
+        } else {
+            self.differs_since.or(Some(now))
         };
         Self {
             claimed,
@@ -61,15 +62,16 @@ impl Audit {
             return AuditResult::default();
         }
         let (all, claimed) = (self.all.keys, self.claimed.keys);
-        match all == claimed {
-            true => AuditResult {
+        if all == claimed {
+            AuditResult {
                 unowned: 1,
                 multiply_owned: 1,
-            },
-            false => AuditResult {
+            }
+        } else {
+            AuditResult {
                 unowned: all.saturating_sub(claimed),
                 multiply_owned: claimed.saturating_sub(all),
-            },
+            }
         }
     }
 }

@@ -69,9 +69,10 @@ pub(super) fn log_changes(before: &View, after: &View) {
         if after.member(name).is_some() {
             continue;
         }
-        match after.missing().contains(name) {
-            true => tracing::warn!(name, "cluster member is unreachable"),
-            false => tracing::info!(name, "member left the cluster"),
+        if after.missing().contains(name) {
+            tracing::warn!(name, "cluster member is unreachable")
+        } else {
+            tracing::info!(name, "member left the cluster")
         }
     }
     for name in after.conflicts() {

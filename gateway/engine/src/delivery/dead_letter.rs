@@ -155,9 +155,10 @@ pub(super) fn words(text: &str) -> String {
     let mut words = String::new();
     for character in text.trim().chars() {
         let before = words.len();
-        match character.is_control() {
-            true => words.extend(character.escape_default()),
-            false => words.push(character),
+        if character.is_control() {
+            words.extend(character.escape_default())
+        } else {
+            words.push(character)
         }
         if words.len() > WORDS_BYTES_MAX - '…'.len_utf8() {
             words.truncate(before);

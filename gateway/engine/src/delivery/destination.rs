@@ -50,9 +50,10 @@ pub trait Destination: Send + Sync + 'static {
 /// # Errors
 /// Returns what the destination is missing.
 pub fn admit(ctx: &ComponentContext, destination: &impl Destination) -> Result<(), String> {
-    match ctx.works() {
-        true => destination.ready(),
-        false => Ok(()),
+    if ctx.works() {
+        destination.ready()
+    } else {
+        Ok(())
     }
 }
 
@@ -284,9 +285,10 @@ impl Verdict {
     /// stored.
     pub fn no_answer(message: impl Into<String>) -> Self {
         let (after, message) = (None, message.into());
-        match message.starts_with(NOT_CONNECTED) {
-            true => Self::Retry { after, message },
-            false => Self::Unanswered { after, message },
+        if message.starts_with(NOT_CONNECTED) {
+            Self::Retry { after, message }
+        } else {
+            Self::Unanswered { after, message }
         }
     }
 }

@@ -149,15 +149,16 @@ impl Intake {
         notes: Vec<(wal::PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<Accepted, Refusal>> {
         // Not an `async fn`: each async layer stores another copy of the batch in the future.
-        let span = match batch.context.own {
-            true => Span::none(),
-            false => debug_span!(
+        let span = if batch.context.own {
+            Span::none()
+        } else {
+            debug_span!(
                 "submit",
                 otel.name = %self.component,
                 component_id = %self.component,
                 signal = %batch.signal(),
                 items = batch.items(),
-            ),
+            )
         };
         self.take(to, batch, notes).instrument(span)
     }
@@ -174,9 +175,10 @@ impl Intake {
         let _reservation = batch.context.reservation.clone();
         // A batch that moves a read position is new, even if its bytes repeat.
         let may_repeat = self.counts_in_ledger && counts.is_empty();
-        let key = match self.services.remembers_requests() && may_repeat {
-            true => repeat::key(&self.component, &batch),
-            false => None,
+        let key = if self.services.remembers_requests() && may_repeat {
+            repeat::key(&self.component, &batch)
+        } else {
+            None
         };
         // Held so that no other allocation can reuse its address, which is compared below.
         let own = match &batch.payload {
@@ -396,10 +398,13 @@ pub fn in_own_buffer(body: Bytes) -> Bytes {
         return body;
     }
     match body.try_into_mut() {
-        Ok(mut own) => match own.try_reclaim(own.len() / 4) {
-            true => Bytes::copy_from_slice(&own),
-            false => own.freeze(),
-        },
+        Ok(mut own) => {
+            if own.try_reclaim(own.len() / 4) {
+                Bytes::copy_from_slice(&own)
+            } else {
+                own.freeze()
+            }
+        }
         Err(shared) => Bytes::copy_from_slice(&shared),
     }
 }

@@ -11,9 +11,10 @@ pub fn sanitize(text: &str) -> String {
 
 /// `host:port`, with brackets around an IPv6 address.
 pub fn join_host_port(host: &str, port: impl std::fmt::Display) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 

@@ -159,9 +159,10 @@ impl PartialOrd for TextMap {
 
 impl Ord for TextMap {
     fn cmp(&self, other: &Self) -> Ordering {
-        match Arc::ptr_eq(&self.0, &other.0) {
-            true => Ordering::Equal,
-            false => self.iter().cmp(other.iter()),
+        if Arc::ptr_eq(&self.0, &other.0) {
+            Ordering::Equal
+        } else {
+            self.iter().cmp(other.iter())
         }
     }
 }

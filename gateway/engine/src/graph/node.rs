@@ -85,9 +85,10 @@ impl ComponentSlot {
 }
 
 fn services_of(node: &PlannedNode, services: &Services) -> Services {
-    match node.measured {
-        true => services.of(&node.id),
-        false => services.unmeasured(),
+    if node.measured {
+        services.of(&node.id)
+    } else {
+        services.unmeasured()
     }
 }
 

@@ -165,9 +165,10 @@ fn publish(subscribers: &broadcast::Sender<Batch>, batch: &Batch) {
 
 impl Consumer for Port {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        let span = match batch.context.own {
-            true => Span::none(),
-            false => debug_span!(
+        let span = if batch.context.own {
+            Span::none()
+        } else {
+            debug_span!(
                 "consume",
                 otel.name = %self.id,
                 component_id = %self.id,
@@ -175,7 +176,7 @@ impl Consumer for Port {
                 items = batch.items(),
                 otel.status_code = Empty,
                 otel.status_description = Empty,
-            ),
+            )
         };
         let taken = async move {
             let in_flight = self.in_flight.clone();

@@ -105,9 +105,10 @@ impl<P: Processor> Consumer for Processing<P> {
             let others = came.saturating_sub(batch.items() + named);
             let (signal, tenant) = (batch.signal(), &batch.context.tenant);
             effects.dropped(self.ctx.id(), signal, tenant, P::DROP_REASON, others);
-            let mut staged = match batch.payload.is_empty() {
-                true => Staged::nothing(),
-                false => self.outputs.consume(batch).await?,
+            let mut staged = if batch.payload.is_empty() {
+                Staged::nothing()
+            } else {
+                self.outputs.consume(batch).await?
             };
             staged.effects.merge(effects);
             Ok(staged)

@@ -91,9 +91,10 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
         if between < LOOK_MIN {
             return seen.growth;
         }
-        let weight = match seen.is_known {
-            false => 1.0,
-            true => 1.0 - (-between.as_secs_f64() / HORIZON.as_secs_f64()).exp(),
+        let weight = if !seen.is_known {
+            1.0
+        } else {
+            1.0 - (-between.as_secs_f64() / HORIZON.as_secs_f64()).exp()
         };
         for (unit, amount) in amounts.into_iter().enumerate() {
             let growth = (amount - seen.amounts[unit]) / between.as_secs_f64();

@@ -82,9 +82,10 @@ impl AdminAuth {
     /// Checks a request. `path` is the raw, percent-encoded path.
     pub fn check(&self, path: &str, headers: &HeaderMap) -> Verdict {
         if !self.shared.configured.load(Ordering::Relaxed) {
-            return match PROBES.contains(&path) {
-                true => Verdict::Pass,
-                false => Verdict::NotConfigured,
+            return if PROBES.contains(&path) {
+                Verdict::Pass
+            } else {
+                Verdict::NotConfigured
             };
         }
         match &*self.shared.lock.load() {

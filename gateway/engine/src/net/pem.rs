@@ -77,13 +77,14 @@ impl Pem {
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
         let found = found
             .map_err(|error| format!("cannot read certificates from {}: {error}", self.origin()))?;
-        match found.is_empty() {
-            true => Err(format!(
+        if found.is_empty() {
+            Err(format!(
                 "there is no certificate in {}{}",
                 self.origin(),
                 instead(&text)
-            )),
-            false => Ok(found),
+            ))
+        } else {
+            Ok(found)
         }
     }
 

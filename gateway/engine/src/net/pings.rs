@@ -96,9 +96,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PingLimited<S> {
             if !enforcer.allows(Instant::now(), streams > 0, answered) {
                 buffer.set_filled(before);
                 // In the middle of a response frame, the client would read a GOAWAY as payload.
-                let frame = match this.answers.are_whole() {
-                    true => go_away(this.frames.last_stream),
-                    false => Vec::new(),
+                let frame = if this.answers.are_whole() {
+                    go_away(this.frames.last_stream)
+                } else {
+                    Vec::new()
                 };
                 let closing = this.closing.insert(GoAway::new(frame));
                 return closing.poll(&mut this.stream, context);

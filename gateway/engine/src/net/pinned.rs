@@ -138,11 +138,12 @@ impl Pinned {
 
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let fingerprint = Fingerprint::of(certificate);
-        match (self.trusted)(fingerprint) {
-            true => Ok(()),
-            false => Err(Error::General(format!(
+        if (self.trusted)(fingerprint) {
+            Ok(())
+        } else {
+            Err(Error::General(format!(
                 "the certificate {fingerprint} does not belong to a cluster member"
-            ))),
+            )))
         }
     }
 }

@@ -33,9 +33,10 @@ impl Signatures {
         let mut schemes = algorithms.mapping.iter();
         let scheme = schemes.find(|(scheme, _)| *scheme == signature.scheme);
         let candidates = scheme.map_or(&[][..], |(_, candidates)| candidates);
-        match old.has_signed(message, signature.signature(), candidates) {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+        if old.has_signed(message, signature.signature(), candidates) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 

@@ -101,9 +101,10 @@ impl Subtasks {
     /// Polls the subtasks until all have ended.
     pub(super) fn poll_rest(&mut self, context: &Context<'_>) -> Poll<()> {
         let _ = self.poll_with(pin!(pending::<()>()), context);
-        match self.running.is_empty() && self.shared.started().is_empty() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if self.running.is_empty() && self.shared.started().is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     }
 }
@@ -165,9 +166,10 @@ impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for RequestExecuto
         }
         // Check again, because an earlier request of the same burst may have been expensive.
         self.subtasks.execute(async move {
-            match is_heavy.load(Ordering::Relaxed) {
-                true => drop(tokio::spawn(weigh(handler, is_heavy))),
-                false => weigh(handler, is_heavy).await,
+            if is_heavy.load(Ordering::Relaxed) {
+                drop(tokio::spawn(weigh(handler, is_heavy)))
+            } else {
+                weigh(handler, is_heavy).await
             }
         });
     }

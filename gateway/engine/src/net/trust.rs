@@ -114,9 +114,10 @@ impl Trusted {
     ) -> Result<Arc<dyn ClientCertVerifier>, String> {
         let roots = Arc::new(self.roots);
         let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
-        let builder = match required {
-            true => builder,
-            false => builder.allow_unauthenticated(),
+        let builder = if required {
+            builder
+        } else {
+            builder.allow_unauthenticated()
         };
         Ok(Arc::new(Clients {
             webpki: builder.build().map_err(|error| error.to_string())?,

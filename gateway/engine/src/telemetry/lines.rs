@@ -157,9 +157,10 @@ impl WantedLines {
     /// Returns the buffered lines without waiting.
     pub fn rest(&self) -> Vec<OwnLine> {
         let mut buffer = self.shared.buffer();
-        match buffer.subscription == self.number {
-            true => take(&mut buffer, LINES_MAX),
-            false => Vec::new(),
+        if buffer.subscription == self.number {
+            take(&mut buffer, LINES_MAX)
+        } else {
+            Vec::new()
         }
     }
 

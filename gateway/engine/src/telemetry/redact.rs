@@ -376,9 +376,10 @@ pub fn diagnostics(all: &Diagnostics, secrets: impl Fn(&str) -> Vec<&'static str
         let hidden = files.entry(file.name());
         let hidden = hidden.or_insert_with(|| source(file.text(), &secrets(file.text())));
         let line = hidden.lines().nth(number as usize - 1).unwrap_or_default();
-        let rendered = match line.trim_end() == file.line_text(number).trim_end() {
-            true => Diagnostics::from(one.clone()).render(),
-            false => one.render_with(line),
+        let rendered = if line.trim_end() == file.line_text(number).trim_end() {
+            Diagnostics::from(one.clone()).render()
+        } else {
+            one.render_with(line)
         };
         shown.push(text(&rendered).into_owned());
     }

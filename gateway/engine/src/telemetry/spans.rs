@@ -243,9 +243,10 @@ impl ShouldSample for RootSampler {
         let sampling = self.0.sampling.load();
         let is_kept = sampling.as_ref().is_some_and(|keeps| keeps(trace, name));
         SamplingResult {
-            decision: match is_kept {
-                true => SamplingDecision::RecordAndSample,
-                false => SamplingDecision::Drop,
+            decision: if is_kept {
+                SamplingDecision::RecordAndSample
+            } else {
+                SamplingDecision::Drop
             },
             attributes: Vec::new(),
             trace_state: TraceState::NONE,

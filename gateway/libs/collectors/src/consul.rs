@@ -364,17 +364,18 @@ impl Check {
         let is_of_node = self.service_id.is_empty();
         for status in ["passing", "warning", "critical", "maintenance"] {
             let is_so = f64::from(u8::from(self.status == status));
-            let (name, help, more) = match is_of_node {
-                true => (
+            let (name, help, more) = if is_of_node {
+                (
                     "consul_health_node_status",
                     "Whether a node's health check has the given status.",
                     &[][..],
-                ),
-                false => (
+                )
+            } else {
+                (
                     "consul_health_service_status",
                     "Whether a service's health check has the given status.",
                     &service[..],
-                ),
+                )
             };
             let labels: Vec<_> = place
                 .iter()

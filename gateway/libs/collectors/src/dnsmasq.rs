@@ -120,9 +120,10 @@ impl Dnsmasq {
         addresses.sort_by_key(SocketAddr::is_ipv6);
         let mut last = "the host name has no address".to_owned();
         for address in addresses {
-            let own: SocketAddr = match address.is_ipv4() {
-                true => ([0; 4], 0).into(),
-                false => ([0_u16; 8], 0).into(),
+            let own: SocketAddr = if address.is_ipv4() {
+                ([0; 4], 0).into()
+            } else {
+                ([0_u16; 8], 0).into()
             };
             let socket = UdpSocket::bind(own).await.map_err(failed)?;
             socket.connect(address).await.map_err(failed)?;

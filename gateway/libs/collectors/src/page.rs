@@ -27,9 +27,10 @@ impl<'a> Page<'a> {
 
     /// Writes a counter if the name ends in `_total`, and a gauge otherwise.
     pub(crate) fn by_name(&mut self, name: &str, help: &str, labels: Labels, value: f64) {
-        match name.ends_with("_total") {
-            true => self.counter(name, help, labels, value),
-            false => self.gauge(name, help, labels, value),
+        if name.ends_with("_total") {
+            self.counter(name, help, labels, value)
+        } else {
+            self.gauge(name, help, labels, value)
         }
     }
 

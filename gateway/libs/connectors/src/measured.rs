@@ -234,13 +234,14 @@ fn labels<'a>(
 ) -> Option<Labels<'a>> {
     let mut labels = Labels::default();
     for wanted in wanted {
-        let around: &[AttributeLevel] = match looks_around {
-            true => &[
+        let around: &[AttributeLevel] = if looks_around {
+            &[
                 AttributeLevel::Item,
                 AttributeLevel::Scope,
                 AttributeLevel::Resource,
-            ],
-            false => &[AttributeLevel::Item],
+            ]
+        } else {
+            &[AttributeLevel::Item]
         };
         let mut found = around
             .iter()

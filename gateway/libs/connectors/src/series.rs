@@ -130,9 +130,10 @@ impl<V> Table<V> {
         let key = if is_other { OVERFLOW_KEY } else { key };
         let series = self.0.entry(key).or_insert_with(|| {
             room.left = room.left.saturating_sub(1);
-            let attributes = match is_other {
-                true => vec![attribute(OVERFLOW, &AttributeValue::Bool(true))],
-                false => labels.to_attributes(),
+            let attributes = if is_other {
+                vec![attribute(OVERFLOW, &AttributeValue::Bool(true))]
+            } else {
+                labels.to_attributes()
             };
             Series::new(attributes, now, value())
         });

@@ -149,9 +149,10 @@ impl Aggregate for ServiceGraph {
             }
         }
         self.evict(now);
-        match metrics.is_empty() {
-            true => Vec::new(),
-            false => request(SCOPE, metrics),
+        if metrics.is_empty() {
+            Vec::new()
+        } else {
+            request(SCOPE, metrics)
         }
     }
 }
@@ -175,9 +176,10 @@ impl ServiceGraph {
             &settings.dimensions,
             [resource, &attributes],
         );
-        let id = match is_client {
-            true => span.span_id(),
-            false => span.parent_span_id(),
+        let id = if is_client {
+            span.span_id()
+        } else {
+            span.parent_span_id()
         };
         let key = key(span.trace_id(), id);
         let mut edge = self.remove(&key).unwrap_or_default();

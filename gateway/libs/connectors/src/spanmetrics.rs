@@ -65,9 +65,12 @@ impl Aggregate for SpanMetrics {
             };
             self.write_key(&attributes, &mut key);
             let series = self.resources.entry_ref(key.as_slice());
-            let series = series.or_insert_with(|| match key == OTHERS {
-                true => Resource::new(&[]),
-                false => Resource::new(&attributes),
+            let series = series.or_insert_with(|| {
+                if key == OTHERS {
+                    Resource::new(&[])
+                } else {
+                    Resource::new(&attributes)
+                }
             });
             series.seen = now;
             for scope in resource.scopes() {
@@ -98,9 +101,10 @@ impl Aggregate for SpanMetrics {
         let request = ExportMetricsServiceRequest {
             resource_metrics: resource_metrics.collect(),
         };
-        match is_delta {
-            true => self.resources.clear(),
-            false => self.evict(now),
+        if is_delta {
+            self.resources.clear()
+        } else {
+            self.evict(now)
         }
         let series: usize = self.resources.values().map(Resource::len).sum();
         self.room.left = SERIES_MAX.saturating_sub(series);

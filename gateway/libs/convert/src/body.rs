@@ -90,9 +90,10 @@ impl Body {
         let mut text = String::new();
         self.write(&mut text);
         let (file, diagnostics) = syntax::parse(&SourceFile::new("", text));
-        match diagnostics.has_errors() {
-            true => Err("the generated configuration is not valid syntax".to_owned()),
-            false => Ok(syntax::print(&file)),
+        if diagnostics.has_errors() {
+            Err("the generated configuration is not valid syntax".to_owned())
+        } else {
+            Ok(syntax::print(&file))
         }
     }
 
@@ -166,9 +167,12 @@ pub(crate) fn object(fields: &[(String, String)]) -> String {
     if fields.is_empty() {
         return "{}".to_owned();
     }
-    let field = |(key, value): &(String, String)| match syntax::is_identifier(key) {
-        true => format!("{key} = {value},\n"),
-        false => format!("{} = {value},\n", quote(key)),
+    let field = |(key, value): &(String, String)| {
+        if syntax::is_identifier(key) {
+            format!("{key} = {value},\n")
+        } else {
+            format!("{} = {value},\n", quote(key))
+        }
     };
     format!("{{\n{}}}", fields.iter().map(field).collect::<String>())
 }

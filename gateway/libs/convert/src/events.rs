@@ -41,18 +41,20 @@ pub(crate) fn name(path: &str) -> String {
     }
     let name = plain(path);
     let name = name.trim_matches('_');
-    match name.starts_with(|first: char| first.is_ascii_digit()) {
-        true => format!("_{name}"),
-        false => name.to_owned(),
+    if name.starts_with(|first: char| first.is_ascii_digit()) {
+        format!("_{name}")
+    } else {
+        name.to_owned()
     }
 }
 
 /// Sanitises a user-defined label name.
 pub(crate) fn label_name(name: &str) -> String {
     let name = plain(name);
-    match name.starts_with(|first: char| first.is_ascii_digit()) {
-        true => format!("_{name}"),
-        false => name,
+    if name.starts_with(|first: char| first.is_ascii_digit()) {
+        format!("_{name}")
+    } else {
+        name
     }
 }
 
@@ -94,9 +96,10 @@ pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut Bod
     stage.set("source", quote(name));
     stage.set("template", template);
     stages.block("stage.template", stage);
-    let kind = match is_label {
-        true => "stage.labels",
-        false => "stage.structured_metadata",
+    let kind = if is_label {
+        "stage.labels"
+    } else {
+        "stage.structured_metadata"
     };
     values(kind, vec![(name.to_owned(), quote(""))], stages);
 }
@@ -224,9 +227,12 @@ pub(crate) fn rules<'a>(
     known: &[(&str, &str)],
 ) -> Vec<Body> {
     let found = |path: &String| {
-        let fits = |(start, _): &&(&str, &str)| match start.ends_with('.') {
-            true => path.starts_with(start),
-            false => path == start,
+        let fits = |(start, _): &&(&str, &str)| {
+            if start.ends_with('.') {
+                path.starts_with(start)
+            } else {
+                path == start
+            }
         };
         let (start, meta) = known.iter().find(fits)?;
         let from = format!("{meta}{}", plain(&path[start.len()..]));

@@ -182,9 +182,10 @@ fn is_on(settings: &Node, key: &str) -> bool {
 /// Parses a file in the classic or YAML format.
 pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut root = match classic::is(text) {
-        true => classic::read(text)?,
-        false => yaml::read(text)?,
+    let mut root = if classic::is(text) {
+        classic::read(text)?
+    } else {
+        yaml::read(text)?
     };
     lowercase_keys(&mut root, 0);
     Ok(root)
@@ -280,9 +281,10 @@ fn parts(settings: &[Node]) -> Vec<Plugin<'_>> {
             alias => label(alias),
         };
         let same = parts.iter().filter(|part| part.plugin == plugin).count();
-        let key = match parts.iter().any(|part| part.key == name) {
-            true => format!("{name}_{}", same + 1),
-            false => name,
+        let key = if parts.iter().any(|part| part.key == name) {
+            format!("{name}_{}", same + 1)
+        } else {
+            name
         };
         let index = parts.len();
         parts.push(Plugin {

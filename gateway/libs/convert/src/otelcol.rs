@@ -496,17 +496,17 @@ impl Pipelines<'_> {
         if let Some((component, id)) = next {
             return vec![input(component, &pipeline.place, id)];
         }
-        let exporters = pipeline
-            .exporters
-            .iter()
-            .filter_map(|id| match self.is_connector(id) {
-                true => Some(input(
+        let exporters = pipeline.exporters.iter().filter_map(|id| {
+            if self.is_connector(id) {
+                Some(input(
                     self.find(connectors::ALL, id)?,
                     self.connector_group(id),
                     id,
-                )),
-                false => Some(input(self.find(exporters::ALL, id)?, &pipeline.group, id)),
-            });
+                ))
+            } else {
+                Some(input(self.find(exporters::ALL, id)?, &pipeline.group, id))
+            }
+        });
         exporters.collect()
     }
 }

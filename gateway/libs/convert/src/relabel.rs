@@ -25,9 +25,10 @@ fn replacement(converter: &mut Converter, rule: &Node, body: &mut Body) {
     let text = rule.text_of("replacement");
     let named_groups =
         rule.text_of("regex").contains("(?P<") || rule.text_of("regex").contains("(?<");
-    let variables = match named_groups {
-        true => Variables::None,
-        false => converter.variables,
+    let variables = if named_groups {
+        Variables::None
+    } else {
+        converter.variables
     };
     if text != "$1" {
         body.set("replacement", variables.expression(text));

@@ -26,13 +26,14 @@ impl Variables {
     /// Converts a string to an expression that reads its variables when the configuration loads.
     pub(crate) fn expression(self, text: &str) -> String {
         let parts = self.parts(text);
-        match parts.is_empty() {
-            true => quote(""),
-            false => parts
+        if parts.is_empty() {
+            quote("")
+        } else {
+            parts
                 .iter()
                 .map(Part::expression)
                 .collect::<Vec<_>>()
-                .join(" + "),
+                .join(" + ")
         }
     }
 

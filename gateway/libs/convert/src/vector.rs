@@ -210,9 +210,10 @@ impl<'a> Vector<'a> {
             let whole = |entry| Origin { entry, output: "" };
             return all().filter(fits).map(whole).collect();
         }
-        let (name, output) = match all().any(|entry| entry.key == input) {
-            true => (input, ""),
-            false => input.rsplit_once('.').unwrap_or((input, "")),
+        let (name, output) = if all().any(|entry| entry.key == input) {
+            (input, "")
+        } else {
+            input.rsplit_once('.').unwrap_or((input, ""))
         };
         let found = all().find(|entry| entry.key == name);
         found

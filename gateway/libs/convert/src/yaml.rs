@@ -58,9 +58,10 @@ pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
     let node = composer.node(first, 0)?;
     // Report a syntax error that directly follows the document.
     composer.next()?;
-    match node.is_null() {
-        true => Ok(Node::empty(node.line)),
-        false => Ok(node),
+    if node.is_null() {
+        Ok(Node::empty(node.line))
+    } else {
+        Ok(node)
     }
 }
 
@@ -235,9 +236,10 @@ impl<'a> Composer<'a> {
 
     fn count(&mut self, nodes: usize, line: usize) -> Result<(), SyntaxError> {
         self.nodes += nodes;
-        match self.nodes > NODES_MAX {
-            true => Err((line, format!("too many values (limit: {NODES_MAX})"))),
-            false => Ok(()),
+        if self.nodes > NODES_MAX {
+            Err((line, format!("too many values (limit: {NODES_MAX})")))
+        } else {
+            Ok(())
         }
     }
 

@@ -307,9 +307,10 @@ fn topic(name: &str) -> MetadataRequestTopic {
 
 /// Formats `host:port`, with brackets around an IPv6 address.
 fn place(host: &str, port: i32) -> String {
-    match host.contains(':') && !host.starts_with('[') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') && !host.starts_with('[') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 

@@ -103,9 +103,10 @@ fn read(from: impl Read) -> io::Result<Vec<u8>> {
 }
 
 fn check(length: usize) -> io::Result<()> {
-    match length as u64 > BATCH_BYTES_MAX {
-        true => Err(io::Error::other("the decompressed batch is too large")),
-        false => Ok(()),
+    if length as u64 > BATCH_BYTES_MAX {
+        Err(io::Error::other("the decompressed batch is too large"))
+    } else {
+        Ok(())
     }
 }
 

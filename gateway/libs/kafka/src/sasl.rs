@@ -95,12 +95,13 @@ pub(crate) async fn authenticate(
     let answer = answer.ok_or("no response")?;
     if Error::check(answer.error_code).is_err() {
         let known: Vec<&str> = answer.mechanisms.iter().map(|known| &**known).collect();
-        return Err(match known.is_empty() {
-            true => "the broker has no SASL mechanisms enabled".to_owned(),
-            false => format!(
+        return Err(if known.is_empty() {
+            "the broker has no SASL mechanisms enabled".to_owned()
+        } else {
+            format!(
                 "the broker does not support {mechanism}: expected one of {}",
                 known.join(", ")
-            ),
+            )
         });
     }
     match sasl {
@@ -119,18 +120,20 @@ pub(crate) async fn authenticate(
             let (proof, expected) = scram.answer(&challenge, password)?;
             let last = authenticate_step(connection, proof.into()).await?;
             let is_known = text(&last)? == format!("v={}", STANDARD.encode(&expected));
-            match is_known {
-                true => Ok(()),
-                false => Err("invalid SCRAM server signature".to_owned()),
+            if is_known {
+                Ok(())
+            } else {
+                Err("invalid SCRAM server signature".to_owned())
             }
         }
         Sasl::Token(tokens) => {
             let token = (tokens.0)(place.to_owned()).await?;
             let said = format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}");
             let answer = authenticate_step(connection, said.into()).await?;
-            match answer.is_empty() {
-                true => Ok(()),
-                false => Err(format!("the broker rejected the token: {}", text(&answer)?)),
+            if answer.is_empty() {
+                Ok(())
+            } else {
+                Err(format!("the broker rejected the token: {}", text(&answer)?))
             }
         }
     }

@@ -343,9 +343,10 @@ async fn respond(
                 .encode(answer, version)
         }
         RequestKind::Heartbeat(_) => HeartbeatResponse::default()
-            .with_error_code(match state.rebalances {
-                true => ResponseError::RebalanceInProgress.code(),
-                false => 0,
+            .with_error_code(if state.rebalances {
+                ResponseError::RebalanceInProgress.code()
+            } else {
+                0
             })
             .encode(answer, version),
         RequestKind::LeaveGroup(_) => {
@@ -422,11 +423,10 @@ async fn respond(
                 let partitions = topic.partitions.iter().map(|asked| {
                     let partition = partition(&topic.topic, asked.partition);
                     let data = PartitionData::default().with_partition_index(asked.partition);
-                    match asked.fetch_offset > state.end(&partition) {
-                        true => data.with_error_code(ResponseError::OffsetOutOfRange.code()),
-                        false => {
-                            data.with_records(Some(state.from(&partition, asked.fetch_offset)))
-                        }
+                    if asked.fetch_offset > state.end(&partition) {
+                        data.with_error_code(ResponseError::OffsetOutOfRange.code())
+                    } else {
+                        data.with_records(Some(state.from(&partition, asked.fetch_offset)))
                     }
                 });
                 FetchableTopicResponse::default()

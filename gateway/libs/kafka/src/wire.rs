@@ -242,9 +242,10 @@ impl Connection {
         let mut answer = Vec::new();
         let mut rest = (&mut self.stream).take(length as u64);
         rest.read_to_end(&mut answer).await.map_err(broken)?;
-        match answer.len() == length {
-            true => Ok(Bytes::from(answer)),
-            false => Err("the connection closed during a response".to_owned()),
+        if answer.len() == length {
+            Ok(Bytes::from(answer))
+        } else {
+            Err("the connection closed during a response".to_owned())
         }
     }
 }

@@ -36,9 +36,10 @@ impl CompileError {
         if shown.len() < rest.len() {
             shown.push('…');
         }
-        let place = match shown.is_empty() {
-            true => "at the end of the input".to_owned(),
-            false => format!("at column {}, `{shown}`", self.column(text)),
+        let place = if shown.is_empty() {
+            "at the end of the input".to_owned()
+        } else {
+            format!("at column {}, `{shown}`", self.column(text))
         };
         format!("{}, {place}", self.message)
     }

@@ -144,13 +144,14 @@ impl Measure {
             Ok((text.to_owned(), value))
         });
         let values = keep(values, &mut wrong);
-        match wrong.is_empty() {
-            true => Ok(Self {
+        if wrong.is_empty() {
+            Ok(Self {
                 level,
                 conditions,
                 values,
-            }),
-            false => Err(wrong),
+            })
+        } else {
+            Err(wrong)
         }
     }
 

@@ -152,9 +152,10 @@ impl<'a> Output<'a> {
         let mut length = Vec::new();
         write::number(&mut length, (self.out.len() - content) as u64);
         let room = content - write::number_len(message.length as u64)..content;
-        match length.len() == room.len() {
-            true => self.out[room].copy_from_slice(&length),
-            false => drop(self.out.splice(room, length)),
+        if length.len() == room.len() {
+            self.out[room].copy_from_slice(&length)
+        } else {
+            drop(self.out.splice(room, length))
         }
     }
 

@@ -14,9 +14,10 @@ pub const NESTING_MAX: usize = 64;
 pub(crate) fn statement(text: &str) -> Result<Statement, CompileError> {
     let mut parser = Parser::new(text)?;
     let editor = parser.expression(binding::ANY)?;
-    let condition = match parser.take_word("where") {
-        true => Some(parser.expression(binding::ANY)?),
-        false => None,
+    let condition = if parser.take_word("where") {
+        Some(parser.expression(binding::ANY)?)
+    } else {
+        None
     };
     parser.end()?;
     Ok(Statement { editor, condition })
@@ -74,9 +75,10 @@ impl<'t> Parser<'t> {
     }
 
     fn expect(&mut self, sign: &'static str) -> Result<(), CompileError> {
-        match self.take_sign(sign) {
-            true => Ok(()),
-            false => Err(self.unexpected(&format!("`{sign}`"))),
+        if self.take_sign(sign) {
+            Ok(())
+        } else {
+            Err(self.unexpected(&format!("`{sign}`")))
         }
     }
 
@@ -89,12 +91,13 @@ impl<'t> Parser<'t> {
 
     fn deeper(&mut self) -> Result<(), CompileError> {
         self.depth += 1;
-        match self.depth > NESTING_MAX {
-            true => Err(CompileError::new(
+        if self.depth > NESTING_MAX {
+            Err(CompileError::new(
                 self.peek().at,
                 format!("nested more than {NESTING_MAX} levels deep"),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -103,13 +106,12 @@ impl<'t> Parser<'t> {
         let depth = self.depth;
         self.deeper()?;
         let at = self.peek().at;
-        let mut left = match floor <= binding::NOT && self.take_word("not") {
-            true => {
-                let value = self.expression(binding::COMPARISON)?;
-                let node = Node::Not(Box::new(value));
-                Expression { at, node }
-            }
-            false => self.signed()?,
+        let mut left = if floor <= binding::NOT && self.take_word("not") {
+            let value = self.expression(binding::COMPARISON)?;
+            let node = Node::Not(Box::new(value));
+            Expression { at, node }
+        } else {
+            self.signed()?
         };
         while let Some(infix) = self.infix(floor) {
             self.next += 1;

@@ -84,15 +84,16 @@ impl Statements {
             Ok(((*text).to_owned(), condition))
         });
         let conditions = keep(compiled, &mut wrong);
-        match wrong.is_empty() {
-            true => Ok(Self {
+        if wrong.is_empty() {
+            Ok(Self {
                 signal,
                 level,
                 mode,
                 conditions,
                 statements,
-            }),
-            false => Err(wrong),
+            })
+        } else {
+            Err(wrong)
         }
     }
 
@@ -274,9 +275,10 @@ impl Conditions {
             Self::read(level, names, &[text], compile).map_err(|mut wrong| wrong.remove(0))
         });
         let read = keep(read, &mut wrong);
-        match wrong.is_empty() {
-            true => Ok(read),
-            false => Err(wrong),
+        if wrong.is_empty() {
+            Ok(read)
+        } else {
+            Err(wrong)
         }
     }
 
@@ -299,9 +301,10 @@ impl Conditions {
             Ok((text.to_owned(), condition))
         });
         let conditions = keep(compiled, &mut wrong);
-        match wrong.is_empty() {
-            true => Ok(Self { level, conditions }),
-            false => Err(wrong),
+        if wrong.is_empty() {
+            Ok(Self { level, conditions })
+        } else {
+            Err(wrong)
         }
     }
 }

@@ -105,12 +105,11 @@ impl Extent {
 
     /// The range of the subslice `part` in `whole`.
     fn within(whole: &[u8], part: &[u8]) -> Self {
-        match part.is_empty() {
-            true => Self::default(),
-            false => {
-                let start = part.as_ptr() as usize - whole.as_ptr() as usize;
-                Self::new(start..start + part.len())
-            }
+        if part.is_empty() {
+            Self::default()
+        } else {
+            let start = part.as_ptr() as usize - whole.as_ptr() as usize;
+            Self::new(start..start + part.len())
         }
     }
 }
@@ -170,9 +169,10 @@ impl<'a> Record<'a> {
 
     /// The current fields.
     pub(crate) fn fields(&self) -> RecordFields<'_, 'a> {
-        match self.is_apart {
-            true => RecordFields::Apart(self, self.parts.iter()),
-            false => RecordFields::Whole(Fields::new(&self.source)),
+        if self.is_apart {
+            RecordFields::Apart(self, self.parts.iter())
+        } else {
+            RecordFields::Whole(Fields::new(&self.source))
         }
     }
 
@@ -285,22 +285,19 @@ impl<'a> Record<'a> {
     /// The contents of a repeated field, without borrowing the record.
     pub(crate) fn taken(&self, number: u32) -> Vec<Cow<'a, [u8]>> {
         let content = |raw| Fields::new(raw).next()?.value.bytes();
-        match self.is_apart {
-            true => {
-                let parts = self.parts.iter().filter(|part| part.number == number);
-                let contents = parts.filter_map(|part| {
-                    let bytes = content(self.raw(part))?;
-                    Some(match part.is_new {
-                        true => Cow::Owned(bytes.to_vec()),
-                        false => part_of(&self.source, bytes),
-                    })
-                });
-                contents.collect()
-            }
-            false => {
-                let contents = self.all(number);
-                contents.map(|bytes| part_of(&self.source, bytes)).collect()
-            }
+        if self.is_apart {
+            let parts = self.parts.iter().filter(|part| part.number == number);
+            let contents = parts.filter_map(|part| {
+                let bytes = content(self.raw(part))?;
+                Some(match part.is_new {
+                    true => Cow::Owned(bytes.to_vec()),
+                    false => part_of(&self.source, bytes),
+                })
+            });
+            contents.collect()
+        } else {
+            let contents = self.all(number);
+            contents.map(|bytes| part_of(&self.source, bytes)).collect()
         }
     }
 
@@ -332,12 +329,11 @@ impl<'a> Record<'a> {
 
     /// The encoded length.
     pub(crate) fn length(&self) -> usize {
-        match self.is_apart {
-            true => {
-                let lengths = self.parts.iter().map(|part| part.raw.len());
-                lengths.sum()
-            }
-            false => self.source.len(),
+        if self.is_apart {
+            let lengths = self.parts.iter().map(|part| part.raw.len());
+            lengths.sum()
+        } else {
+            self.source.len()
         }
     }
 
@@ -520,9 +516,10 @@ impl<'a> Record<'a> {
         }
         let mut part = append(&mut self.new, number, |out| {
             write_key(out, number, to, value.len());
-            match is_new {
-                true => out.extend_from_within(value.start as usize..value.end as usize),
-                false => out.extend_from_slice(value.of(&self.source)),
+            if is_new {
+                out.extend_from_within(value.start as usize..value.end as usize)
+            } else {
+                out.extend_from_slice(value.of(&self.source))
             }
         });
         part.name(to.as_bytes(), ends(self.new.len(), to.len(), value.len()));
@@ -592,13 +589,12 @@ impl<'a> Record<'a> {
 
     /// The current encoding of the message.
     pub(crate) fn encoded(&self) -> Cow<'_, [u8]> {
-        match self.is_apart {
-            true => {
-                let mut out = Vec::with_capacity(self.length());
-                self.encode(&mut out, |_| true);
-                Cow::Owned(out)
-            }
-            false => Cow::Borrowed(&self.source),
+        if self.is_apart {
+            let mut out = Vec::with_capacity(self.length());
+            self.encode(&mut out, |_| true);
+            Cow::Owned(out)
+        } else {
+            Cow::Borrowed(&self.source)
         }
     }
 
@@ -680,10 +676,7 @@ impl<'a> Record<'a> {
     /// The buffer that holds new or original parts.
     #[inline]
     fn buffer(&self, is_new: bool) -> &[u8] {
-        match is_new {
-            true => &self.new,
-            false => &self.source,
-        }
+        if is_new { &self.new } else { &self.source }
     }
 
     fn raw(&self, part: &Part) -> &[u8] {

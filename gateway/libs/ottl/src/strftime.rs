@@ -151,12 +151,11 @@ impl Format {
             let is_fraction = matches!(letter, '.' | ',')
                 && digits > 0
                 && !rest[digits..].starts_with(|next: char| next.is_ascii_digit());
-            match is_fraction {
-                true => {
-                    parts.push(Part::Fraction(letter, digits.min(9)));
-                    rest = &rest[digits..];
-                }
-                false => parts.push(Part::Letter(letter)),
+            if is_fraction {
+                parts.push(Part::Fraction(letter, digits.min(9)));
+                rest = &rest[digits..];
+            } else {
+                parts.push(Part::Letter(letter))
             }
         }
         Self(parts)
@@ -480,9 +479,10 @@ impl Reader<'_> {
                 None => {
                     let minutes = self.rest.get(3..).unwrap_or_default();
                     let has_minutes = minutes.starts_with(|next: char| next.is_ascii_digit());
-                    match minutes.starts_with(':') {
-                        true => self.offset(1, ":")?,
-                        false => self.offset(usize::from(has_minutes), "")?,
+                    if minutes.starts_with(':') {
+                        self.offset(1, ":")?
+                    } else {
+                        self.offset(usize::from(has_minutes), "")?
                     }
                 }
             },

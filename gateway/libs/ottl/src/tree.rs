@@ -223,9 +223,10 @@ impl fmt::Display for Expression {
 
 /// Writes an expression, in parentheses if its precedence is below `needed`.
 fn write_within(out: &mut fmt::Formatter<'_>, part: &Expression, needed: u8) -> fmt::Result {
-    match part.node.binding() < needed {
-        true => write!(out, "({part})"),
-        false => write!(out, "{part}"),
+    if part.node.binding() < needed {
+        write!(out, "({part})")
+    } else {
+        write!(out, "{part}")
     }
 }
 

@@ -98,9 +98,10 @@ impl<'a> Walk<'a, '_> {
     /// Visits a resource and its scopes, or a scope and its items.
     fn group(&mut self, level: Level, raw: &[u8], content: &'a [u8]) -> Result<Outcome, EvalError> {
         let is_resource = level == Level::Resource;
-        let (number, entry, inner) = match is_resource {
-            true => (RESOURCES, Frame::ResourceEntry, Frame::Resource),
-            false => (INNER, Frame::ScopeEntry, Frame::Scope),
+        let (number, entry, inner) = if is_resource {
+            (RESOURCES, Frame::ResourceEntry, Frame::Resource)
+        } else {
+            (INNER, Frame::ScopeEntry, Frame::Scope)
         };
         let identity = self.enter(content, entry, inner);
         if !self.visit(level)? {
@@ -147,9 +148,10 @@ impl<'a> Walk<'a, '_> {
             self.output.keep(raw);
             return Ok(Outcome::Same);
         }
-        match entry.is_changed() {
-            true => self.output.add(|out| entry.encode(out, |_| true)),
-            false => entry.fields().for_each(|field| self.output.keep(field.raw)),
+        if entry.is_changed() {
+            self.output.add(|out| entry.encode(out, |_| true))
+        } else {
+            entry.fields().for_each(|field| self.output.keep(field.raw))
         }
         // Statements on items may have modified the resource or scope.
         let first = inner.is_changed().then(|| {

@@ -149,9 +149,10 @@ impl Aggregator {
         if !is_wanted(pid, process.container.as_deref()) {
             return;
         }
-        let thread = match self.with_threads {
-            true => process.thread(pid, sample.tid),
-            false => None,
+        let thread = if self.with_threads {
+            process.thread(pid, sample.tid)
+        } else {
+            None
         };
         let frames = self.frames(sample);
         let Some(process) = self.processes.get_mut(&pid) else {
@@ -268,10 +269,13 @@ impl Aggregator {
             }
             Code::Generated => Location::Generated(pid, address),
             // Reached only through frame pointers, so it has not been loaded yet.
-            Code::File(_) | Code::Vdso => match self.load_mapping(pid, address) {
-                true => self.place(pid, address),
-                false => Location::Unknown,
-            },
+            Code::File(_) | Code::Vdso => {
+                if self.load_mapping(pid, address) {
+                    self.place(pid, address)
+                } else {
+                    Location::Unknown
+                }
+            }
         }
     }
 

@@ -93,9 +93,10 @@ fn find_in(source: &Source, head: &Head, addresses: &[u64]) -> io::Result<Vec<Fu
         let (mut first, mut behind) = (0, head.count as usize);
         while first < behind {
             let middle = first.midpoint(behind);
-            match start(middle) <= *address {
-                true => first = middle + 1,
-                false => behind = middle,
+            if start(middle) <= *address {
+                first = middle + 1
+            } else {
+                behind = middle
             }
         }
         let Some(index) = first.checked_sub(1) else {

@@ -81,9 +81,10 @@ impl Unwinding {
                 Code::Binary(unwinder, inside) => (unwinder, inside + u64::from(is_call)),
                 Code::Other => (&self.plain, address),
             };
-            let place = match is_call {
-                true => FrameAddress::from_return_address(inside),
-                false => Some(FrameAddress::from_instruction_pointer(inside)),
+            let place = if is_call {
+                FrameAddress::from_return_address(inside)
+            } else {
+                Some(FrameAddress::from_instruction_pointer(inside))
             };
             let Some(place) = place else {
                 return (found, false);

@@ -26,9 +26,10 @@ pub fn json(query: &str) -> String {
             '"' => {
                 let end = text_end(rest);
                 // A string before a colon is a key.
-                match rest[end..].trim_start().starts_with(':') {
-                    true => sanitized.push_str(&rest[..end]),
-                    false => sanitized.push_str("\"?\""),
+                if rest[end..].trim_start().starts_with(':') {
+                    sanitized.push_str(&rest[..end])
+                } else {
+                    sanitized.push_str("\"?\"")
                 }
                 end
             }

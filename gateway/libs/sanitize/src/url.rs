@@ -15,9 +15,10 @@ pub fn url(url: &str) -> String {
         if place > 0 {
             sanitized.push('/');
         }
-        match part.is_empty() || is_name(part) {
-            true => sanitized.push_str(part),
-            false => sanitized.push('*'),
+        if part.is_empty() || is_name(part) {
+            sanitized.push_str(part)
+        } else {
+            sanitized.push('*')
         }
     }
     sanitized

@@ -278,9 +278,10 @@ fn router(
             outputs: Vec::new(),
         });
     }
-    match routes.is_empty() {
-        true => Err("missing required field 'routes'".to_owned()),
-        false => Ok(Kind::Router(routes)),
+    if routes.is_empty() {
+        Err("missing required field 'routes'".to_owned())
+    } else {
+        Ok(Kind::Router(routes))
     }
 }
 

@@ -56,18 +56,20 @@ pub fn encode(entries: Vec<Entry>) -> Vec<u8> {
 }
 
 fn record(entry: Entry) -> LogRecord {
-    let text = match entry.severity_text.is_empty() {
-        true => entry.severity.name().to_uppercase(),
-        false => entry.severity_text,
+    let text = if entry.severity_text.is_empty() {
+        entry.severity.name().to_uppercase()
+    } else {
+        entry.severity_text
     };
     // Backends reject IDs of the wrong length.
     let id = |mut bytes: Vec<u8>, length: usize| {
         if !bytes.is_empty() {
             bytes.resize(length, 0);
         }
-        match bytes.iter().all(|byte| *byte == 0) {
-            true => Vec::new(),
-            false => bytes,
+        if bytes.iter().all(|byte| *byte == 0) {
+            Vec::new()
+        } else {
+            bytes
         }
     };
     let body = match entry.body {

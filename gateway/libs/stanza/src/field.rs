@@ -154,9 +154,12 @@ impl fmt::Display for Field {
             Root::Resource => "resource",
         })?;
         let has_points = self.keys.iter().any(|key| key.contains('.'));
-        self.keys.iter().try_for_each(|key| match has_points {
-            true => write!(f, "[{key:?}]"),
-            false => write!(f, ".{key}"),
+        self.keys.iter().try_for_each(|key| {
+            if has_points {
+                write!(f, "[{key:?}]")
+            } else {
+                write!(f, ".{key}")
+            }
         })
     }
 }

@@ -52,13 +52,15 @@ const RECENT_LINES: usize = 4;
 impl Split {
     fn trimmed<'t>(&self, text: &'t str) -> &'t str {
         const WHITESPACE: [char; 4] = ['\r', '\n', '\t', ' '];
-        let text = match self.keeps_leading {
-            true => text,
-            false => text.trim_start_matches(WHITESPACE),
+        let text = if self.keeps_leading {
+            text
+        } else {
+            text.trim_start_matches(WHITESPACE)
         };
-        match self.keeps_trailing {
-            true => text,
-            false => text.trim_end_matches(WHITESPACE),
+        if self.keeps_trailing {
+            text
+        } else {
+            text.trim_end_matches(WHITESPACE)
         }
     }
 
@@ -80,9 +82,10 @@ impl Split {
                 if !text[..first.start()].trim().is_empty() {
                     return Some(((0, first.start()), first.start()));
                 }
-                let start = match self.omits_pattern {
-                    true => first.end(),
-                    false => first.start(),
+                let start = if self.omits_pattern {
+                    first.end()
+                } else {
+                    first.start()
                 };
                 let from = first.end().max(first.start() + 1);
                 let from = (from..=text.len()).find(|at| text.is_char_boundary(*at))?;
@@ -95,9 +98,10 @@ impl Split {
                     None
                 }
                 Some(found) => {
-                    let end = match self.omits_pattern {
-                        true => found.start(),
-                        false => found.end(),
+                    let end = if self.omits_pattern {
+                        found.start()
+                    } else {
+                        found.end()
                     };
                     Some(((0, end), found.end()))
                 }

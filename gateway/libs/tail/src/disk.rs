@@ -122,9 +122,10 @@ impl Handle {
         }
         self.stat()?;
         let file = File::open(&self.path)?;
-        match Stat::of(&file.metadata()?)?.id == self.id {
-            true => work(&file),
-            false => Err(Errno::STALE.into()),
+        if Stat::of(&file.metadata()?)?.id == self.id {
+            work(&file)
+        } else {
+            Err(Errno::STALE.into())
         }
     }
 

@@ -134,9 +134,10 @@ impl<D: Disk> Tailer<D> {
                     // It may also have been truncated before the rename, with its old contents in a
                     // copy.
                     let times = place.time + 1..=part.stat.modified;
-                    let copy = match place.is_weak() {
-                        true => self.copy_of_old(&place, times, &mut part.text, now),
-                        false => None,
+                    let copy = if place.is_weak() {
+                        self.copy_of_old(&place, times, &mut part.text, now)
+                    } else {
+                        None
                     };
                     copy.unwrap_or(part)
                 });

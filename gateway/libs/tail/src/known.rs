@@ -171,9 +171,10 @@ impl FileRegistry {
         let is_readers = file.and_then(|file| file.reader.as_ref()) == Some(log);
         if is_readers {
             state.files.remove(&place.file);
-            match is_there {
-                true => state.remember(place),
-                false => state.remember_text(place),
+            if is_there {
+                state.remember(place)
+            } else {
+                state.remember_text(place)
             }
         }
         is_readers && is_there

@@ -289,9 +289,10 @@ impl LineSplitter {
     fn cut(&mut self, end: usize, next: usize) -> SplitLine {
         let bytes = &self.buffer[self.start..end];
         let encoding = self.encoding.unwrap_or(self.default_encoding);
-        let line = match encoding == UTF_8 {
-            true => utf8(bytes),
-            false => encoding.decode_without_bom_handling(bytes).0.into_owned(),
+        let line = if encoding == UTF_8 {
+            utf8(bytes)
+        } else {
+            encoding.decode_without_bom_handling(bytes).0.into_owned()
         };
         self.offset += (next - self.start) as u64;
         self.start = next;

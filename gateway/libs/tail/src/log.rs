@@ -291,9 +291,10 @@ impl<D: Disk> Tailer<D> {
     /// Returns the next lines, which may be none.
     pub fn read(&mut self, now: u64) -> Vec<Line> {
         let lines = self.read_next(now);
-        match lines.is_empty() {
-            true => self.read_late(now),
-            false => lines,
+        if lines.is_empty() {
+            self.read_late(now)
+        } else {
+            lines
         }
     }
 

@@ -121,9 +121,10 @@ impl<D: Disk> LogFile<D> {
             self.done = None;
         }
         if stat.size != self.stat.size {
-            self.before = match self.has_room {
-                true => self.lines.end().0,
-                false => self.stat.size,
+            self.before = if self.has_room {
+                self.lines.end().0
+            } else {
+                self.stat.size
             };
             self.is_cut |= stat.size < self.before;
         }
@@ -321,13 +322,15 @@ impl<D: Disk> LogFile<D> {
             let (end, ..) = self.lines.end();
             // Reread the last bytes to detect replaced contents immediately.
             let tail = self.lines.tail();
-            let again = match self.text.is_streaming_at(end) {
-                true => &[],
-                false => tail,
+            let again = if self.text.is_streaming_at(end) {
+                &[]
+            } else {
+                tail
             };
-            let more = match is_compressed {
-                true => CHUNK_BYTES,
-                false => self.stat.size.saturating_sub(end).min(CHUNK_BYTES),
+            let more = if is_compressed {
+                CHUNK_BYTES
+            } else {
+                self.stat.size.saturating_sub(end).min(CHUNK_BYTES)
             };
             let most = again.len() + usize::try_from(more).unwrap_or(0);
             let read = self.text.read(end - again.len() as u64, most);

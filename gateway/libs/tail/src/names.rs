@@ -55,9 +55,10 @@ pub(crate) fn rotated(log: &str, name: &str) -> Option<RotatedName> {
         let (stem, extension) = log.rsplit_once('.').filter(|(stem, _)| !stem.is_empty())?;
         let rest = plain.strip_prefix(stem)?;
         let middle = rest.strip_suffix(extension)?.strip_suffix('.')?;
-        let digits_min = match middle.starts_with('.') {
-            true => 1,
-            false => DATE_DIGITS_MIN,
+        let digits_min = if middle.starts_with('.') {
+            1
+        } else {
+            DATE_DIGITS_MIN
         };
         rank_of(middle, digits_min)
     };
@@ -135,9 +136,10 @@ fn rank_of(text: &str, digits_min: usize) -> Option<i64> {
     }
     // The first 18 digits fit an `i64` and include fractional seconds or a counter.
     let number: i64 = digits.get(..digits.len().min(18))?.parse().ok()?;
-    Some(match digits.len() <= COUNT_DIGITS_MAX {
-        true => -number - 1,
-        false => number,
+    Some(if digits.len() <= COUNT_DIGITS_MAX {
+        -number - 1
+    } else {
+        number
     })
 }
 

@@ -46,9 +46,10 @@ impl ReadPosition {
     /// Returns a key shared by all positions in the same contents. Short contents are keyed by
     /// their length.
     pub(crate) fn text_key(&self) -> u64 {
-        match self.is_weak() {
-            true => self.offset,
-            false => self.text & !TAIL_SUM,
+        if self.is_weak() {
+            self.offset
+        } else {
+            self.text & !TAIL_SUM
         }
     }
 }

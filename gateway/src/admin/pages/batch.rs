@@ -152,9 +152,10 @@ fn samples(series: &Prometheus) -> Vec<Sample> {
             }
         };
         let numbers = series.samples().map(move |it| {
-            let value = match prometheus::is_stale(it.value) {
-                true => "gone".to_owned(),
-                false => it.value.to_string(),
+            let value = if prometheus::is_stale(it.value) {
+                "gone".to_owned()
+            } else {
+                it.value.to_string()
             };
             sample(it.timestamp, value)
         });
@@ -191,9 +192,10 @@ fn lines(loki: &Loki) -> Vec<Line> {
 fn profiles(profiles: &Pyroscope) -> Vec<Profile> {
     let profile = |profile: &crate::batch::Profile| {
         let bytes = profile.content.bytes();
-        let codec = match bytes.starts_with(GZIP) {
-            true => Codec::Gzip,
-            false => Codec::Identity,
+        let codec = if bytes.starts_with(GZIP) {
+            Codec::Gzip
+        } else {
+            Codec::Identity
         };
         let labels = profile.labels.iter();
         let shown = Profile {

@@ -103,9 +103,12 @@ impl Words {
     fn are_in<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
         let labels = labels.map(|(name, value)| format!("{name}={value}").to_lowercase());
         let labels: Vec<String> = labels.collect();
-        let is_in = |label: &String, word: &String| match self.are_whole {
-            true => contains_whole(label, word),
-            false => label.contains(word),
+        let is_in = |label: &String, word: &String| {
+            if self.are_whole {
+                contains_whole(label, word)
+            } else {
+                label.contains(word)
+            }
         };
         let is_there = |word: &String| labels.iter().any(|label| is_in(label, word));
         self.texts.iter().all(is_there)
@@ -269,9 +272,10 @@ fn asked(node: &NodeValues, words: &Words) -> Vec<ScrapedTarget> {
             .unwrap_or_default()
             .to_owned(),
         labels: labels(target.iter()),
-        state: match is_scrape {
-            true => State::Unknown,
-            false => state(node.health.state),
+        state: if is_scrape {
+            State::Unknown
+        } else {
+            state(node.health.state)
         },
         last: String::new(),
         error: match is_scrape {

@@ -141,13 +141,14 @@ async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
         (ETAG, version.clone()),
         (CACHE_CONTROL, "no-cache".to_owned()),
     ];
-    match kept == Some(version.as_str()) {
-        true => (StatusCode::NOT_MODIFIED, about).into_response(),
-        false => (
+    if kept == Some(version.as_str()) {
+        (StatusCode::NOT_MODIFIED, about).into_response()
+    } else {
+        (
             about,
             compressed(asset.kind, asset.text.to_owned(), &headers),
         )
-            .into_response(),
+            .into_response()
     }
 }
 

@@ -20,10 +20,7 @@ pub(super) async fn find(app: &App, id: &TraceId) -> Traced {
         peer_queries::query_all::<Vec<findings::Finding>>(app, &PeerQuery::Trace(text)).await;
     let me = app.services().tier().member().unwrap_or_default();
     let findings = given.into_iter().flat_map(|(node, findings)| {
-        let node = match node == me {
-            true => String::new(),
-            false => node,
-        };
+        let node = if node == me { String::new() } else { node };
         findings
             .into_iter()
             .map(move |finding| shown(finding, node.clone()))

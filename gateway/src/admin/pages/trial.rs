@@ -98,13 +98,14 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
         component: view.local_id().to_owned(),
         before: inline_references(engine, &id, &before).await,
         after: inline_references(engine, &id, &after).await,
-        input: match is_checked_only {
-            true => Vec::new(),
-            false => input
+        input: if is_checked_only {
+            Vec::new()
+        } else {
+            input
                 .lines()
                 .filter(|line| !line.trim().is_empty())
                 .map(str::to_owned)
-                .collect(),
+                .collect()
         },
         tenant: tenant.trim().to_owned(),
     };
@@ -292,9 +293,10 @@ fn literal(value: &Value, depth: usize) -> Option<String> {
         }
         Value::Object(fields) => {
             let fields = fields.iter().map(|(name, value)| {
-                let value = match redact::authenticates(name) {
-                    true => text(HIDDEN),
-                    false => literal(value, depth + 1)?,
+                let value = if redact::authenticates(name) {
+                    text(HIDDEN)
+                } else {
+                    literal(value, depth + 1)?
                 };
                 Some(format!("{} = {value}", text(name)))
             });

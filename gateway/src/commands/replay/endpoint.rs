@@ -146,9 +146,10 @@ impl Endpoint {
                 account.add(self.write(vec![rest]).await?);
                 return Ok(account);
             }
-            let (samples, among) = match is_kept && samples > 1 {
-                true => (0, samples),
-                false => (samples, 0),
+            let (samples, among) = if is_kept && samples > 1 {
+                (0, samples)
+            } else {
+                (samples, 0)
             };
             let refusal = RejectedSamples {
                 samples,

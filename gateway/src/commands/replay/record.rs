@@ -197,15 +197,16 @@ impl Reader<'_> {
             timestamp,
             ..Histogram::default()
         };
-        (found.zero_count, found.count) = match has_floats {
-            true => (
+        (found.zero_count, found.count) = if has_floats {
+            (
                 Some(ZeroCount::Float(self.float()?)),
                 Some(Count::Float(self.float()?)),
-            ),
-            false => (
+            )
+        } else {
+            (
                 Some(ZeroCount::Int(self.unsigned()?)),
                 Some(Count::Int(self.unsigned()?)),
-            ),
+            )
         };
         found.sum = self.float()?;
         found.positive_spans = self.list(Self::span)?;

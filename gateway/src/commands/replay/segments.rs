@@ -43,9 +43,10 @@ pub(super) fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
             .into_iter()
             .filter(|(number, _)| *number >= next),
     );
-    match files.is_empty() {
-        true => Err(format!("no WAL segments found in {}", folder.display())),
-        false => Ok(files.into_iter().map(|(_, path)| path).collect()),
+    if files.is_empty() {
+        Err(format!("no WAL segments found in {}", folder.display()))
+    } else {
+        Ok(files.into_iter().map(|(_, path)| path).collect())
     }
 }
 

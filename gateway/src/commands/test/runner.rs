@@ -163,9 +163,10 @@ fn configuration(
         files = Sources::new(Some(path)).with_format(options).read()?;
     }
     files.extend(file.components.clone());
-    match files.is_empty() {
-        true => Err("the test has no configuration; add config = \"config.alloy\"".to_owned()),
-        false => Ok(files),
+    if files.is_empty() {
+        Err("the test has no configuration; add config = \"config.alloy\"".to_owned())
+    } else {
+        Ok(files)
     }
 }
 

@@ -146,19 +146,21 @@ impl Choice<'_> {
 
 /// Checks that a collection interval is positive.
 pub(super) fn check_interval(interval: Duration) -> Result<(), Wrong> {
-    match interval.is_zero() {
-        true => Err(("collect_interval", "must be above zero".to_owned())),
-        false => Ok(()),
+    if interval.is_zero() {
+        Err(("collect_interval", "must be above zero".to_owned()))
+    } else {
+        Ok(())
     }
 }
 
 /// Checks that a ratio is in the range (0, 1].
 pub(super) fn check_ratio(ratio: f64) -> Result<(), Wrong> {
-    match ratio > 0.0 && ratio <= 1.0 {
-        true => Ok(()),
-        false => Err((
+    if ratio > 0.0 && ratio <= 1.0 {
+        Ok(())
+    } else {
+        Err((
             "per_collect_ratio",
             "must be above 0, and 1 at most".to_owned(),
-        )),
+        ))
     }
 }

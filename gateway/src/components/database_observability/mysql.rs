@@ -333,12 +333,13 @@ impl Locks {
 
 impl QuerySamples {
     fn check(&self) -> Result<(), Wrong> {
-        match self.setup_consumers_check_interval.is_zero() {
-            true => Err((
+        if self.setup_consumers_check_interval.is_zero() {
+            Err((
                 "setup_consumers_check_interval",
                 "must be above zero".to_owned(),
-            )),
-            false => check_interval(self.collect_interval),
+            ))
+        } else {
+            check_interval(self.collect_interval)
         }
     }
 

@@ -243,14 +243,13 @@ impl<O: Observer> Watch<O> {
             None => failures.remove(&key).is_some() || failures.is_empty(),
         };
         if changed {
-            self.ctx.report(match failures.is_empty() {
-                true => Health::healthy("watches the database"),
-                false => {
-                    let some = failures.iter().take(SHOWN);
-                    let some =
-                        some.map(|((instance, name), why)| format!("{name} of {instance}: {why}"));
-                    Health::unhealthy(some.collect::<Vec<_>>().join("; "))
-                }
+            self.ctx.report(if failures.is_empty() {
+                Health::healthy("watches the database")
+            } else {
+                let some = failures.iter().take(SHOWN);
+                let some =
+                    some.map(|((instance, name), why)| format!("{name} of {instance}: {why}"));
+                Health::unhealthy(some.collect::<Vec<_>>().join("; "))
             });
         }
     }

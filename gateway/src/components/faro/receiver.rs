@@ -300,9 +300,10 @@ impl Service {
         Ok(Self {
             cors: arguments.server.cors()?,
             logs: entrance(Signal::Logs, loki::fanout(logs).of(ctx))?,
-            traces: match traces.is_empty() {
-                true => None,
-                false => Some(entrance(Signal::Traces, spans)?),
+            traces: if traces.is_empty() {
+                None
+            } else {
+                Some(entrance(Signal::Traces, spans)?)
             },
             has_logs: !logs.is_empty(),
             maps: Store::new(&arguments.sourcemaps)?,
@@ -552,9 +553,10 @@ impl<'a> Lines<'a> {
             .extra_log_labels
             .iter()
             .filter_map(|(name, value)| {
-                let value = match value.is_empty() {
-                    true => pairs.get(name)?,
-                    false => value.clone(),
+                let value = if value.is_empty() {
+                    pairs.get(name)?
+                } else {
+                    value.clone()
                 };
                 Some((name.clone(), value))
             });

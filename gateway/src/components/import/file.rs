@@ -49,13 +49,15 @@ impl Arguments {
 /// Fails if the path cannot be read.
 pub fn module(path: &Path) -> Result<Module, String> {
     let files = super::read(path, |path| path.display().to_string())?;
-    let folder = match path.is_dir() {
-        true => path,
-        false => path.parent().unwrap_or(path),
+    let folder = if path.is_dir() {
+        path
+    } else {
+        path.parent().unwrap_or(path)
     };
-    let folder = match folder.as_os_str().is_empty() {
-        true => Path::new("."),
-        false => folder,
+    let folder = if folder.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        folder
     };
     Ok(Module {
         files,

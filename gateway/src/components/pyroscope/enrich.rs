@@ -62,9 +62,10 @@ impl Processor for Enricher {
     }
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
-        let name = match arguments.profiles_match_label.is_empty() {
-            true => &arguments.target_match_label,
-            false => &arguments.profiles_match_label,
+        let name = if arguments.profiles_match_label.is_empty() {
+            &arguments.target_match_label
+        } else {
+            &arguments.profiles_match_label
         };
         let match_labels = BTreeMap::from([(arguments.target_match_label.clone(), name.clone())]);
         Ok(Self {

@@ -144,9 +144,10 @@ impl ProfilingConfig {
         if self.sample_rate == 0 {
             return Err(("sample_rate", "must be above zero".to_owned()));
         }
-        match self.tlab && self.alloc.is_empty() {
-            true => Err(("tlab", "needs alloc".to_owned())),
-            false => Ok(()),
+        if self.tlab && self.alloc.is_empty() {
+            Err(("tlab", "needs alloc".to_owned()))
+        } else {
+            Ok(())
         }
     }
 
@@ -220,9 +221,10 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let arguments = &self.arguments;
         let processes = arguments.processes();
-        let profiler = match processes.is_empty() {
-            true => None,
-            false => self.profiler(&stop).await,
+        let profiler = if processes.is_empty() {
+            None
+        } else {
+            self.profiler(&stop).await
         };
         let Some(profiler) = profiler else {
             stop.cancelled().await;

@@ -41,9 +41,10 @@ pub(super) struct Plain {
 /// # Errors
 /// If it is malformed or too large, or the memory budget is exhausted.
 pub(super) fn open(profile: &Bytes, memory: &MemoryBudget) -> Result<Plain, Refusal> {
-    let codec = match profile.starts_with(GZIP) {
-        true => Codec::Gzip,
-        false => Codec::Identity,
+    let codec = if profile.starts_with(GZIP) {
+        Codec::Gzip
+    } else {
+        Codec::Identity
     };
     let mut share = Share::new(memory.clone());
     let plain = codec.inflate(profile, BYTES_MAX, &mut |bytes| share.take(bytes));

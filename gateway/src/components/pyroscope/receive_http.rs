@@ -94,9 +94,10 @@ impl graph::Component for Component {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let entrance = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
-        let depth = match self.ctx.services().remembers_requests() {
-            true => Depth::Whole,
-            false => Depth::Ends,
+        let depth = if self.ctx.services().remembers_requests() {
+            Depth::Whole
+        } else {
+            Depth::Ends
         };
         http.serve(&self.ctx, Service { entrance, depth }, stop)
             .await

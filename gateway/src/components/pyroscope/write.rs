@@ -54,9 +54,10 @@ impl Arguments {
         push_endpoint::endpoints(&"".into(), self.endpoints.iter().map(|one| (one, "")))
             .map_err(|message| ("endpoint", message))?;
         let external = self.external_labels.iter().collect::<Labels>();
-        match external.is_empty() {
-            true => Ok(()),
-            false => labels::check(&external).map_err(|why| ("external_labels", why)),
+        if external.is_empty() {
+            Ok(())
+        } else {
+            labels::check(&external).map_err(|why| ("external_labels", why))
         }
     }
 }
@@ -115,9 +116,10 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
         let runs = self.senders.iter().map(|sender| sender.run(stop.clone()));
-        match self.senders.is_empty() {
-            true => stop.cancelled().await,
-            false => drop(try_join_all(runs).await?),
+        if self.senders.is_empty() {
+            stop.cancelled().await
+        } else {
+            drop(try_join_all(runs).await?)
         }
         Ok(())
     }

@@ -62,9 +62,10 @@ impl graph::Component for Component {
     fn exports(&self) -> Exports {
         let content = self.content.get();
         Exports {
-            content: match self.arguments.is_secret {
-                true => OptionalSecret::secret(content),
-                false => OptionalSecret::plain(content),
+            content: if self.arguments.is_secret {
+                OptionalSecret::secret(content)
+            } else {
+                OptionalSecret::plain(content)
             },
         }
     }

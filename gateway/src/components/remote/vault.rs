@@ -96,9 +96,10 @@ type Data = BTreeMap<String, Secret>;
 
 impl ClientOptions {
     fn check(&self) -> Result<(), (&'static str, String)> {
-        match self.timeout.is_zero() {
-            true => Err(("timeout", "must be above zero".to_owned())),
-            false => Ok(()),
+        if self.timeout.is_zero() {
+            Err(("timeout", "must be above zero".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }

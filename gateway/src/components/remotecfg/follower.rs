@@ -176,9 +176,10 @@ impl Follower {
             Ok(response) => {
                 self.meters.answered(after);
                 self.meters.attempted(response.not_modified);
-                match response.not_modified {
-                    true => self.not_modified().await,
-                    false => self.take(response).await,
+                if response.not_modified {
+                    self.not_modified().await
+                } else {
+                    self.take(response).await
                 }
             }
             Err(error) => {

@@ -313,9 +313,12 @@ pub(crate) fn compare(expected: &[String], came: &[Payload]) -> Result<Sides, St
     if came.iter().any(is_series) {
         let expected = prometheus::echo::samples(samples(expected, UNTOLD)?.body());
         let is_timed = expected.iter().any(|(_, time)| *time != UNTOLD);
-        let write = |(text, time): (String, i64)| match is_timed && time != UNTOLD {
-            true => format!("{} {time}", rounded(text)),
-            false => rounded(text),
+        let write = |(text, time): (String, i64)| {
+            if is_timed && time != UNTOLD {
+                format!("{} {time}", rounded(text))
+            } else {
+                rounded(text)
+            }
         };
         let came = came.iter().filter_map(|payload| payload.prometheus().ok());
         let came = came.flat_map(|series| prometheus::echo::samples(series.body()));

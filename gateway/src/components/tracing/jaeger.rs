@@ -301,9 +301,10 @@ impl Rule {
 
 /// Creates a token bucket with a burst of at least one trace, unless the rate is zero.
 fn bucket(per_second: f64) -> Bucket {
-    let capacity = match per_second > 0.0 {
-        true => per_second.max(1.0),
-        false => 0.0,
+    let capacity = if per_second > 0.0 {
+        per_second.max(1.0)
+    } else {
+        0.0
     };
     Bucket::new(per_second, capacity)
 }

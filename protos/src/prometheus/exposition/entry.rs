@@ -249,9 +249,10 @@ impl<'a> Series<'a> {
 fn distinct(set: &mut LabelSet) -> Result<(), Problem> {
     set.sort();
     let name_of = |index: usize| set.at(index).map(|(name, _)| name);
-    match (1..set.len()).any(|index| name_of(index - 1) == name_of(index)) {
-        true => Err(Problem::TwoLabels),
-        false => Ok(()),
+    if (1..set.len()).any(|index| name_of(index - 1) == name_of(index)) {
+        Err(Problem::TwoLabels)
+    } else {
+        Ok(())
     }
 }
 

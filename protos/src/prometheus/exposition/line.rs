@@ -245,9 +245,10 @@ fn metadata(line: &[u8]) -> Result<Line, LineError> {
             let unit = &line[text.clone()];
             let stem = line[family.clone()].strip_suffix(unit);
             let is_suffix = unit.is_empty() || stem.is_some_and(|stem| stem.ends_with(b"_"));
-            match is_suffix && str::from_utf8(unit).is_ok() {
-                true => Ok(Line::Content(Content::Unit { family, unit: text })),
-                false => Err(LineError::new(text.start, Problem::Unit)),
+            if is_suffix && str::from_utf8(unit).is_ok() {
+                Ok(Line::Content(Content::Unit { family, unit: text }))
+            } else {
+                Err(LineError::new(text.start, Problem::Unit))
             }
         }
     }
@@ -267,9 +268,10 @@ fn help(line: &[u8], family: Range<usize>, text: Range<usize>) -> Result<Line, L
 fn family(line: &[u8], at: usize) -> Result<(Range<usize>, usize), LineError> {
     if line.get(at) == Some(&b'"') {
         let (name, end) = quoted(line, at)?;
-        return match name.is_empty() {
-            true => Err(LineError::new(at, Problem::EmptyName)),
-            false => Ok((at + 1..end - 1, end)),
+        return if name.is_empty() {
+            Err(LineError::new(at, Problem::EmptyName))
+        } else {
+            Ok((at + 1..end - 1, end))
         };
     }
     match metric_name_end(line, at) {

@@ -158,9 +158,10 @@ impl Protobuf {
 
     /// Returns `None` to request more input, or an error if the input has ended.
     fn more(&self) -> Result<Option<Entry<'static>>, ParseError> {
-        match self.finished {
-            true => Err(self.error(Problem::Unfinished)),
-            false => Ok(None),
+        if self.finished {
+            Err(self.error(Problem::Unfinished))
+        } else {
+            Ok(None)
         }
     }
 
@@ -221,9 +222,10 @@ impl Protobuf {
             5 => (None, 0, value + 4),
             2 => {
                 let Some((length, start)) = varint::read(window, value) else {
-                    return match self.buffer.len() - value >= VARINT_BYTES {
-                        true => Err(wire()),
-                        false => more(()),
+                    return if self.buffer.len() - value >= VARINT_BYTES {
+                        Err(wire())
+                    } else {
+                        more(())
                     };
                 };
                 if length > self.options.line_bytes as u64 {
@@ -258,9 +260,10 @@ impl Protobuf {
         let metadata_field = match (number, range) {
             (1, Some(range)) => {
                 self.family.name = self.text(range)?.to_owned();
-                match self.family.name.is_empty() {
-                    true => return Err(self.error(Problem::EmptyName)),
-                    false => None,
+                if self.family.name.is_empty() {
+                    return Err(self.error(Problem::EmptyName));
+                } else {
+                    None
                 }
             }
             (2, Some(range)) => Some(FamilyMetadata::Help(self.text(range)?.to_owned())),
@@ -446,9 +449,10 @@ impl Protobuf {
             self.key.extend_from_slice(label.raw);
         }
         if let Step::Part(at, _) = step {
-            let number = match kind.is_histogram() {
-                true => part(value, at).map_or(f64::INFINITY, |(bucket, _)| bound(bucket)),
-                false => part(value, at).map_or(0.0, |(quantile, _)| double(quantile, 1)),
+            let number = if kind.is_histogram() {
+                part(value, at).map_or(f64::INFINITY, |(bucket, _)| bound(bucket))
+            } else {
+                part(value, at).map_or(0.0, |(quantile, _)| double(quantile, 1))
             };
             let field = if kind.is_histogram() { BOUND } else { QUANTILE };
             self.key.push((field << 3 | 1) as u8);

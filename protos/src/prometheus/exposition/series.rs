@@ -87,9 +87,10 @@ fn braces<S: Sink>(
     let mut at = skip_whitespace(line, start, dialect);
     loop {
         if line.get(at) == Some(&b'}') {
-            return match named {
-                true => Ok(at + 1),
-                false => Err(LineError::new(at, Problem::MetricName)),
+            return if named {
+                Ok(at + 1)
+            } else {
+                Err(LineError::new(at, Problem::MetricName))
             };
         }
         let (name, end) = label_name(line, at)?;
@@ -114,9 +115,10 @@ fn braces<S: Sink>(
 fn label_name(line: &[u8], at: usize) -> Result<(&[u8], usize), LineError> {
     if line.get(at) == Some(&b'"') {
         let (name, end) = quoted(line, at)?;
-        return match name.is_empty() {
-            true => Err(LineError::new(at, Problem::EmptyName)),
-            false => Ok((name, end)),
+        return if name.is_empty() {
+            Err(LineError::new(at, Problem::EmptyName))
+        } else {
+            Ok((name, end))
         };
     }
     let end = label_name_end(line, at);

@@ -49,15 +49,17 @@ const PER_UNITS: &[(&str, &str)] = &[
 /// Returns the Prometheus name of a metric. With `suffixes`, the unit and a counter's `total` are
 /// appended unless already present.
 pub(super) fn metric_name(metric: Metric<'_>, suffixes: bool) -> String {
-    let name = match suffixes {
-        true => with_suffixes(metric),
-        false => join(metric.name(), |character| {
+    let name = if suffixes {
+        with_suffixes(metric)
+    } else {
+        join(metric.name(), |character| {
             is_word(character) || character == '_' || character == ':'
-        }),
+        })
     };
-    match name.starts_with(|first: char| first.is_ascii_digit()) {
-        true => format!("_{name}"),
-        false => name,
+    if name.starts_with(|first: char| first.is_ascii_digit()) {
+        format!("_{name}")
+    } else {
+        name
     }
 }
 
@@ -112,9 +114,10 @@ pub(super) fn label_name(key: &str) -> Cow<'_, str> {
     if name.starts_with(|first: char| first.is_ascii_digit()) {
         return Cow::Owned(format!("key_{name}"));
     }
-    match name.starts_with('_') && !name.starts_with("__") {
-        true => Cow::Owned(format!("key{name}")),
-        false => Cow::Owned(name),
+    if name.starts_with('_') && !name.starts_with("__") {
+        Cow::Owned(format!("key{name}"))
+    } else {
+        Cow::Owned(name)
     }
 }
 

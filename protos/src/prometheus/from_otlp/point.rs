@@ -55,9 +55,10 @@ impl Converter {
             self.set.push(name, value);
         }
         let of_resource = request.attributes.iter().cloned();
-        match request.options.resource_labels {
-            true => self.add(point.attributes().chain(of_resource)),
-            false => self.add(point.attributes()),
+        if request.options.resource_labels {
+            self.add(point.attributes().chain(of_resource))
+        } else {
+            self.add(point.attributes())
         }
         let times = Times::of(point);
         match point.kind() {
@@ -98,9 +99,10 @@ impl Converter {
         exemplars: &[Exemplar],
     ) -> Result<(), OutputLimitError> {
         self.encode(name)?;
-        let value = match times.is_stale {
-            true => f64::from_bits(STALE_NAN),
-            false => value,
+        let value = if times.is_stale {
+            f64::from_bits(STALE_NAN)
+        } else {
+            value
         };
         let zero = self.begins(request, times);
         if zero.is_none() && exemplars.is_empty() {
@@ -148,9 +150,10 @@ impl Converter {
             let empty = without_observations(&self.native);
             parts = parts.histogram(&empty, start, None);
         }
-        let encoded: &[u8] = match times.is_stale {
-            true => &STALE_HISTOGRAM[..],
-            false => &self.native,
+        let encoded: &[u8] = if times.is_stale {
+            &STALE_HISTOGRAM[..]
+        } else {
+            &self.native
         };
         parts = parts.histogram(encoded, times.time, times.start);
         for exemplar in &exemplars {

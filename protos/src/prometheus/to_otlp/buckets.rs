@@ -12,13 +12,15 @@ const BUCKETS_MAX: usize = 100_000;
 /// Appends a native histogram as the fields of an `ExponentialHistogramDataPoint`.
 pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
     let is_float = is_float(histogram);
-    let count = match is_float {
-        true => f64::from_bits(field::fixed64(histogram, 2)) as u64,
-        false => field::varint(histogram, 1),
+    let count = if is_float {
+        f64::from_bits(field::fixed64(histogram, 2)) as u64
+    } else {
+        field::varint(histogram, 1)
     };
-    let zero = match is_float {
-        true => f64::from_bits(field::fixed64(histogram, 7)) as u64,
-        false => field::varint(histogram, 6),
+    let zero = if is_float {
+        f64::from_bits(field::fixed64(histogram, 7)) as u64
+    } else {
+        field::varint(histogram, 6)
     };
     write_fixed64(point, 4, count);
     force_fixed64(point, 5, field::fixed64(histogram, 3));
@@ -45,9 +47,10 @@ pub(super) fn write_exponential(point: &mut Vec<u8>, histogram: &[u8]) {
 /// Appends a custom-bucket histogram as the fields of a `HistogramDataPoint`.
 pub(super) fn write_custom(point: &mut Vec<u8>, histogram: &[u8]) {
     let is_float = is_float(histogram);
-    let count = match is_float {
-        true => f64::from_bits(field::fixed64(histogram, 2)) as u64,
-        false => field::varint(histogram, 1),
+    let count = if is_float {
+        f64::from_bits(field::fixed64(histogram, 2)) as u64
+    } else {
+        field::varint(histogram, 1)
     };
     write_fixed64(point, 4, count);
     force_fixed64(point, 5, field::fixed64(histogram, 3));
@@ -85,9 +88,10 @@ fn to_dense(histogram: &[u8], numbers: Numbers, is_float: bool) -> Option<(i64, 
             return None;
         }
         dense.resize(place, 0);
-        dense.push(match is_float {
-            true => f64::from_bits(count) as u64,
-            false => count,
+        dense.push(if is_float {
+            f64::from_bits(count) as u64
+        } else {
+            count
         });
     }
     Some((first?, dense))

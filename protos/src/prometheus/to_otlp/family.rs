@@ -181,9 +181,10 @@ impl<'a> Family<'a> {
         let mut point = Vec::with_capacity(labels.encoded().len() + 48);
         write_fixed64(&mut point, 2, nanoseconds(start));
         write_fixed64(&mut point, 3, nanoseconds(sample.timestamp));
-        match is_stale(sample.value) {
-            true => write_varint(&mut point, 8, NO_VALUE),
-            false => force_fixed64(&mut point, 4, sample.value.to_bits()),
+        if is_stale(sample.value) {
+            write_varint(&mut point, 8, NO_VALUE)
+        } else {
+            force_fixed64(&mut point, 4, sample.value.to_bits())
         }
         point.extend_from_slice(&attributes(labels, self.form));
         if let Some(series) = series {

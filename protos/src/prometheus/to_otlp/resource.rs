@@ -196,9 +196,10 @@ impl<'a> Scope<'a> {
         let mut identity = Vec::new();
         let is_unnamed = self.key == [""; 3];
         let [name, own_version, schema] = self.key;
-        let (name, version) = match is_unnamed {
-            true => (SCOPE, version),
-            false => (name, own_version),
+        let (name, version) = if is_unnamed {
+            (SCOPE, version)
+        } else {
+            (name, own_version)
         };
         write_text(&mut identity, 1, name);
         write_text(&mut identity, 2, version);

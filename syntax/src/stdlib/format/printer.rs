@@ -50,12 +50,13 @@ impl Printer {
 
     /// Fails if the output is too long. The output written between two checks is bounded.
     pub(super) fn check(&self) -> Result<(), String> {
-        match self.out.len() > self.room {
-            true => Err(format!(
+        if self.out.len() > self.room {
+            Err(format!(
                 "the formatted string is too long (limit: text, {} bytes left)",
                 self.room
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -288,15 +289,12 @@ impl Printer {
             b' '
         };
         let padding = std::iter::repeat_n(fill, missing);
-        match self.flags.minus {
-            true => {
-                self.text(text.as_bytes());
-                self.out.extend(padding);
-            }
-            false => {
-                self.out.extend(padding);
-                self.text(text.as_bytes());
-            }
+        if self.flags.minus {
+            self.text(text.as_bytes());
+            self.out.extend(padding);
+        } else {
+            self.out.extend(padding);
+            self.text(text.as_bytes());
         }
     }
 

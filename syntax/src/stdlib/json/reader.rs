@@ -217,9 +217,10 @@ impl Reader<'_> {
         let text = &self.text[start..self.at];
         let float = text.parse::<f64>().unwrap_or(f64::NAN);
         if self.numbers == Numbers::Floats {
-            return match float.is_finite() {
-                true => Ok(float.into()),
-                false => Err(format!("contains the number {text}, which is too large")),
+            return if float.is_finite() {
+                Ok(float.into())
+            } else {
+                Err(format!("contains the number {text}, which is too large"))
             };
         }
         let int = self.text[start..whole].parse::<i64>();

@@ -21,9 +21,10 @@ pub(super) fn parse(path: &str) -> Result<Vec<Step>, String> {
         operators: 0,
     };
     let steps = parser.steps()?;
-    match parser.at == path.len() {
-        true => Ok(steps),
-        false => Err(parser.syntax_error()),
+    if parser.at == path.len() {
+        Ok(steps)
+    } else {
+        Err(parser.syntax_error())
     }
 }
 
@@ -362,9 +363,10 @@ impl Parser<'_> {
 
     fn expect(&mut self, ch: char) -> Result<(), String> {
         self.skip_whitespace();
-        match self.peek() == Some(ch) {
-            true => self.at += ch.len_utf8(),
-            false => return Err(self.syntax_error()),
+        if self.peek() == Some(ch) {
+            self.at += ch.len_utf8()
+        } else {
+            return Err(self.syntax_error());
         }
         Ok(())
     }
@@ -388,9 +390,10 @@ impl Parser<'_> {
 
     fn syntax_error(&self) -> String {
         let column = self.path[..self.at].chars().count() + 1;
-        match self.at >= self.path.len() {
-            true => "is not a valid JSONPath: unexpected end of input".to_owned(),
-            false => format!("is not a valid JSONPath: syntax error at character {column}"),
+        if self.at >= self.path.len() {
+            "is not a valid JSONPath: unexpected end of input".to_owned()
+        } else {
+            format!("is not a valid JSONPath: syntax error at character {column}")
         }
     }
 }

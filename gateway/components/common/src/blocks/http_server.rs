@@ -80,9 +80,10 @@ impl HttpServer {
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
         Address::new(
             "tcp",
-            &match is_bare_ipv6 {
-                true => format!("[{host}]:{port}"),
-                false => format!("{host}:{port}"),
+            &if is_bare_ipv6 {
+                format!("[{host}]:{port}")
+            } else {
+                format!("{host}:{port}")
             },
         )
     }

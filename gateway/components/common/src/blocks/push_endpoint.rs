@@ -95,9 +95,10 @@ impl PushEndpoint {
         let wrong = || format!("is {text:?}, expected http:// or https:// and a host");
         let url: Uri = text.parse().map_err(|_| wrong())?;
         let is_http = matches!(url.scheme_str(), Some("http" | "https"));
-        match is_http && url.host().is_some() {
-            true => Ok(url),
-            false => Err(wrong()),
+        if is_http && url.host().is_some() {
+            Ok(url)
+        } else {
+            Err(wrong())
         }
     }
 

@@ -119,9 +119,10 @@ impl Pattern {
             }
             _ => paths.extend(self.glob.files()),
         }
-        match paths.len() > FILES_MAX {
-            true => Err(format!("more than {FILES_MAX} files match")),
-            false => Ok(()),
+        if paths.len() > FILES_MAX {
+            Err(format!("more than {FILES_MAX} files match"))
+        } else {
+            Ok(())
         }
     }
 }
@@ -265,9 +266,10 @@ fn read(path: &Path) -> Result<Vec<Target>, String> {
         label: "__meta_filepath",
         value: &place.to_string_lossy(),
     };
-    let targets = match is_yaml(&path.to_string_lossy()) {
-        true => parse_yaml(&text, source),
-        false => parse_json(&text, source),
+    let targets = if is_yaml(&path.to_string_lossy()) {
+        parse_yaml(&text, source)
+    } else {
+        parse_json(&text, source)
     };
     targets.map_err(|error| failed(error.to_string()))
 }

@@ -57,9 +57,10 @@ impl Arguments {
     }
 
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.refresh_interval.is_zero() {
-            true => Err(("refresh_interval", "must be greater than 0".to_owned())),
-            false => Ok(()),
+        if self.refresh_interval.is_zero() {
+            Err(("refresh_interval", "must be greater than 0".to_owned()))
+        } else {
+            Ok(())
         }
     }
 
@@ -132,9 +133,10 @@ impl TargetSource for Http {
             ));
         }
         // Use the URL as configured, unless it may contain a password.
-        let label = match self.arguments.url.contains('@') {
-            true => url.to_string(),
-            false => self.arguments.url.clone(),
+        let label = if self.arguments.url.contains('@') {
+            url.to_string()
+        } else {
+            self.arguments.url.clone()
         };
         let source = Source {
             label: "__meta_url",

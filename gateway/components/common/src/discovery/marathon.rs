@@ -195,14 +195,16 @@ fn targets(app: &Value) -> Vec<Target> {
             .iter()
             .filter_map(Value::as_u64)
             .collect();
-        let ports = match ports.is_empty() {
-            true => own.iter().map(|port| (*port, &Value::Null)).collect(),
-            false => ports.clone(),
+        let ports = if ports.is_empty() {
+            own.iter().map(|port| (*port, &Value::Null)).collect()
+        } else {
+            ports.clone()
         };
         let address = text(&task["ipAddresses"][0]["ipAddress"]);
-        let host = match is_container_network && !address.is_empty() {
-            true => address,
-            false => text(&task["host"]),
+        let host = if is_container_network && !address.is_empty() {
+            address
+        } else {
+            text(&task["host"])
         };
         for (index, (port, its)) in ports.iter().enumerate() {
             let port = match port {

@@ -81,9 +81,10 @@ pub struct DiscoverConfig {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.refresh_interval.is_zero() {
-            true => Err(("refresh_interval", "must be greater than 0".to_owned())),
-            false => Ok(()),
+        if self.refresh_interval.is_zero() {
+            Err(("refresh_interval", "must be greater than 0".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }
@@ -120,9 +121,10 @@ impl TargetSource for Processes {
 
 impl DiscoverConfig {
     fn find(&self, folder: &Path) -> io::Result<Vec<Target>> {
-        let users = match self.username {
-            true => users(&fs::read_to_string(USERS).unwrap_or_default()),
-            false => BTreeMap::new(),
+        let users = if self.username {
+            users(&fs::read_to_string(USERS).unwrap_or_default())
+        } else {
+            BTreeMap::new()
         };
         let mut found = Vec::new();
         for entry in fs::read_dir(folder)? {

@@ -242,10 +242,7 @@ impl<S: Source> Logs<S> {
                 () = sleep_until(self.next_look) => return,
                 Some(read) = self.reading.join_next() => match read {
                     Ok((_, Some(tail))) => {
-                        match self.wanted.get(&tail.key) == self.running.get(&tail.key) {
-                            true => self.sort(tail),
-                            false => self.leave(tail),
-                        }
+                        if self.wanted.get(&tail.key) == self.running.get(&tail.key) { self.sort(tail) } else { self.leave(tail) }
                     }
                     Ok((key, None)) => {
                         self.running.remove(&key);

@@ -95,13 +95,14 @@ impl Service {
                 .unwrap_or(true)
         });
         ready
-            .flat_map(|endpoint| match names {
-                true => {
+            .flat_map(|endpoint| {
+                if names {
                     let Self { name, namespace } = self;
                     let pod = endpoint.hostname.iter();
                     pod.map(|pod| format!("{pod}.{name}.{namespace}")).collect()
+                } else {
+                    endpoint.addresses.clone()
                 }
-                false => endpoint.addresses.clone(),
             })
             .collect()
     }

@@ -293,9 +293,10 @@ async fn follow<K: HasData>(
                 board.notice();
             }
         }
-        let pause = match is_answered {
-            true => changed(&objects, &reference.name, version).await,
-            false => AFTER_FAILURE,
+        let pause = if is_answered {
+            changed(&objects, &reference.name, version).await
+        } else {
+            AFTER_FAILURE
         };
         tokio::time::sleep(pause).await;
     }

@@ -65,12 +65,13 @@ impl MatcherBlock {
         if !matches!(self.match_type.as_str(), "=" | "!=" | "=~" | "!~") {
             return Err(("match_type", "must be =, !=, =~ or !~".to_owned()));
         }
-        match self.value.is_empty() == self.value_from_label.is_empty() {
-            true => Err((
+        if self.value.is_empty() == self.value_from_label.is_empty() {
+            Err((
                 "value",
                 "or value_from_label must be set, but not both".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
@@ -88,9 +89,10 @@ impl Arguments {
     /// Fails if the address is invalid.
     pub(super) fn at(&self, path: &str) -> Result<(String, HttpClientArguments), String> {
         let (url, client) = self.client.at(&self.address)?;
-        let path = match self.use_legacy_routes {
-            true => "/api/v1/rules",
-            false => path,
+        let path = if self.use_legacy_routes {
+            "/api/v1/rules"
+        } else {
+            path
         };
         let base = url.to_string();
         Ok((format!("{}{path}", base.trim_end_matches('/')), client))

@@ -80,9 +80,10 @@ impl WrittenGroups {
             }
             Change::Remove(..) => false,
         };
-        self.losses = match changes.iter().any(is_lost) {
-            true => self.losses.saturating_add(1),
-            false => 0,
+        self.losses = if changes.iter().any(is_lost) {
+            self.losses.saturating_add(1)
+        } else {
+            0
         };
         self.losses >= CONTESTED_AFTER_LOSSES
     }
@@ -353,9 +354,10 @@ mod tests {
             ("", "/", "alloy/shop/rules", false),
         ] {
             let naming = Naming { prefix, separator };
-            let namespace = match namespace.contains("--") {
-                true => format!("{namespace}--{uid}"),
-                false => format!("{namespace}/{uid}"),
+            let namespace = if namespace.contains("--") {
+                format!("{namespace}--{uid}")
+            } else {
+                format!("{namespace}/{uid}")
             };
             assert_eq!(naming.is_own(&namespace), expected, "{prefix} {namespace}");
         }

@@ -135,9 +135,10 @@ impl PrometheusRule {
 /// Fails if the response has another format.
 pub(super) fn read(response: &str) -> Result<Groups, String> {
     let value = json(&parse_yaml_texts(response)?);
-    match value.is_null() || value == "" {
-        true => Ok(Groups::new()),
-        false => Groups::deserialize(value).map_err(|error| error.to_string()),
+    if value.is_null() || value == "" {
+        Ok(Groups::new())
+    } else {
+        Groups::deserialize(value).map_err(|error| error.to_string())
     }
 }
 
@@ -172,9 +173,10 @@ fn text<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
 /// Deserializes a number that may be written as a string.
 fn number<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     let text = text(from)?;
-    match text.is_empty() {
-        true => Ok(0),
-        false => text.parse().map_err(serde::de::Error::custom),
+    if text.is_empty() {
+        Ok(0)
+    } else {
+        text.parse().map_err(serde::de::Error::custom)
     }
 }
 
@@ -185,9 +187,10 @@ fn time<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
         return Ok(text);
     }
     let time = duration::parse(&text).map_err(serde::de::Error::custom)?;
-    Ok(match time.is_zero() {
-        true => String::new(),
-        false => duration::format(time),
+    Ok(if time.is_zero() {
+        String::new()
+    } else {
+        duration::format(time)
     })
 }
 

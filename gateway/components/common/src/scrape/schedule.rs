@@ -469,9 +469,10 @@ fn aligned(now: i64, base: i64, interval: Duration) -> i64 {
     let interval = (interval.as_millis() as i64).max(1);
     let steps = (now - base + interval / 2).div_euclid(interval);
     let due = base + steps * interval;
-    match (now - due).abs() <= TOLERANCE_MILLISECONDS.min(interval / 100) {
-        true => due,
-        false => now,
+    if (now - due).abs() <= TOLERANCE_MILLISECONDS.min(interval / 100) {
+        due
+    } else {
+        now
     }
 }
 

@@ -92,11 +92,12 @@ pub fn given<'t>(target: &'t Target, name: &str) -> Option<&'t str> {
 pub fn address(target: &Target) -> Result<&str, String> {
     let address = given(target, "__address__")
         .ok_or_else(|| format!("target has no __address__: {target:?}"))?;
-    match address.contains('/') {
-        true => Err(format!(
+    if address.contains('/') {
+        Err(format!(
             "{address}: __address__ must be host:port, without scheme and path"
-        )),
-        false => Ok(address),
+        ))
+    } else {
+        Ok(address)
     }
 }
 
@@ -109,11 +110,12 @@ pub fn url(scheme: &str, address: &str, path: &str) -> Result<Uri, String> {
     let url = format!("{scheme}://{address}{slash}{path}");
     let url: Uri = url.parse().map_err(|_| format!("{address}: invalid URL"))?;
     let is_web = matches!(url.scheme_str(), Some("http" | "https"));
-    match is_web && url.host().is_some_and(|host| !host.is_empty()) {
-        true => Ok(url),
-        false => Err(format!(
+    if is_web && url.host().is_some_and(|host| !host.is_empty()) {
+        Ok(url)
+    } else {
+        Err(format!(
             "{address}: invalid URL: the scheme must be http or https"
-        )),
+        ))
     }
 }
 
@@ -143,8 +145,9 @@ pub fn query(mut params: BTreeMap<String, Vec<String>>, target: &Target) -> Stri
         .flat_map(|(name, values)| values.iter().map(move |value| (name, value)))
         .map(|(name, value)| format!("{}={}", encode(name), encode(value)))
         .collect();
-    match pairs.is_empty() {
-        true => String::new(),
-        false => format!("?{}", pairs.join("&")),
+    if pairs.is_empty() {
+        String::new()
+    } else {
+        format!("?{}", pairs.join("&"))
     }
 }

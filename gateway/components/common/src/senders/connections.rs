@@ -67,9 +67,10 @@ async fn receive<S: Service>(
     let mut last_reads = 0;
     loop {
         // Bytes that immediately follow a line may belong to the same message.
-        let (wait, is_late) = match reader.may_go_on() {
-            true => (LINE_WAIT, true),
-            false => (service.idle_timeout(), false),
+        let (wait, is_late) = if reader.may_go_on() {
+            (LINE_WAIT, true)
+        } else {
+            (service.idle_timeout(), false)
         };
         let read = timeout(wait, available::read(&mut stream, reader.buffer()));
         let (mut ends, has_more) = tokio::select! {

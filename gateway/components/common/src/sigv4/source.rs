@@ -176,11 +176,10 @@ impl Chain<'_> {
                     format!("there is no profile {name:?} in the shared AWS files")
                 })?;
                 // A profile that is its own source has static credentials next to the role.
-                match std::ptr::eq(other, profile) {
-                    true => {
-                        own().ok_or_else(|| format!("the profile {name:?} has no credentials"))?
-                    }
-                    false => self.of_profile(other, depth + 1)?,
+                if std::ptr::eq(other, profile) {
+                    own().ok_or_else(|| format!("the profile {name:?} has no credentials"))?
+                } else {
+                    self.of_profile(other, depth + 1)?
                 }
             }
             (None, Some(source), true) => match source.as_str() {
@@ -280,9 +279,10 @@ pub(super) fn machine(variable: Variable<'_>) -> Result<Option<Uri>, String> {
     }
     let [usual, of_ipv6] = MACHINE_ENDPOINTS;
     let mode = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE");
-    let usual = match mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ipv6")) {
-        true => of_ipv6,
-        false => usual,
+    let usual = if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ipv6")) {
+        of_ipv6
+    } else {
+        usual
     };
     let named = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
     let url = named.as_deref().unwrap_or(usual).trim_end_matches('/');

@@ -119,9 +119,10 @@ fn letters(args: Args<'_>, change: impl FnOnce(&str) -> String) -> CallResult {
 
 /// Checks an output size against the limit.
 fn check_size(bytes: usize) -> Result<(), String> {
-    match bytes > RESULT_BYTES_MAX {
-        true => Err(format!("the result would exceed {RESULT_BYTES_MAX} bytes")),
-        false => Ok(()),
+    if bytes > RESULT_BYTES_MAX {
+        Err(format!("the result would exceed {RESULT_BYTES_MAX} bytes"))
+    } else {
+        Ok(())
     }
 }
 
@@ -139,9 +140,10 @@ fn equal(args: Args<'_>) -> CallResult {
     let one = &args[0];
     for other in &args[1..] {
         let is_nothing = |value: &Datum| matches!(value, Datum::Missing);
-        let is_same = match is_nothing(one) || is_nothing(other) {
-            true => one == other,
-            false => one.compare(other)?.is_eq(),
+        let is_same = if is_nothing(one) || is_nothing(other) {
+            one == other
+        } else {
+            one.compare(other)?.is_eq()
         };
         if is_same {
             return Ok(Datum::Bool(true));
@@ -237,9 +239,12 @@ const JAVASCRIPT: [(char, &str); 7] = [
 
 fn javascript(from: &str) -> String {
     let escaped = escape(from, &JAVASCRIPT);
-    let letters = escaped.chars().map(|letter| match letter.is_control() {
-        true => format!("\\u{:04X}", u32::from(letter)),
-        false => letter.to_string(),
+    let letters = escaped.chars().map(|letter| {
+        if letter.is_control() {
+            format!("\\u{:04X}", u32::from(letter))
+        } else {
+            letter.to_string()
+        }
     });
     letters.collect()
 }

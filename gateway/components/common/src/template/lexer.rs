@@ -42,12 +42,11 @@ pub(super) fn pieces(text: &str) -> Result<Vec<Piece>, String> {
             before = before.trim_start_matches(blank);
         }
         let is_trimmed = action.starts_with('-') && action[1..].starts_with(blank);
-        let action = match is_trimmed {
-            true => {
-                before = before.trim_end_matches(blank);
-                action[1..].trim_start_matches(blank)
-            }
-            false => action,
+        let action = if is_trimmed {
+            before = before.trim_end_matches(blank);
+            action[1..].trim_start_matches(blank)
+        } else {
+            action
         };
         if !before.is_empty() {
             pieces.push(Piece::Text(before.to_owned()));

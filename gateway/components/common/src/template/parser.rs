@@ -246,9 +246,10 @@ impl Parser {
 
     fn deeper(&mut self) -> Result<(), String> {
         self.depth += 1;
-        match self.depth > DEPTH_MAX {
-            true => Err(format!("nesting exceeds the maximum depth of {DEPTH_MAX}")),
-            false => Ok(()),
+        if self.depth > DEPTH_MAX {
+            Err(format!("nesting exceeds the maximum depth of {DEPTH_MAX}"))
+        } else {
+            Ok(())
         }
     }
 
@@ -409,9 +410,10 @@ impl Parser {
     }
 
     fn known(&self, name: &str) -> Result<(), String> {
-        match self.variables.iter().any(|known| known == name) {
-            true => Ok(()),
-            false => Err(format!("variable ${name} is not defined")),
+        if self.variables.iter().any(|known| known == name) {
+            Ok(())
+        } else {
+            Err(format!("variable ${name} is not defined"))
         }
     }
 }

@@ -120,9 +120,10 @@ impl Run<'_> {
             Node::With(pipeline, body, otherwise) => {
                 let known = self.variables.len();
                 let value = self.condition(pipeline, point)?;
-                let flow = match value.is_true() {
-                    true => self.nodes(body, Some(&value))?,
-                    false => self.nodes(otherwise, point)?,
+                let flow = if value.is_true() {
+                    self.nodes(body, Some(&value))?
+                } else {
+                    self.nodes(otherwise, point)?
                 };
                 self.variables.truncate(known);
                 return Ok(flow);
@@ -195,9 +196,10 @@ impl Run<'_> {
     /// Counts `range` iterations against the limit.
     fn spend(&mut self, rounds: usize) -> Result<(), String> {
         self.rounds = self.rounds.saturating_add(rounds);
-        match self.rounds > ITERATIONS_MAX {
-            true => Err(format!("range exceeds {ITERATIONS_MAX} iterations")),
-            false => Ok(()),
+        if self.rounds > ITERATIONS_MAX {
+            Err(format!("range exceeds {ITERATIONS_MAX} iterations"))
+        } else {
+            Ok(())
         }
     }
 
@@ -224,9 +226,10 @@ impl Run<'_> {
 
     fn print(&mut self, text: &str) -> Result<(), String> {
         self.out.push_str(text);
-        match self.out.len() > OUTPUT_BYTES_MAX {
-            true => Err(format!("output exceeds {OUTPUT_BYTES_MAX} bytes")),
-            false => Ok(()),
+        if self.out.len() > OUTPUT_BYTES_MAX {
+            Err(format!("output exceeds {OUTPUT_BYTES_MAX} bytes"))
+        } else {
+            Ok(())
         }
     }
 

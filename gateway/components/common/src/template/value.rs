@@ -66,9 +66,10 @@ impl Datum {
         let items: Rc<[Self]> = items.into_iter().map(Self::into_inner).collect();
         let depth = items.iter().map(Self::depth).max().unwrap_or(0) + 1;
         let kind = ANY_LIST;
-        match depth > DEPTH_MAX {
-            true => Err(too_deep()),
-            false => Ok(Self::List(List { items, kind, depth })),
+        if depth > DEPTH_MAX {
+            Err(too_deep())
+        } else {
+            Ok(Self::List(List { items, kind, depth }))
         }
     }
 

@@ -167,9 +167,10 @@ impl LineStage for Drop {
 
 impl SamplingStage {
     fn check(&self) -> Result<(), ArgumentError> {
-        match (0.0..=1.0).contains(&self.rate) {
-            true => Ok(()),
-            false => Err(("rate", "must be between 0 and 1".to_owned())),
+        if (0.0..=1.0).contains(&self.rate) {
+            Ok(())
+        } else {
+            Err(("rate", "must be between 0 and 1".to_owned()))
         }
     }
 

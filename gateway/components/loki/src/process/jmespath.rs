@@ -77,11 +77,12 @@ impl Path {
         };
         let node = parser.expression(0);
         let node = node.map_err(|error| format!("{text:?}: {error}"))?;
-        match parser.at == parser.tokens.len() {
-            true => Ok(Self(node)),
-            false => Err(format!(
+        if parser.at == parser.tokens.len() {
+            Ok(Self(node))
+        } else {
+            Err(format!(
                 "{text:?}: unexpected input after the expression; {QUOTING_HINT}"
-            )),
+            ))
         }
     }
 
@@ -244,9 +245,10 @@ impl Parser {
     }
 
     fn expect(&mut self, sign: &'static str) -> Result<(), String> {
-        match self.take(sign) {
-            true => Ok(()),
-            false => Err(format!("expected {sign}")),
+        if self.take(sign) {
+            Ok(())
+        } else {
+            Err(format!("expected {sign}"))
         }
     }
 

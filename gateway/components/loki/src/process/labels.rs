@@ -76,16 +76,18 @@ pub struct TenantStage {
 pub(super) fn check_names<'n>(
     mut names: impl Iterator<Item = &'n String>,
 ) -> Result<(), ArgumentError> {
-    match names.any(String::is_empty) {
-        true => Err(("values", "contains an empty label name".to_owned())),
-        false => Ok(()),
+    if names.any(String::is_empty) {
+        Err(("values", "contains an empty label name".to_owned()))
+    } else {
+        Ok(())
     }
 }
 
 fn check_some(is_empty: bool) -> Result<(), ArgumentError> {
-    match is_empty {
-        true => Err(("values", "must not be empty".to_owned())),
-        false => Ok(()),
+    if is_empty {
+        Err(("values", "must not be empty".to_owned()))
+    } else {
+        Ok(())
     }
 }
 

@@ -91,9 +91,10 @@ impl Stage for Match {
     fn run(&self, lines: Vec<Line>, pass: &mut PipelinePass<'_>) -> Vec<Line> {
         let (mut picked, mut others) = (Vec::new(), Vec::new());
         for line in lines {
-            match self.selector.matches(&line.labels, &line.entry.line) {
-                true => picked.push(line),
-                false => others.push(line),
+            if self.selector.matches(&line.labels, &line.entry.line) {
+                picked.push(line)
+            } else {
+                others.push(line)
             }
         }
         let Some(pipeline) = &self.pipeline else {
@@ -153,12 +154,11 @@ impl Selector {
             let sign = sign.ok_or("expected =, !=, =~ or !~")?;
             let value = reader.quoted()?.ok_or("expected a quoted value")?;
             let wanted = !sign.starts_with('!');
-            let test = match sign.ends_with('~') {
-                true => {
-                    let pattern = Pattern::new(&value).map_err(|error| error.to_string())?;
-                    LabelMatcher::Matches(pattern, wanted)
-                }
-                false => LabelMatcher::Is(value, wanted),
+            let test = if sign.ends_with('~') {
+                let pattern = Pattern::new(&value).map_err(|error| error.to_string())?;
+                LabelMatcher::Matches(pattern, wanted)
+            } else {
+                LabelMatcher::Is(value, wanted)
             };
             labels.push((name, test));
             if !reader.take(",") {
@@ -174,9 +174,10 @@ impl Selector {
                 sign.ok_or("expected |=, !=, |~ or !~; other LogQL syntax is not supported")?;
             let value = reader.quoted()?.ok_or("expected a quoted string")?;
             let wanted = sign.starts_with('|');
-            lines.push(match sign.ends_with('~') {
-                true => LineFilter::Matches(pattern("filter", &value)?, wanted),
-                false => LineFilter::Contains(value, wanted),
+            lines.push(if sign.ends_with('~') {
+                LineFilter::Matches(pattern("filter", &value)?, wanted)
+            } else {
+                LineFilter::Contains(value, wanted)
             });
         }
         Ok(Self { labels, lines })

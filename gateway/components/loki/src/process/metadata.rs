@@ -132,9 +132,10 @@ impl LineStage for Stage {
 
 impl StructuredMetadataDropStage {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.values.is_empty() {
-            true => Err(("values", "must not be empty".to_owned())),
-            false => Ok(()),
+        if self.values.is_empty() {
+            Err(("values", "must not be empty".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }

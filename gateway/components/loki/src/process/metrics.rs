@@ -174,12 +174,13 @@ fn check_common(name: &str, prefix: &str, idle: Duration) -> Result<(), Argument
         return Err(("max_idle_duration", "must be at least 1s".to_owned()));
     }
     let whole = format!("{}{name}", or(prefix, PREFIX));
-    match is_name(&whole.replace(':', "_")) && !name.is_empty() {
-        true => Ok(()),
-        false => Err((
+    if is_name(&whole.replace(':', "_")) && !name.is_empty() {
+        Ok(())
+    } else {
+        Err((
             "name",
             format!("results in {whole:?}, which is not a valid metric name"),
-        )),
+        ))
     }
 }
 
@@ -213,9 +214,10 @@ impl GaugeMetric {
 impl HistogramMetric {
     fn check(&self) -> Result<(), ArgumentError> {
         check_common(&self.name, &self.prefix, self.max_idle_duration)?;
-        match self.buckets.is_sorted_by(|one, two| one < two) {
-            true => Ok(()),
-            false => Err(("buckets", "must be in increasing order".to_owned())),
+        if self.buckets.is_sorted_by(|one, two| one < two) {
+            Ok(())
+        } else {
+            Err(("buckets", "must be in increasing order".to_owned()))
         }
     }
 }

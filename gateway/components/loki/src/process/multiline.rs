@@ -70,9 +70,10 @@ impl Stage for Multiline {
                 out.extend(blocks.cut(&line.labels));
                 blocks.lead(&line);
             }
-            let text = match self.trims {
-                true => line.entry.line.trim_end_matches(['\r', '\n']),
-                false => &line.entry.line,
+            let text = if self.trims {
+                line.entry.line.trim_end_matches(['\r', '\n'])
+            } else {
+                &line.entry.line
             };
             match blocks.add(&line, "\n", text, self.wait) {
                 // The stream has no open block.

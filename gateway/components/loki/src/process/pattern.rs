@@ -80,9 +80,10 @@ fn parts(pattern: &str) -> Result<Vec<Part>, String> {
         parts.push(Part::Value(wanted.map(str::to_owned)));
         rest = &rest[name.len() + 2..];
     }
-    match names.is_empty() {
-        true => Err("must have at least one named capture, such as <name>".to_owned()),
-        false => Ok(parts),
+    if names.is_empty() {
+        Err("must have at least one named capture, such as <name>".to_owned())
+    } else {
+        Ok(parts)
     }
 }
 

@@ -32,9 +32,10 @@ impl OutputStage {
 }
 
 fn not_empty(argument: &'static str, text: &str) -> Result<(), ArgumentError> {
-    match text.is_empty() {
-        true => Err((argument, "must not be empty".to_owned())),
-        false => Ok(()),
+    if text.is_empty() {
+        Err((argument, "must not be empty".to_owned()))
+    } else {
+        Ok(())
     }
 }
 

@@ -59,12 +59,11 @@ fn name(
 
 impl EventLogMessageStage {
     fn check(&self) -> Result<(), ArgumentError> {
-        match is_name(&self.source) {
-            true => Ok(()),
-            false => {
-                let reason = format!("is {:?}, which is not a valid label name", self.source);
-                Err(("source", reason))
-            }
+        if is_name(&self.source) {
+            Ok(())
+        } else {
+            let reason = format!("is {:?}, which is not a valid label name", self.source);
+            Err(("source", reason))
         }
     }
 }
@@ -93,9 +92,10 @@ impl LineStage for EventLogMessageStage {
 
 impl WindowsEventStage {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.source.is_empty() {
-            true => Err(("source", "must not be empty".to_owned())),
-            false => Ok(()),
+        if self.source.is_empty() {
+            Err(("source", "must not be empty".to_owned()))
+        } else {
+            Ok(())
         }
     }
 

@@ -113,9 +113,10 @@ impl Worker {
             }
             for round in rounds {
                 // The WAL returns records in arrival order.
-                let known = match is_idle || self.is_caught_up() {
-                    true => Instant::now(),
-                    false => round.arrived,
+                let known = if is_idle || self.is_caught_up() {
+                    Instant::now()
+                } else {
+                    round.arrived
                 };
                 let context = round.context.clone();
                 let outcome = self.process(round, known);

@@ -138,9 +138,10 @@ impl Exception {
         let matches = self.patterns.iter().any(|pattern| pattern.is_match(target));
         let words = self.words.as_ref();
         let has_word = words.is_some_and(|words| words.is_match(&secret.to_lowercase()));
-        match self.needs_all {
-            true => (matches || self.patterns.is_empty()) && (has_word || self.words.is_none()),
-            false => matches || has_word,
+        if self.needs_all {
+            (matches || self.patterns.is_empty()) && (has_word || self.words.is_none())
+        } else {
+            matches || has_word
         }
     }
 }

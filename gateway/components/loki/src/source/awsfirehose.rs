@@ -260,9 +260,10 @@ impl Service {
         share: &mut Share,
     ) -> Result<(Vec<Line>, u64), Refusal> {
         let mut times = UniqueTimestamps::default();
-        match self.keeps_time {
-            true => times.last = nanoseconds(request.timestamp),
-            false => times.catch_up(),
+        if self.keeps_time {
+            times.last = nanoseconds(request.timestamp)
+        } else {
+            times.catch_up()
         }
         let common = common_labels(headers);
         let mut labeler = self.labeler.lock().unwrap_or_else(PoisonError::into_inner);
@@ -273,15 +274,16 @@ impl Service {
                 continue;
             };
             let data = Bytes::from(data);
-            let subscription = match data.starts_with(&[0x1f, 0x8b, 8]) {
-                false => None,
-                true => match serde_json::from_slice::<Subscription>(&inflate(&data, share)?) {
+            let subscription = if !data.starts_with(&[0x1f, 0x8b, 8]) {
+                None
+            } else {
+                match serde_json::from_slice::<Subscription>(&inflate(&data, share)?) {
                     Ok(subscription) => Some(subscription),
                     Err(_) => {
                         undecoded += 1;
                         continue;
                     }
-                },
+                }
             };
             let set = labeler.begin();
             common
@@ -317,9 +319,10 @@ fn events(
 ) -> Vec<Entry> {
     let events = subscription.log_events.into_iter().map(|event| {
         let has_time = keeps_time && event.timestamp > 0;
-        let time = match has_time {
-            true => nanoseconds(event.timestamp),
-            false => times.next(),
+        let time = if has_time {
+            nanoseconds(event.timestamp)
+        } else {
+            times.next()
         };
         entry(event.message, time)
     });

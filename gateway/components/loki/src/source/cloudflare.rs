@@ -145,12 +145,13 @@ impl Arguments {
         }
         let fields = self.fields();
         let fields = fields.map_err(|why| ("fields_type", why))?;
-        match fields.is_empty() {
-            true => Err((
+        if fields.is_empty() {
+            Err((
                 "additional_fields",
                 "must not be empty when fields_type is \"custom\"".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -246,9 +247,10 @@ impl graph::Component for Component {
         let mut from = known.unwrap_or_else(|| latest().saturating_sub(range));
         while !stop.is_cancelled() {
             let until = from + range;
-            let wait = match until <= latest() {
-                false => until.saturating_sub(latest()).max(Duration::from_secs(1)),
-                true => match zone.fetch(from, until).await {
+            let wait = if until > latest() {
+                until.saturating_sub(latest()).max(Duration::from_secs(1))
+            } else {
+                match zone.fetch(from, until).await {
                     Ok(lines) => {
                         let nanoseconds = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
                         zone.forward(lines, position.to([nanoseconds])).await;
@@ -262,7 +264,7 @@ impl graph::Component for Component {
                         self.ctx.report(Health::unhealthy(why));
                         RETRY_DELAY
                     }
-                },
+                }
             };
             let _ = timeout(wait, stop.cancelled()).await;
         }
@@ -349,9 +351,10 @@ impl Zone<'_> {
             let batch = batch.map(|entry| (self.labels.clone(), entry));
             let loki = Loki::gather(batch);
             let (count, is_last) = (loki.entries(), rest.peek().is_none());
-            let notes = match is_last {
-                true => std::mem::take(&mut notes),
-                false => Vec::new(),
+            let notes = if is_last {
+                std::mem::take(&mut notes)
+            } else {
+                Vec::new()
             };
             if count == 0 {
                 for (tally, change) in notes {

@@ -148,9 +148,10 @@ pub struct FileMatch {
 
 impl FileMatch {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.sync_period.is_zero() {
-            true => Err(("sync_period", "must be greater than 0".to_owned())),
-            false => Ok(()),
+        if self.sync_period.is_zero() {
+            Err(("sync_period", "must be greater than 0".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }

@@ -83,12 +83,11 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        match has_port(&self.listen_address) {
-            true => Ok(()),
-            false => {
-                let reason = format!("{:?} is not host:port", self.listen_address);
-                Err(("listen_address", reason))
-            }
+        if has_port(&self.listen_address) {
+            Ok(())
+        } else {
+            let reason = format!("{:?} is not host:port", self.listen_address);
+            Err(("listen_address", reason))
         }
     }
 }

@@ -53,9 +53,10 @@ impl HealthErrors {
     }
 
     fn report(&self, known: &BTreeMap<String, String>) {
-        self.ctx.report(match known.is_empty() {
-            true => Health::healthy(self.fine),
-            false => Health::unhealthy(sum(known)),
+        self.ctx.report(if known.is_empty() {
+            Health::healthy(self.fine)
+        } else {
+            Health::unhealthy(sum(known))
         });
     }
 }

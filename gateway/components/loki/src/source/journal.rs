@@ -197,9 +197,10 @@ impl Component {
         let arguments = &self.arguments;
         let now = SystemTime::now();
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let oldest = match arguments.max_age.is_zero() {
-            true => Duration::ZERO,
-            false => now.saturating_sub(arguments.max_age),
+        let oldest = if arguments.max_age.is_zero() {
+            Duration::ZERO
+        } else {
+            now.saturating_sub(arguments.max_age)
         };
         let is_young = |cursor: &Cursor| Duration::from_micros(cursor.microseconds()) >= oldest;
         let mut command = Command::new("journalctl");
@@ -370,9 +371,10 @@ impl Reader {
     /// Converts one entry. Returns `None` if it has no message or relabeling drops it.
     fn line(&mut self, entry: &mut Entry) -> Option<(Arc<Labels>, batch::Entry)> {
         let fields = &mut entry.fields;
-        let line = match self.format_as_json {
-            true => json(fields),
-            false => fields.get("MESSAGE").to_owned(),
+        let line = if self.format_as_json {
+            json(fields)
+        } else {
+            fields.get("MESSAGE").to_owned()
         };
         if line.is_empty() {
             self.without_message.inc();

@@ -389,9 +389,10 @@ impl Lines {
                     continue;
                 }
                 let entry = Entry {
-                    timestamp_nanoseconds: match self.keeps_time {
-                        true => record.timestamp.saturating_mul(1_000_000),
-                        false => state.times.next(),
+                    timestamp_nanoseconds: if self.keeps_time {
+                        record.timestamp.saturating_mul(1_000_000)
+                    } else {
+                        state.times.next()
                     },
                     line: String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),
                     metadata: Vec::new(),
@@ -501,9 +502,10 @@ fn resume(committed: Option<i64>, position: Option<[u64; 2]>) -> Option<i64> {
         None => noted == NONE,
         Some(committed) => (noted == NONE || noted <= committed) && committed <= taken,
     };
-    match is_ours {
-        true => Some(taken.cast_signed()),
-        false => committed,
+    if is_ours {
+        Some(taken.cast_signed())
+    } else {
+        committed
     }
 }
 

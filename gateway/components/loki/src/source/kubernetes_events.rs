@@ -87,9 +87,10 @@ impl Arguments {
             );
             return Err(("namespaces", why));
         }
-        match self.namespaces.iter().any(String::is_empty) {
-            true => Err(("namespaces", "contains an empty name".to_owned())),
-            false => Ok(()),
+        if self.namespaces.iter().any(String::is_empty) {
+            Err(("namespaces", "contains an empty name".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }

@@ -63,9 +63,10 @@ impl<const N: usize> Pending<N> {
 
     /// Forwards the batch if it is full. Returns the number of entries forwarded.
     pub(super) async fn forward_full(&mut self) -> usize {
-        match self.lines.len() >= BATCH_LINES || self.bytes >= BATCH_BYTES {
-            true => self.flush().await,
-            false => 0,
+        if self.lines.len() >= BATCH_LINES || self.bytes >= BATCH_BYTES {
+            self.flush().await
+        } else {
+            0
         }
     }
 

@@ -186,9 +186,10 @@ pub struct CiscoComponents {
 
 impl CiscoComponents {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.parts() == Cisco::default() && !self.second_fractions {
-            true => Err(("enable_all", "or another argument must be true".to_owned())),
-            false => Ok(()),
+        if self.parts() == Cisco::default() && !self.second_fractions {
+            Err(("enable_all", "or another argument must be true".to_owned()))
+        } else {
+            Ok(())
         }
     }
 
@@ -282,9 +283,10 @@ impl ListenerBlock {
     }
 
     fn idle_timeout(&self) -> Duration {
-        match self.idle_timeout.is_zero() {
-            true => Duration::from_secs(120),
-            false => self.idle_timeout,
+        if self.idle_timeout.is_zero() {
+            Duration::from_secs(120)
+        } else {
+            self.idle_timeout
         }
     }
 }
@@ -398,9 +400,10 @@ impl graph::Component for Component {
             listeners.push(Arc::new(listener).listen(socket, stop.clone()));
         }
         // Without listeners, idle until cancelled.
-        match listeners.is_empty() {
-            true => stop.cancelled().await,
-            false => drop(join_all(listeners).await),
+        if listeners.is_empty() {
+            stop.cancelled().await
+        } else {
+            drop(join_all(listeners).await)
         }
         Ok(())
     }
@@ -494,9 +497,10 @@ impl senders::Datagrams for Datagrams {
 
     async fn read(&mut self, bytes: &[u8], from: SocketAddr) {
         let hosts_max = positive(self.reader.block().udp_host_cache_size, 128);
-        let peer = match self.reader.needs_peer() {
-            true => self.hosts.of(from.ip(), hosts_max).await,
-            false => Arc::new(Peer::default()),
+        let peer = if self.reader.needs_peer() {
+            self.hosts.of(from.ip(), hosts_max).await
+        } else {
+            Arc::new(Peer::default())
         };
         let framing = self.reader.block().framing();
         let taken = bytes.len().min(framing.message_bytes_max);

@@ -90,9 +90,10 @@ pub enum TokenType {
 
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, &'static str)> {
-        match self.token_type == TokenType::Id && self.audience.is_empty() {
-            true => Err(("audience", "must be set for an id_token")),
-            false => Ok(()),
+        if self.token_type == TokenType::Id && self.audience.is_empty() {
+            Err(("audience", "must be set for an id_token"))
+        } else {
+            Ok(())
         }
     }
 

@@ -103,12 +103,13 @@ impl Signing {
             "AWS_ROLE_SESSION_NAME" => given(&role.session_name).or_else(|| variable(name)),
             _ => variable(name),
         })?;
-        let own = match role.sts_region.is_empty() {
-            true => signer.region().to_owned(),
-            false => ["AWS_REGION", "AWS_DEFAULT_REGION"]
+        let own = if role.sts_region.is_empty() {
+            signer.region().to_owned()
+        } else {
+            ["AWS_REGION", "AWS_DEFAULT_REGION"]
                 .into_iter()
                 .find_map(&variable)
-                .unwrap_or_default(),
+                .unwrap_or_default()
         };
         Ok(Self {
             region: arguments.region.clone(),

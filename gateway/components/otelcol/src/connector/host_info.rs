@@ -52,12 +52,13 @@ impl Arguments {
         if self.host_identifiers.is_empty() {
             return Err(("host_identifiers", "must not be empty".to_owned()));
         }
-        match self.metrics_flush_interval.is_zero() {
-            true => Err((
+        if self.metrics_flush_interval.is_zero() {
+            Err((
                 "metrics_flush_interval",
                 "must be greater than 0".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -291,12 +291,13 @@ pub struct Events {
 
 impl Events {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.enabled && self.dimensions.is_empty() {
-            true => Err((
+        if self.enabled && self.dimensions.is_empty() {
+            Err((
                 "enabled",
                 "requires at least one dimension block".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -202,9 +202,10 @@ struct Printer {
 
 impl Printer {
     fn new(arguments: &Arguments, component: Arc<str>) -> Result<Self, String> {
-        let outputs = match arguments.use_internal_logger {
-            true => None,
-            false => Some(Outputs::new(&arguments.output_paths)),
+        let outputs = if arguments.use_internal_logger {
+            None
+        } else {
+            Some(Outputs::new(&arguments.output_paths))
         };
         Ok(Self {
             component,

@@ -299,9 +299,12 @@ impl Producer {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         check_brokers(&self.brokers).map_err(|why| ("brokers", why))?;
-        let exclusive = |one: bool, other: bool, name, why: &str| match one && other {
-            true => Err((name, why.to_owned())),
-            false => Ok(()),
+        let exclusive = |one: bool, other: bool, name, why: &str| {
+            if one && other {
+                Err((name, why.to_owned()))
+            } else {
+                Ok(())
+            }
         };
         exclusive(
             self.partition_logs_by_resource_attributes,

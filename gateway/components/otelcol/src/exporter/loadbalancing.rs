@@ -357,9 +357,10 @@ impl Component {
         removal: &Removal,
     ) -> Result<(), String> {
         loop {
-            let queues = match present.is_empty() {
-                true => Vec::new(),
-                false => self.ctx.services().log().queues(),
+            let queues = if present.is_empty() {
+                Vec::new()
+            } else {
+                self.ctx.services().log().queues()
             };
             for stats in queues {
                 let Some((owner, key)) = QueueKey::parse(&stats.name) else {

@@ -379,9 +379,10 @@ impl Destination for Backend {
     }
 
     fn ready(&self) -> Result<(), String> {
-        match self.has_endpoint {
-            true => ready(self.tls.as_ref()),
-            false => Err(format!("client.endpoint {NOWHERE}")),
+        if self.has_endpoint {
+            ready(self.tls.as_ref())
+        } else {
+            Err(format!("client.endpoint {NOWHERE}"))
         }
     }
 }

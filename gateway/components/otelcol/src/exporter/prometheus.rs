@@ -89,9 +89,10 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.gc_frequency.is_zero() {
-            true => Err(("gc_frequency", "must be greater than 0".to_owned())),
-            false => Ok(()),
+        if self.gc_frequency.is_zero() {
+            Err(("gc_frequency", "must be greater than 0".to_owned()))
+        } else {
+            Ok(())
         }
     }
 

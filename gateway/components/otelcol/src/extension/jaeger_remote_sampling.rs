@@ -100,9 +100,10 @@ const METADATA_UNUSED: &str = "has no effect: this component forwards no data";
 
 impl Arguments {
     fn check(&self) -> Result<(), String> {
-        match self.http.is_none() && self.grpc.is_none() {
-            true => Err("http or grpc must be configured to serve the document".to_owned()),
-            false => Ok(()),
+        if self.http.is_none() && self.grpc.is_none() {
+            Err("http or grpc must be configured to serve the document".to_owned())
+        } else {
+            Ok(())
         }
     }
 }

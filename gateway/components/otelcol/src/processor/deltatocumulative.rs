@@ -55,9 +55,10 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.max_stale.is_zero() {
-            true => Err(("max_stale", "must be greater than 0".to_owned())),
-            false => Ok(()),
+        if self.max_stale.is_zero() {
+            Err(("max_stale", "must be greater than 0".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }

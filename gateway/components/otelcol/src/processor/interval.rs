@@ -84,9 +84,10 @@ pub struct Passthrough {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.interval.is_zero() {
-            true => Err(("interval", "must be greater than 0".to_owned())),
-            false => Ok(()),
+        if self.interval.is_zero() {
+            Err(("interval", "must be greater than 0".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }

@@ -204,17 +204,15 @@ impl Processor for Pods {
     }
 
     async fn run(&self, _: &ComponentContext, stop: CancellationToken) -> Result<(), String> {
-        let ended = match self.arguments.passthrough {
-            true => {
-                self.keep(None);
-                self.state.send_replace(State::Ready);
-                stop.cancelled().await;
-                Ok(())
-            }
-            false => stop
-                .run_until_cancelled(self.watch_cluster())
+        let ended = if self.arguments.passthrough {
+            self.keep(None);
+            self.state.send_replace(State::Ready);
+            stop.cancelled().await;
+            Ok(())
+        } else {
+            stop.run_until_cancelled(self.watch_cluster())
                 .await
-                .unwrap_or(Ok(())),
+                .unwrap_or(Ok(()))
         };
         self.state.send_replace(match ended {
             // The component is restarted. In the meantime, data passes through without metadata.

@@ -135,9 +135,10 @@ impl Arguments {
             let reason = "is too small to encode in 14 hexadecimal digits";
             return Err(("sampling_percentage", reason.to_owned()));
         }
-        match (1..=DIGITS).contains(&self.sampling_precision) {
-            true => Ok(()),
-            false => Err(("sampling_precision", "must be between 1 and 14".to_owned())),
+        if (1..=DIGITS).contains(&self.sampling_precision) {
+            Ok(())
+        } else {
+            Err(("sampling_precision", "must be between 1 and 14".to_owned()))
         }
     }
 }

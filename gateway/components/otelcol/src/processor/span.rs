@@ -139,9 +139,10 @@ impl ToAttributes {
 
 impl StatusBlock {
     fn check(&self) -> Result<(), (&'static str, &'static str)> {
-        match self.code != Code::Error && !self.description.is_empty() {
-            true => Err(("description", "is allowed only with the code Error")),
-            false => Ok(()),
+        if self.code != Code::Error && !self.description.is_empty() {
+            Err(("description", "is allowed only with the code Error"))
+        } else {
+            Ok(())
         }
     }
 

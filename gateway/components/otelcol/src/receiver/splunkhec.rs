@@ -199,30 +199,27 @@ impl RouteHandler for Collector {
         let codec = self.ingest.codec(&head.headers)?;
         let parse_failure = ParseFailure::default();
         let raw = &*self.arguments.raw_path;
-        let taken = match matches!(path.strip_prefix(raw), Some("" | "/1.0")) {
-            true => {
-                self.check_output(Signal::Logs)?;
-                let form = self.raw(&head.uri, self.options(head), parse_failure.clone())?;
-                let taken = self
-                    .ingest
-                    .take(Signal::Logs, form, codec, head, body)
-                    .await;
-                taken.map(drop)
-            }
-            false => {
-                let outputs = &self.ingest.admission.outputs;
-                let first = match outputs.of(Signal::Logs).is_empty() {
-                    true => Signal::Metrics,
-                    false => Signal::Logs,
-                };
-                self.check_output(first)?;
-                match self.ingest.receive(first, codec, head, body).await {
-                    Ok(received) => {
-                        self.events(first, received, self.options(head), &parse_failure)
-                            .await
-                    }
-                    Err(refusal) => Err(refusal),
+        let taken = if matches!(path.strip_prefix(raw), Some("" | "/1.0")) {
+            self.check_output(Signal::Logs)?;
+            let form = self.raw(&head.uri, self.options(head), parse_failure.clone())?;
+            let taken = self
+                .ingest
+                .take(Signal::Logs, form, codec, head, body)
+                .await;
+            taken.map(drop)
+        } else {
+            let outputs = &self.ingest.admission.outputs;
+            let first = match outputs.of(Signal::Logs).is_empty() {
+                true => Signal::Metrics,
+                false => Signal::Logs,
+            };
+            self.check_output(first)?;
+            match self.ingest.receive(first, codec, head, body).await {
+                Ok(received) => {
+                    self.events(first, received, self.options(head), &parse_failure)
+                        .await
                 }
+                Err(refusal) => Err(refusal),
             }
         };
         Ok(match (taken, parse_failure.get()) {

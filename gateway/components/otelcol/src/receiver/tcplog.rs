@@ -76,21 +76,23 @@ pub struct Arguments {
 
 /// Validates `max_log_size`.
 pub(super) fn check_log_size(size: ByteSize) -> Result<(), String> {
-    match size.bytes() < LOG_SIZE_MIN {
-        true => Err(format!(
+    if size.bytes() < LOG_SIZE_MIN {
+        Err(format!(
             "must be equal to or greater than {LOG_SIZE_MIN} bytes"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
 /// Validates a listen address.
 pub(super) fn check_address(address: &str) -> Result<(), String> {
-    match has_port(address) {
-        true => Ok(()),
-        false => Err(format!(
+    if has_port(address) {
+        Ok(())
+    } else {
+        Err(format!(
             "must be host:port, such as \"0.0.0.0:514\", but is {address:?}"
-        )),
+        ))
     }
 }
 

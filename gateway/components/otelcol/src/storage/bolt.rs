@@ -148,9 +148,10 @@ impl Page {
         let (mut from, mut to) = (0, self.entries());
         while from < to {
             let middle = from + (to - from) / 2;
-            match self.key(middle, kind)?.0 <= key {
-                true => from = middle + 1,
-                false => to = middle,
+            if self.key(middle, kind)?.0 <= key {
+                from = middle + 1
+            } else {
+                to = middle
             }
         }
         Ok(from)

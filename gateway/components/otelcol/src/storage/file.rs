@@ -92,12 +92,13 @@ pub struct Compaction {
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let permissions = u32::from_str_radix(&self.directory_permissions, 8).ok();
-        match permissions.is_some_and(|bits| bits <= 0o777) {
-            true => Ok(()),
-            false => Err((
+        if permissions.is_some_and(|bits| bits <= 0o777) {
+            Ok(())
+        } else {
+            Err((
                 "directory_permissions",
                 "must be an octal number such as \"0750\"".to_owned(),
-            )),
+            ))
         }
     }
 }

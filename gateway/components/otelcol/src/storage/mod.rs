@@ -71,9 +71,12 @@ fn in_label(name: &str) -> String {
         label.push('_');
         label.push_str(part.get(4..).unwrap_or_default());
     }
-    let plain = |letter: char| match letter.is_ascii_alphanumeric() {
-        true => letter,
-        false => '_',
+    let plain = |letter: char| {
+        if letter.is_ascii_alphanumeric() {
+            letter
+        } else {
+            '_'
+        }
     };
     label.chars().map(plain).collect()
 }
@@ -83,9 +86,10 @@ fn file_name(name: &str) -> String {
     let is_safe = |letter: char| letter.is_ascii_alphanumeric() || ".-_".contains(letter);
     let mut safe = String::new();
     for letter in name.chars() {
-        match is_safe(letter) {
-            true => safe.push(letter),
-            false => safe.push_str(&format!("~{:04X}", u32::from(letter))),
+        if is_safe(letter) {
+            safe.push(letter)
+        } else {
+            safe.push_str(&format!("~{:04X}", u32::from(letter)))
         }
     }
     safe

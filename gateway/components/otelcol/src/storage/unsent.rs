@@ -217,11 +217,12 @@ impl Queue {
         found
             .map(|bytes| {
                 let is_plain = bytes.first() != Some(&WITH_CONTEXT);
-                match is_plain {
-                    true => Ok(bytes.into()),
-                    false => WithContext::decode(&*bytes)
+                if is_plain {
+                    Ok(bytes.into())
+                } else {
+                    WithContext::decode(&*bytes)
                         .map(|request| request.data)
-                        .map_err(io::Error::other),
+                        .map_err(io::Error::other)
                 }
             })
             .transpose()

@@ -124,9 +124,10 @@ impl Arguments {
 
     /// Name of the argument that lists the targets.
     fn list(&self) -> &'static str {
-        match self.blocks.is_empty() {
-            true => "targets",
-            false => "target",
+        if self.blocks.is_empty() {
+            "targets"
+        } else {
+            "target"
         }
     }
 

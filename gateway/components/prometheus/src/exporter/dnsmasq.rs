@@ -43,12 +43,11 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
-        match has_port(&self.address) {
-            true => Ok(()),
-            false => {
-                let why = format!("{:?} is not host:port, such as localhost:53", self.address);
-                Err(("address", why))
-            }
+        if has_port(&self.address) {
+            Ok(())
+        } else {
+            let why = format!("{:?} is not host:port, such as localhost:53", self.address);
+            Err(("address", why))
         }
     }
 }

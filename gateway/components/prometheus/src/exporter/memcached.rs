@@ -47,15 +47,14 @@ pub struct Arguments {
 
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
-        match self.address.starts_with('/') || has_port(&self.address) {
-            true => Ok(()),
-            false => {
-                let why = format!(
-                    "{:?} is not host:port, such as localhost:11211",
-                    self.address
-                );
-                Err(("address", why))
-            }
+        if self.address.starts_with('/') || has_port(&self.address) {
+            Ok(())
+        } else {
+            let why = format!(
+                "{:?} is not host:port, such as localhost:11211",
+                self.address
+            );
+            Err(("address", why))
         }
     }
 }

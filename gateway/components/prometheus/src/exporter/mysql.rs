@@ -205,9 +205,10 @@ impl Arguments {
         let all = |names: &[String]| -> Vec<&'static str> {
             names.iter().filter_map(|name| named(name)).collect()
         };
-        let mut chosen: BTreeSet<&'static str> = match self.set_collectors.is_empty() {
-            true => default_collectors().collect(),
-            false => all(&self.set_collectors).into_iter().collect(),
+        let mut chosen: BTreeSet<&'static str> = if self.set_collectors.is_empty() {
+            default_collectors().collect()
+        } else {
+            all(&self.set_collectors).into_iter().collect()
         };
         for name in all(&self.disable_collectors) {
             chosen.remove(name);

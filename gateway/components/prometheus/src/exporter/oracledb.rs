@@ -140,9 +140,10 @@ impl Arguments {
 
     fn warnings(&self) -> Vec<ArgumentError> {
         let has_blocks = !self.databases.is_empty();
-        let argument = match has_blocks {
-            true => "database",
-            false => "connection_string",
+        let argument = if has_blocks {
+            "database"
+        } else {
+            "connection_string"
         };
         let mut warnings = Vec::new();
         for database in self.databases().unwrap_or_default() {

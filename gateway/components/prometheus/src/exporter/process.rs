@@ -94,18 +94,20 @@ type ArgumentError = (&'static str, String);
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.procfs_path.is_empty() {
-            true => Err(("procfs_path", "must not be empty".to_owned())),
-            false => Ok(()),
+        if self.procfs_path.is_empty() {
+            Err(("procfs_path", "must not be empty".to_owned()))
+        } else {
+            Ok(())
         }
     }
 
     fn warnings(&self) -> Vec<ArgumentError> {
         let why = "is missing, so no process is tracked: add a matcher block with comm, exe or \
              cmdline";
-        match self.matcher.is_empty() {
-            true => vec![("matcher", why.to_owned())],
-            false => Vec::new(),
+        if self.matcher.is_empty() {
+            vec![("matcher", why.to_owned())]
+        } else {
+            Vec::new()
         }
     }
 }

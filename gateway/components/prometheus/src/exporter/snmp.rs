@@ -215,9 +215,10 @@ impl Arguments {
 
     /// Name of the argument that lists the devices.
     fn list(&self) -> &'static str {
-        match self.target.is_empty() {
-            true => "targets",
-            false => "target",
+        if self.target.is_empty() {
+            "targets"
+        } else {
+            "target"
         }
     }
 
@@ -332,9 +333,10 @@ fn modules(list: &str) -> Vec<String> {
         .filter(|name| !name.is_empty())
         .map(str::to_owned)
         .collect();
-    match names.is_empty() {
-        true => vec![MODULE.to_owned()],
-        false => names,
+    if names.is_empty() {
+        vec![MODULE.to_owned()]
+    } else {
+        names
     }
 }
 

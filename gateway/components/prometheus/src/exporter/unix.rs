@@ -559,9 +559,10 @@ impl Arguments {
     /// block.
     fn options(&self, warnings: &mut Vec<ArgumentError>) -> Result<Options, ArgumentError> {
         // As in Alloy, `device_include` overrides `device_exclude`.
-        let disks = match self.disk.device_include.is_empty() {
-            true => filter("disk", &self.disk.device_exclude, "")?,
-            false => filter("disk", "", &self.disk.device_include)?,
+        let disks = if self.disk.device_include.is_empty() {
+            filter("disk", &self.disk.device_exclude, "")?
+        } else {
+            filter("disk", "", &self.disk.device_include)?
         };
         let ignored = |block, pattern: &str| filter(block, pattern, "");
         let shown = |block, pattern: &str| filter(block, "", pattern);
@@ -648,9 +649,10 @@ impl Arguments {
 
     /// Applies `set_collectors`, `enable_collectors` and `disable_collectors` to the defaults.
     fn collectors(&self) -> Result<BTreeSet<&'static str>, ArgumentError> {
-        let mut chosen: BTreeSet<&'static str> = match self.set_collectors.is_empty() {
-            true => default_collectors().collect(),
-            false => named("set_collectors", &self.set_collectors)?,
+        let mut chosen: BTreeSet<&'static str> = if self.set_collectors.is_empty() {
+            default_collectors().collect()
+        } else {
+            named("set_collectors", &self.set_collectors)?
         };
         chosen.extend(named("enable_collectors", &self.enable_collectors)?);
         for name in named("disable_collectors", &self.disable_collectors)? {

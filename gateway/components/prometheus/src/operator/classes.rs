@@ -46,9 +46,10 @@ struct AttachMetadata {
 
 impl ScrapeClass {
     fn check(&self) -> Result<(), (&'static str, String)> {
-        match self.name.is_empty() {
-            true => Err(("name", "must not be empty".to_owned())),
-            false => Ok(()),
+        if self.name.is_empty() {
+            Err(("name", "must not be empty".to_owned()))
+        } else {
+            Ok(())
         }
     }
 

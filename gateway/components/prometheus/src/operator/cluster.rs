@@ -138,9 +138,12 @@ where
         let all = self.places.get(EVERYWHERE);
         let knows_all =
             all.is_some_and(NamespaceWatch::is_known) && namespaces.contains(EVERYWHERE);
-        let is_wanted = |namespace: &str| match knows_all {
-            true => namespace == EVERYWHERE,
-            false => namespaces.contains(namespace),
+        let is_wanted = |namespace: &str| {
+            if knows_all {
+                namespace == EVERYWHERE
+            } else {
+                namespaces.contains(namespace)
+            }
         };
         for namespace in namespaces.iter().filter(|namespace| is_wanted(namespace)) {
             if !self.places.contains_key(*namespace) {
@@ -162,9 +165,10 @@ where
     fn ensure_watches(&mut self, watch_context: &WatchContext, namespaces: &BTreeSet<&str>) {
         let all = self.places.get(EVERYWHERE);
         self.is_confined |= all.is_some_and(|all| all.seen.is_refused());
-        match namespaces.len() > NAMESPACES_MAX && !self.is_confined {
-            true => self.want(watch_context, &BTreeSet::from([EVERYWHERE])),
-            false => self.want(watch_context, namespaces),
+        if namespaces.len() > NAMESPACES_MAX && !self.is_confined {
+            self.want(watch_context, &BTreeSet::from([EVERYWHERE]))
+        } else {
+            self.want(watch_context, namespaces)
         }
     }
 }

@@ -63,9 +63,10 @@ pub(super) fn find(world: &mut ClusterObjects, job: &ScrapeJob, lists: &Lists) -
         Source::List(list) => lists.last(list).targets.unwrap_or_default(),
         Source::Objects(objects) => {
             // Attach node metadata only to jobs that request it.
-            let hidden = match objects.has_nodes {
-                true => None,
-                false => world.nodes.take(),
+            let hidden = if objects.has_nodes {
+                None
+            } else {
+                world.nodes.take()
             };
             let found = look(world, objects);
             world.nodes = hidden.or(world.nodes.take());

@@ -85,9 +85,10 @@ fn estimate(registers: impl Iterator<Item = u8>) -> u64 {
     }
     let alpha = 0.7213 / (1.0 + 1.079 / count);
     let raw = alpha * count * count / sum;
-    let found = match raw <= 2.5 * count && empty > 0.0 {
-        true => count * (count / empty).ln(),
-        false => raw,
+    let found = if raw <= 2.5 * count && empty > 0.0 {
+        count * (count / empty).ln()
+    } else {
+        raw
     };
     found.round() as u64
 }

@@ -277,9 +277,10 @@ impl Endpoint {
             let why = "sets Authorization, and other credentials are also set; keep one of them";
             return Err(("headers", why.to_owned()));
         }
-        match self.remote_timeout.is_zero() {
-            true => Err(("remote_timeout", "must be greater than zero".to_owned())),
-            false => Ok(()),
+        if self.remote_timeout.is_zero() {
+            Err(("remote_timeout", "must be greater than zero".to_owned()))
+        } else {
+            Ok(())
         }
     }
 

@@ -152,10 +152,7 @@ impl Backend {
         let fell_back = self
             .fallback()
             .is_some_and(|since| since.elapsed() < FALLBACK);
-        match fell_back {
-            true => Version::V1,
-            false => self.version,
-        }
+        if fell_back { Version::V1 } else { self.version }
     }
 
     /// Encodes a request.

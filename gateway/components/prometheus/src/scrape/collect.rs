@@ -594,12 +594,13 @@ impl Collector {
 
 /// Writes a staleness marker.
 fn write_end(writer: &mut SeriesWriter, labels: &[u8], is_histogram: bool, time: i64) {
-    match is_histogram {
-        false => writer.sample(labels, f64::from_bits(STALE_NAN), time, None),
-        true => writer
+    if !is_histogram {
+        writer.sample(labels, f64::from_bits(STALE_NAN), time, None)
+    } else {
+        writer
             .begin(labels)
             .histogram(&STALE_HISTOGRAM, time, None)
-            .finish(),
+            .finish()
     }
 }
 

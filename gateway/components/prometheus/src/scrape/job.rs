@@ -174,9 +174,10 @@ impl Job {
         let started = Instant::now();
         collector.begin(time);
         let asked = async {
-            match self.is_over {
-                true => Err("target_limit exceeded".to_owned().into()),
-                false => self.exchange.scrape(target, collector).await,
+            if self.is_over {
+                Err("target_limit exceeded".to_owned().into())
+            } else {
+                self.exchange.scrape(target, collector).await
             }
         };
         let limit = target.timeout;

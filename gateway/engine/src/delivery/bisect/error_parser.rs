@@ -274,9 +274,10 @@ fn format_series(labels: prometheus::Labels<'_>) -> [String; 2] {
     }
     let name = labels.get("__name__");
     let within = format!("{{{}}}", all.join(", "));
-    match others.is_empty() {
-        true => [within, name.to_owned()],
-        false => [within, format!("{name}{{{}}}", others.join(", "))],
+    if others.is_empty() {
+        [within, name.to_owned()]
+    } else {
+        [within, format!("{name}{{{}}}", others.join(", "))]
     }
 }
 

@@ -107,9 +107,10 @@ impl Answer {
             Some(value.to_str().ok()?.trim().parse().unwrap_or(0))
         };
         let written = WRITTEN.map(count);
-        match written == [None, None] && count(EXEMPLARS_WRITTEN).is_none() {
-            true => None,
-            false => Some(written.into_iter().flatten().sum()),
+        if written == [None, None] && count(EXEMPLARS_WRITTEN).is_none() {
+            None
+        } else {
+            Some(written.into_iter().flatten().sum())
         }
     }
 

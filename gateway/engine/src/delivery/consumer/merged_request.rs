@@ -141,9 +141,10 @@ impl MergedRequest {
 
     /// The uncompressed body of a range of items.
     pub(crate) fn body(&self, items: &Range<u64>) -> Result<Bytes, CodecError> {
-        match *items == (0..self.items) {
-            true => self.plain(),
-            false => self.select(&items.clone().collect::<Vec<_>>()),
+        if *items == (0..self.items) {
+            self.plain()
+        } else {
+            self.select(&items.clone().collect::<Vec<_>>())
         }
     }
 
@@ -157,9 +158,10 @@ impl MergedRequest {
             }
             let plain = record.plain()?;
             let is_wanted = |item| own.binary_search(&(span.start + item)).is_ok();
-            bodies.push(match own.len() as u64 == record.items {
-                true => plain,
-                false => self.payload_format.select(&plain, is_wanted),
+            bodies.push(if own.len() as u64 == record.items {
+                plain
+            } else {
+                self.payload_format.select(&plain, is_wanted)
             });
         }
         Ok(self.payload_format.merge(&bodies))

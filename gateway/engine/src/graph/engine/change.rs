@@ -20,9 +20,10 @@ impl Engine {
         loop {
             let waits = self.state.lock().await.nodes.values().any(Node::waits);
             let again = async {
-                match waits {
-                    true => tokio::time::sleep(RETRY).await,
-                    false => std::future::pending().await,
+                if waits {
+                    tokio::time::sleep(RETRY).await
+                } else {
+                    std::future::pending().await
                 }
             };
             tokio::select! {

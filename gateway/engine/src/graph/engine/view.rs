@@ -183,9 +183,10 @@ fn edges<'a>(shown: &[(&'a Node, NodeKind)]) -> HashMap<&'a str, Vec<String>> {
             let Some(takes_data) = takes_data(target, export) else {
                 continue;
             };
-            let (from, to) = match takes_data {
-                true => (user, &target.planned),
-                false => (&target.planned, user),
+            let (from, to) = if takes_data {
+                (user, &target.planned)
+            } else {
+                (&target.planned, user)
             };
             let to = local(&to.id).to_owned();
             let known = edges.entry(&from.id).or_default();

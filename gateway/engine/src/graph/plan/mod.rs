@@ -123,9 +123,10 @@ impl<'a> Plan<'a> {
         let (declares, catalogue) = identify::catalogue(space, blocks, rules, diagnostics);
         let mut nodes = Vec::with_capacity(blocks.len());
         for (at, declares) in blocks.iter().zip(declares) {
-            let kind = match declares {
-                true => Ok(Kind::Declare),
-                false => identify::kind(space, &catalogue, at, rules),
+            let kind = if declares {
+                Ok(Kind::Declare)
+            } else {
+                identify::kind(space, &catalogue, at, rules)
             };
             let kind = kind.unwrap_or_else(|refusal| {
                 diagnostics.push(refusal);

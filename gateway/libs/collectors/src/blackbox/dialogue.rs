@@ -50,9 +50,10 @@ struct Label {
 impl Step {
     /// Rejects conflicting settings.
     pub(super) fn check(&self) -> Result<(), String> {
-        match self.expect.is_some() && !self.expect_bytes.is_empty() {
-            true => Err("expect and expect_bytes are mutually exclusive".to_owned()),
-            false => Ok(()),
+        if self.expect.is_some() && !self.expect_bytes.is_empty() {
+            Err("expect and expect_bytes are mutually exclusive".to_owned())
+        } else {
+            Ok(())
         }
     }
 }

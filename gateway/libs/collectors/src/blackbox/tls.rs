@@ -109,9 +109,10 @@ impl TlsSettings {
             return Ok(SYSTEM_ROOTS.clone());
         }
         let found = Authorities::of(certificates(&self.ca, &self.ca_file)?);
-        match found.store.is_empty() {
-            true => Err("ca_file contains no valid CA certificate".to_owned()),
-            false => Ok(Arc::new(found)),
+        if found.store.is_empty() {
+            Err("ca_file contains no valid CA certificate".to_owned())
+        } else {
+            Ok(Arc::new(found))
         }
     }
 
@@ -387,9 +388,10 @@ impl ServerCertVerifier for RecordingVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let checked = match self.trusts_all {
-            true => Ok(Vec::new()),
-            false => self.check(certificate, others, name, now),
+        let checked = if self.trusts_all {
+            Ok(Vec::new())
+        } else {
+            self.check(certificate, others, name, now)
         };
         let all = std::iter::once(certificate).chain(others);
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);

@@ -26,16 +26,17 @@ pub(super) fn metric(namespace: &str, name: &str, statistic: &str) -> String {
 
 /// Builds the label name for a dimension or tag. Returns `None` if the result is invalid.
 pub(super) fn label(prefix: &str, name: &str, is_snake: bool) -> Option<String> {
-    let name = match is_snake {
-        true => snake(name),
-        false => name.chars().fold(String::new(), |mut text, letter| {
+    let name = if is_snake {
+        snake(name)
+    } else {
+        name.chars().fold(String::new(), |mut text, letter| {
             match letter {
                 '%' => text.push_str("_percent"),
                 letter if is_separator(letter) => text.push('_'),
                 letter => text.push(letter),
             }
             text
-        }),
+        })
     };
     let is_fine = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let begins_well = name.starts_with(|letter: char| !letter.is_ascii_digit());

@@ -34,9 +34,10 @@ fn aws() -> Aws {
                 let queries = asked["MetricDataQueries"].as_array().unwrap();
                 let results = queries.iter().map(|query| {
                     let of = &query["MetricStat"]["Metric"]["Dimensions"][0]["Value"];
-                    let (values, times) = match of == "m5" {
-                        true => (json!([]), json!([])),
-                        false => (json!([7.5, 1]), json!([1_700_000_000, 1_600_000_000])),
+                    let (values, times) = if of == "m5" {
+                        (json!([]), json!([]))
+                    } else {
+                        (json!([7.5, 1]), json!([1_700_000_000, 1_600_000_000]))
                     };
                     json!({"Id": query["Id"], "Values": values, "Timestamps": times})
                 });

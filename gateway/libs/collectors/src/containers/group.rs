@@ -127,9 +127,10 @@ impl Group<'_> {
     }
 
     pub(super) fn activity(&self) -> Activity {
-        let (cpu, memory) = match self.hierarchy.is_unified {
-            true => ("cpu.stat", "memory.current"),
-            false => ("cpuacct.usage", "memory.usage_in_bytes"),
+        let (cpu, memory) = if self.hierarchy.is_unified {
+            ("cpu.stat", "memory.current")
+        } else {
+            ("cpuacct.usage", "memory.usage_in_bytes")
         };
         Activity {
             cpu: self.text("cpuacct", cpu),
@@ -207,27 +208,30 @@ impl Group<'_> {
         let stat = self.fields("memory", "memory.stat");
         let is_unified = self.hierarchy.is_unified;
         // cgroup v1 has separate `total_` fields that include descendants.
-        let get = |new: &str, old: &str| match is_unified {
-            true => stat.get(new),
-            false => stat
-                .get(old)
-                .or_else(|| stat.get(old.trim_start_matches("total_"))),
+        let get = |new: &str, old: &str| {
+            if is_unified {
+                stat.get(new)
+            } else {
+                stat.get(old)
+                    .or_else(|| stat.get(old.trim_start_matches("total_")))
+            }
         };
         // The cgroup v2 root has no such file.
         let usage = activity.memory.as_deref().and_then(number);
         let usage = usage.or_else(|| Some(stat.get("anon")? + stat.get("file")?));
         let inactive = get("inactive_file", "total_inactive_file");
-        let (peak, swap, kernel) = match is_unified {
-            true => (
+        let (peak, swap, kernel) = if is_unified {
+            (
                 self.number("memory", "memory.peak"),
                 self.number("memory", "memory.swap.current"),
                 stat.get("kernel"),
-            ),
-            false => (
+            )
+        } else {
+            (
                 self.number("memory", "memory.max_usage_in_bytes"),
                 get("", "total_swap"),
                 self.number("memory", "memory.kmem.usage_in_bytes"),
-            ),
+            )
         };
         let working_set = usage.map(|usage| (usage - inactive.unwrap_or_default()).max(0.0));
         for (name, value) in [
@@ -320,9 +324,10 @@ impl Group<'_> {
     }
 
     pub(super) fn oom_kills(&self, samples: &mut Samples) {
-        let file = match self.hierarchy.is_unified {
-            true => "memory.events",
-            false => "memory.oom_control",
+        let file = if self.hierarchy.is_unified {
+            "memory.events"
+        } else {
+            "memory.oom_control"
         };
         let kills = self.fields("memory", file).get("oom_kill");
         let help = "Number of processes killed by the OOM killer.";

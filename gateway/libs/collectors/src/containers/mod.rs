@@ -444,12 +444,13 @@ fn machine(paths: &Paths, page: &mut Page) {
 
 /// Builds a label name. As in cAdvisor, invalid characters become underscores.
 pub fn label_name(prefix: &str, name: &str) -> String {
-    let letters = name
-        .chars()
-        .map(|letter| match letter.is_ascii_alphanumeric() {
-            true => letter,
-            false => '_',
-        });
+    let letters = name.chars().map(|letter| {
+        if letter.is_ascii_alphanumeric() {
+            letter
+        } else {
+            '_'
+        }
+    });
     prefix.chars().chain(letters).collect()
 }
 

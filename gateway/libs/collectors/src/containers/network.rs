@@ -25,12 +25,13 @@ const COLUMNS: [(usize, &str); 8] = [
 pub(super) fn write_metrics(paths: &Paths, group: &Group, page: &mut Page, labels: &Labels) {
     let of = |pid: &str| fs::read_link(process(paths, pid).path.join("ns/net")).ok();
     let machines = of("1");
-    let pid = match group.is_root() {
-        true => "1".to_owned(),
-        false => match group.first_process() {
+    let pid = if group.is_root() {
+        "1".to_owned()
+    } else {
+        match group.first_process() {
             Some(pid) if of(&pid).is_some_and(|own| Some(own) != machines) => pid,
             _ => return,
-        },
+        }
     };
     let text = process(paths, &pid).text("net/dev").unwrap_or_default();
     for line in text.lines() {

@@ -175,9 +175,10 @@ impl Elasticsearch {
         };
         let stats = format!("/_all/_stats?ignore_unavailable=true{level}");
         let aliases = async {
-            match self.options.aliases {
-                true => self.web.json("/_alias").await,
-                false => Ok(Aliases::new()),
+            if self.options.aliases {
+                self.web.json("/_alias").await
+            } else {
+                Ok(Aliases::new())
             }
         };
         tokio::try_join!(self.web.json(&stats), aliases)

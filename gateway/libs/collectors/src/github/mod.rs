@@ -242,9 +242,10 @@ impl GitHub {
                     body: answer.body,
                 };
                 let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-                match found.tag.is_empty() {
-                    true => kept.remove(path),
-                    false => kept.insert(path.to_owned(), found.clone()),
+                if found.tag.is_empty() {
+                    kept.remove(path)
+                } else {
+                    kept.insert(path.to_owned(), found.clone())
                 };
                 Ok(found)
             }

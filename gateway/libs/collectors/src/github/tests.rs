@@ -46,12 +46,11 @@ fn github(in_full: Arc<AtomicUsize>) -> HttpTransport {
             }
         };
         let is_known = request.headers().get(header::IF_NONE_MATCH).is_some();
-        let answer = match is_known {
-            true => answer.status(304).body(Bytes::new()),
-            false => {
-                in_full.fetch_add(1, Ordering::Relaxed);
-                answer.body(body.into())
-            }
+        let answer = if is_known {
+            answer.status(304).body(Bytes::new())
+        } else {
+            in_full.fetch_add(1, Ordering::Relaxed);
+            answer.body(body.into())
         };
         Box::pin(async { answer.map_err(|error| error.to_string()) })
     })

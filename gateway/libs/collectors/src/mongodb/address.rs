@@ -200,9 +200,10 @@ fn place(host: &str, is_service: bool) -> String {
     let has_port = host
         .rsplit_once(':')
         .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    match has_port || is_service || host.starts_with('/') {
-        true => host,
-        false => format!("{host}:{PORT}"),
+    if has_port || is_service || host.starts_with('/') {
+        host
+    } else {
+        format!("{host}:{PORT}")
     }
 }
 

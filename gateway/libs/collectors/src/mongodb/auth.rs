@@ -35,9 +35,10 @@ impl Account {
         offered: &[&str],
         connection: &mut Connection,
     ) -> Result<(), String> {
-        let strongest = match offered.contains(&"SCRAM-SHA-256") {
-            true => "SCRAM-SHA-256",
-            false => "SCRAM-SHA-1",
+        let strongest = if offered.contains(&"SCRAM-SHA-256") {
+            "SCRAM-SHA-256"
+        } else {
+            "SCRAM-SHA-1"
         };
         let (name, password) = (&*self.name, self.password.expose());
         match self.mechanism.as_deref().unwrap_or(strongest) {
@@ -206,12 +207,11 @@ fn salted<D: Digest>(password: &[u8], salt: &[u8], rounds: u32) -> Vec<u8> {
 /// HMAC (RFC 2104) for hashes with 64-byte blocks.
 fn hmac<D: Digest>(key: &[u8], text: &[u8]) -> Vec<u8> {
     let mut block = [0; 64];
-    match key.len() > block.len() {
-        true => {
-            let key = D::digest(key);
-            block[..key.len()].copy_from_slice(&key);
-        }
-        false => block[..key.len()].copy_from_slice(key),
+    if key.len() > block.len() {
+        let key = D::digest(key);
+        block[..key.len()].copy_from_slice(&key);
+    } else {
+        block[..key.len()].copy_from_slice(key)
     }
     let inner = D::new()
         .chain_update(block.map(|byte| byte ^ 0x36))

@@ -108,9 +108,12 @@ impl Server {
         };
         let reached = timeout(LIMIT, reached).await;
         let reached = reached.unwrap_or_else(|_| Err(format!("timed out after {LIMIT:?}")));
-        reached.map_err(|why: String| match why.contains(place) {
-            true => why,
-            false => format!("{place}: {why}"),
+        reached.map_err(|why: String| {
+            if why.contains(place) {
+                why
+            } else {
+                format!("{place}: {why}")
+            }
         })
     }
 

@@ -96,9 +96,10 @@ pub(super) fn metric(path: &str) -> String {
             _ => name.push('_'),
         }
     }
-    match name.ends_with('_') {
-        true => name.trim_end_matches('_').to_owned(),
-        false => name,
+    if name.ends_with('_') {
+        name.trim_end_matches('_').to_owned()
+    } else {
+        name
     }
 }
 

@@ -106,16 +106,18 @@ impl<'a, 'b> Samples<'a, 'b> {
         let sample = legacy::replaced(Sample {
             name: names::metric(&path),
             help: path,
-            kind: match is_count {
-                true => MetricKind::Counter,
-                false => MetricKind::Unknown,
+            kind: if is_count {
+                MetricKind::Counter
+            } else {
+                MetricKind::Unknown
             },
             labels,
             value,
         });
-        let old = match has_old_names {
-            true => legacy::old(&sample),
-            false => Vec::new(),
+        let old = if has_old_names {
+            legacy::old(&sample)
+        } else {
+            Vec::new()
         };
         self.write(sample);
         old.into_iter().for_each(|old| self.write(old));

@@ -185,9 +185,10 @@ impl Metric {
 
     fn write(&self, rows: &Rows, row: &[Option<String>], page: &mut Exposition) {
         let value = |column: &str| rows.value(row, column);
-        let kind = match self.kind.eq_ignore_ascii_case("counter") {
-            true => MetricKind::Counter,
-            false => MetricKind::Gauge,
+        let kind = if self.kind.eq_ignore_ascii_case("counter") {
+            MetricKind::Counter
+        } else {
+            MetricKind::Gauge
         };
         let time = match &*self.timestamp_value {
             "" => None,

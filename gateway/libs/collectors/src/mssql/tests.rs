@@ -68,9 +68,10 @@ async fn serve(mut stream: Stream, tls: Option<TlsAcceptor>) {
     reply(&mut stream, &[&[0xad, 0, 0][..], &DONE].concat()).await;
     while let Ok(asked) = packets::receive(&mut stream).await {
         let sql = asked[22..].to_vec();
-        let answer = match sql == letters("SELECT 7") || sql == letters("SELECT 1") {
-            true => seven(),
-            false => refusal("Invalid object name."),
+        let answer = if sql == letters("SELECT 7") || sql == letters("SELECT 1") {
+            seven()
+        } else {
+            refusal("Invalid object name.")
         };
         reply(&mut stream, &answer).await;
     }

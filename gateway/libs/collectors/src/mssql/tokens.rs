@@ -44,9 +44,10 @@ impl Answer {
                         let is_missing = missing
                             .get(index / 8)
                             .is_some_and(|byte| byte >> (index % 8) & 1 == 1);
-                        row.push(match is_missing {
-                            true => None,
-                            false => kind.value(&mut reader)?,
+                        row.push(if is_missing {
+                            None
+                        } else {
+                            kind.value(&mut reader)?
                         });
                     }
                     if is_first {

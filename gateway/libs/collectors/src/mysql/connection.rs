@@ -91,9 +91,10 @@ impl Connection {
 }
 
 fn settings(login: &Login, version: Version) -> Vec<String> {
-    let mut settings = vec![match version[0] >= MARIADB {
-        true => format!("max_statement_time = {}", login.statement_seconds),
-        false => format!("max_execution_time = {}", login.statement_seconds * 1000),
+    let mut settings = vec![if version[0] >= MARIADB {
+        format!("max_statement_time = {}", login.statement_seconds)
+    } else {
+        format!("max_execution_time = {}", login.statement_seconds * 1000)
     }];
     settings.extend(
         login

@@ -384,9 +384,10 @@ impl Mysql {
         } else {
             "now(6)"
         };
-        let tables = match options.databases.is_empty() {
-            true => USERS.to_owned(),
-            false => format!("table_schema IN ({})", list(&options.databases)),
+        let tables = if options.databases.is_empty() {
+            USERS.to_owned()
+        } else {
+            format!("table_schema IN ({})", list(&options.databases))
         };
         [
             ("now", now.to_owned()),

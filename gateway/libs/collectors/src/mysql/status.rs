@@ -44,9 +44,12 @@ fn pairs(rows: &Rows) -> impl Iterator<Item = (String, &str)> {
 
 /// Sanitizes a variable name for use in a metric name.
 pub(super) fn plain_name(name: &str) -> String {
-    let letter = |letter: char| match letter.is_ascii_alphanumeric() {
-        true => letter.to_ascii_lowercase(),
-        false => '_',
+    let letter = |letter: char| {
+        if letter.is_ascii_alphanumeric() {
+            letter.to_ascii_lowercase()
+        } else {
+            '_'
+        }
     };
     name.chars().map(letter).collect()
 }

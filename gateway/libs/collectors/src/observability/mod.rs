@@ -297,9 +297,10 @@ async fn send_checks<const N: usize>(
         }
     }
     teller.send_lines(lines).await;
-    match failed.is_empty() {
-        true => Ok(()),
-        false => Err(failed.join("; ")),
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(failed.join("; "))
     }
 }
 

@@ -86,8 +86,9 @@ impl File {
 fn parse(path: &Path, bytes: &[u8]) -> Result<Metrics, String> {
     let file = SourceFile::from_bytes("", bytes);
     let text = file.text().trim_start_matches('\u{feff}');
-    match path.to_string_lossy().to_lowercase().ends_with("toml") {
-        true => metric::from_toml(text),
-        false => metric::from_yaml(text),
+    if path.to_string_lossy().to_lowercase().ends_with("toml") {
+        metric::from_toml(text)
+    } else {
+        metric::from_yaml(text)
     }
 }

@@ -63,11 +63,11 @@ impl Source {
     pub fn parse(text: &str, login: Login) -> Result<Self, String> {
         let (user, password, rest) = split_login(text.trim(), login)?;
         let is_descriptor = rest.starts_with('(');
-        let (rest, options) = match is_descriptor {
-            true => rest
-                .find(")?")
-                .map_or((rest, ""), |at| (&rest[..=at], &rest[at + 2..])),
-            false => rest.split_once('?').unwrap_or((rest, "")),
+        let (rest, options) = if is_descriptor {
+            rest.find(")?")
+                .map_or((rest, ""), |at| (&rest[..=at], &rest[at + 2..]))
+        } else {
+            rest.split_once('?').unwrap_or((rest, ""))
         };
         if rest.contains('@') && !is_descriptor {
             return Err(format!(
@@ -141,9 +141,10 @@ impl Source {
 
     /// Builds the driver's configuration, which may read `tnsnames.ora`.
     pub(super) fn config(&self) -> Result<Config, String> {
-        let address = match self.address.starts_with('(') {
-            true => self.address.clone(),
-            false => look_up(&self.address)?,
+        let address = if self.address.starts_with('(') {
+            self.address.clone()
+        } else {
+            look_up(&self.address)?
         };
         let mut config = Config::default()
             .set_connect_string(&address)

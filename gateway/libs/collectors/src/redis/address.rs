@@ -82,9 +82,10 @@ impl Address {
             _ => (host, ""),
         };
         let name = if name.is_empty() { "localhost" } else { name };
-        let name = match name.contains(':') && !name.starts_with('[') {
-            true => format!("[{name}]"),
-            false => name.to_owned(),
+        let name = if name.contains(':') && !name.starts_with('[') {
+            format!("[{name}]")
+        } else {
+            name.to_owned()
         };
         let port = if port.is_empty() { PORT } else { port };
         if port.parse::<u16>().is_err() {

@@ -208,9 +208,10 @@ fn numbers(value: &str) -> BTreeMap<&str, f64> {
 fn of_master(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("master_")?;
     let behind_number = rest.trim_start_matches(|letter: char| letter.is_ascii_digit());
-    match behind_number.len() == rest.len() {
-        true => Some(rest),
-        false => behind_number.strip_prefix('_'),
+    if behind_number.len() == rest.len() {
+        Some(rest)
+    } else {
+        behind_number.strip_prefix('_')
     }
 }
 

@@ -145,9 +145,10 @@ pub(super) async fn cluster(
 pub(super) async fn tile38(client: &mut Client, metrics: &mut Metrics<'_>) -> Result<(), Error> {
     let server = client.execute(&[b"SERVER", b"EXT"]).await?;
     for (name, value) in server.pairs() {
-        let name = match name.starts_with("tile38_") {
-            true => name,
-            false => format!("tile38_{name}"),
+        let name = if name.starts_with("tile38_") {
+            name
+        } else {
+            format!("tile38_{name}")
         };
         field(&name, &value.text().unwrap_or_default(), false, metrics);
     }

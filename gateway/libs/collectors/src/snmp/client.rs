@@ -62,13 +62,14 @@ impl DeviceAddress {
             _ => (place, PORT),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        match host.is_empty() {
-            true => Err(format!("missing host in {text:?}")),
-            false => Ok(Self {
+        if host.is_empty() {
+            Err(format!("missing host in {text:?}"))
+        } else {
+            Ok(Self {
                 is_tcp,
                 host: host.to_owned(),
                 port,
-            }),
+            })
         }
     }
 
@@ -76,17 +77,16 @@ impl DeviceAddress {
         let addresses = tokio::net::lookup_host((&*self.host, self.port)).await;
         let mut addresses = addresses.map_err(|error| error.to_string())?;
         let address = addresses.next().ok_or("host name resolves to no address")?;
-        let transport = match self.is_tcp {
-            true => TcpTransport::connect(address).await.map(Into::into),
-            false => {
-                let any: SocketAddr = match address.is_ipv4() {
-                    true => (Ipv4Addr::UNSPECIFIED, 0).into(),
-                    false => (Ipv6Addr::UNSPECIFIED, 0).into(),
-                };
-                let socket = UdpTransport::bind(any.to_string()).await;
-                let device = socket.and_then(|socket| socket.handle(address));
-                device.map(|device| device.strict_source(!takes_any_source).into())
-            }
+        let transport = if self.is_tcp {
+            TcpTransport::connect(address).await.map(Into::into)
+        } else {
+            let any: SocketAddr = match address.is_ipv4() {
+                true => (Ipv4Addr::UNSPECIFIED, 0).into(),
+                false => (Ipv6Addr::UNSPECIFIED, 0).into(),
+            };
+            let socket = UdpTransport::bind(any.to_string()).await;
+            let device = socket.and_then(|socket| socket.handle(address));
+            device.map(|device| device.strict_source(!takes_any_source).into())
         };
         transport.map_err(|error| error.to_string())
     }
@@ -129,9 +129,10 @@ impl Device {
         let walk = WalkOptions {
             method: WalkMethod::Auto,
             max_repetitions: requests.max_repetitions.max(1),
-            ordering: match requests.takes_any_order {
-                true => OidOrdering::AllowNonIncreasing,
-                false => OidOrdering::Strict,
+            ordering: if requests.takes_any_order {
+                OidOrdering::AllowNonIncreasing
+            } else {
+                OidOrdering::Strict
             },
             result_limit: Some(OBJECTS_MAX),
         };

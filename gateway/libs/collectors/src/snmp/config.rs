@@ -302,9 +302,10 @@ impl Lookup {
             "enum_values",
         ])?;
         let by = fields.get("labels").texts()?;
-        let (oid, kind) = match by.is_empty() {
-            true => (Oid::empty(), Type::OctetString),
-            false => (oid(&fields.get("oid"))?, text_type(&fields.get("type"))?),
+        let (oid, kind) = if by.is_empty() {
+            (Oid::empty(), Type::OctetString)
+        } else {
+            (oid(&fields.get("oid"))?, text_type(&fields.get("type"))?)
         };
         Ok(Self {
             by,
@@ -325,9 +326,10 @@ impl Extract {
         let compiled = compile(&format!("^(?:{})$", pattern.text()?));
         Ok(Self {
             pattern: compiled.map_err(|why| pattern.invalid(why))?,
-            value: match value.is_absent() {
-                true => "$1".to_owned(),
-                false => value.text()?,
+            value: if value.is_absent() {
+                "$1".to_owned()
+            } else {
+                value.text()?
             },
         })
     }

@@ -168,14 +168,13 @@ impl Sink<'_, '_> {
             Kind::EnumAsStateSet => return self.states(as_number as i64),
             Kind::Bits => return self.bits(octets(value)),
             Kind::Text(kind) => {
-                let kind = match kind.is_combined() {
-                    true => {
-                        let column = before(metric.oid.arcs()).into_iter();
-                        let before = objects.get(&Oid::new(column.chain(index.iter().copied())));
-                        let found = before.and_then(|it| kind.by_number(number(it) as i64));
-                        found.unwrap_or(Type::OctetString)
-                    }
-                    false => *kind,
+                let kind = if kind.is_combined() {
+                    let column = before(metric.oid.arcs()).into_iter();
+                    let before = objects.get(&Oid::new(column.chain(index.iter().copied())));
+                    let found = before.and_then(|it| kind.by_number(number(it) as i64));
+                    found.unwrap_or(Type::OctetString)
+                } else {
+                    *kind
                 };
                 let text = value_text(value, kind, &metric.display_hint);
                 if !metric.extracts.is_empty() {

@@ -268,9 +268,10 @@ fn hinted(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
         }
         last = rest;
         let part = Part::take(&mut rest)?;
-        let repeat = match part.is_repeated {
-            true => usize::from(*bytes.split_off_first()?),
-            false => 1,
+        let repeat = if part.is_repeated {
+            usize::from(*bytes.split_off_first()?)
+        } else {
+            1
         };
         for round in 1..=repeat {
             if bytes.is_empty() {
@@ -321,10 +322,7 @@ impl Part {
             Some(first)
         };
         let separator = sign();
-        let terminator = match is_repeated {
-            true => sign(),
-            false => None,
-        };
+        let terminator = if is_repeated { sign() } else { None };
         Some(Self {
             is_repeated,
             length,

@@ -105,9 +105,10 @@ impl Mappings {
             let is_regex = entry.is_regex(&file.defaults);
             // Globs are tried before regular expressions. With glob ordering disabled, the glob
             // whose leading segments are more specific wins.
-            let vague: Vec<bool> = match file.defaults.glob_disable_ordering && !is_regex {
-                true => entry.r#match.split('.').map(|part| part == "*").collect(),
-                false => Vec::new(),
+            let vague: Vec<bool> = if file.defaults.glob_disable_ordering && !is_regex {
+                entry.r#match.split('.').map(|part| part == "*").collect()
+            } else {
+                Vec::new()
             };
             rules.push(((is_regex, vague), rule));
         }
@@ -277,9 +278,10 @@ impl Entry {
             _ => {}
         }
         Ok(Rule {
-            pattern: match self.is_regex(defaults) {
-                true => regex(&self.r#match)?,
-                false => glob(&self.r#match)?,
+            pattern: if self.is_regex(defaults) {
+                regex(&self.r#match)?
+            } else {
+                glob(&self.r#match)?
             },
             kind: self.match_metric_type,
             is_dropped,

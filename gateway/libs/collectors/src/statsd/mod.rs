@@ -114,9 +114,10 @@ impl Statsd {
             *state.counts.errors.entry("empty_metric_name").or_default() += times;
             return;
         }
-        match is_mapped {
-            true => *state.counts.actions.entry("map").or_default() += times,
-            false => state.counts.unmapped += times,
+        if is_mapped {
+            *state.counts.actions.entry("map").or_default() += times
+        } else {
+            state.counts.unmapped += times
         }
         if event.kind == Kind::Counter && event.value * mapped.scale < 0.0 {
             *state

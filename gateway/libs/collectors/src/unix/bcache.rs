@@ -71,9 +71,10 @@ pub(super) fn bcache(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
                 continue;
             };
             let name = format!("node_bcache_{name}");
-            match is_counter {
-                true => page.counter(&name, HELP, &[of], value / unit),
-                false => page.gauge(&name, HELP, &[of], value / unit),
+            if is_counter {
+                page.counter(&name, HELP, &[of], value / unit)
+            } else {
+                page.gauge(&name, HELP, &[of], value / unit)
             }
         }
         for folder in set.subdirectories("") {

@@ -52,9 +52,10 @@ pub(super) fn hwmon(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
         // Several chips on one device are distinguished by name.
         if chip_ids[&chip_id] > 1 {
             let called = sanitize(&name);
-            let suffix = match called.is_empty() || names[&(chip_id, name)] > 1 {
-                true => sanitize(&folder.name),
-                false => called,
+            let suffix = if called.is_empty() || names[&(chip_id, name)] > 1 {
+                sanitize(&folder.name)
+            } else {
+                called
             };
             chip = format!("{chip}_{suffix}");
         }
@@ -137,10 +138,13 @@ fn parts(file: &str) -> Option<(&'static str, u32, &str)> {
     let (kind, rest) = file.split_at(end);
     let (kind, property) = match rest {
         // "intrusion" has no property, and "power_average" has no number.
-        "" => match KINDS.contains(&kind) {
-            true => (kind, ""),
-            false => kind.split_once('_')?,
-        },
+        "" => {
+            if KINDS.contains(&kind) {
+                (kind, "")
+            } else {
+                kind.split_once('_')?
+            }
+        }
         _ => (kind, ""),
     };
     let kind = KINDS.iter().find(|known| **known == kind)?;

@@ -170,9 +170,10 @@ pub(super) fn netclass(unix: &Unix, page: &mut Page) -> Result<(), CollectError>
             };
             let name = format!("node_network_{property}");
             let help = "A network device attribute from sysfs.";
-            match property.ends_with("_total") {
-                true => page.counter(&name, help, &labels, value),
-                false => page.gauge(&name, help, &labels, value),
+            if property.ends_with("_total") {
+                page.counter(&name, help, &labels, value)
+            } else {
+                page.gauge(&name, help, &labels, value)
             }
         }
         if let Some(speed) = device.number("speed")

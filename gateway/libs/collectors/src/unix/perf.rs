@@ -159,9 +159,10 @@ pub(super) fn perf(unix: &Unix, page: &mut Page) -> Result<(), CollectError> {
             );
         }
     }
-    match counters.errors.is_empty() {
-        true => Ok(()),
-        false => Err(CollectError::Failed(counters.errors.join("; "))),
+    if counters.errors.is_empty() {
+        Ok(())
+    } else {
+        Err(CollectError::Failed(counters.errors.join("; ")))
     }
 }
 
@@ -172,11 +173,11 @@ impl Counters {
         mut open: impl FnMut(Event, usize) -> io::Result<Counter>,
     ) -> Result<Self, CollectError> {
         let sys = Directory::new(paths.sys.clone());
-        let cpus = match options.cpus.is_empty() {
-            true => sys
-                .text("devices/system/cpu/online")
-                .and_then(|list| PerfOptions::parse_cpus(&list)),
-            false => Some(options.cpus.clone()),
+        let cpus = if options.cpus.is_empty() {
+            sys.text("devices/system/cpu/online")
+                .and_then(|list| PerfOptions::parse_cpus(&list))
+        } else {
+            Some(options.cpus.clone())
         };
         let cpus = cpus.ok_or_else(|| {
             CollectError::failed("failed to read the CPU list from devices/system/cpu/online")

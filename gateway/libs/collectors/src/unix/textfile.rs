@@ -137,9 +137,10 @@ fn write_file(
         });
         let family = base.unwrap_or(name);
         let (kind, help) = families.get(family).cloned().unwrap_or_default();
-        let help = match help.is_empty() {
-            true => format!("Metric read from {}", file.display()),
-            false => help,
+        let help = if help.is_empty() {
+            format!("Metric read from {}", file.display())
+        } else {
+            help
         };
         let others: Vec<_> = labels.iter().filter(|(name, _)| *name != NAME).collect();
         page.part(family, &name[family.len()..], &help, kind, &others, value);

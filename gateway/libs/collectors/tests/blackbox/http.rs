@@ -245,9 +245,10 @@ async fn fetches_and_sends_oauth2_token() {
     // This server accepts client credentials only in the form body.
     let tokens = serve(async |mut stream: TcpStream| {
         let request = head(&mut stream).await;
-        let bytes = match request.contains("Authorization") {
-            true => answer("401 Unauthorized", "", b""),
-            false => answer("200 OK", "", br#"{"access_token": "t", "expires_in": 60}"#),
+        let bytes = if request.contains("Authorization") {
+            answer("401 Unauthorized", "", b"")
+        } else {
+            answer("200 OK", "", br#"{"access_token": "t", "expires_in": 60}"#)
         };
         let _ = stream.write_all(&bytes).await;
     });

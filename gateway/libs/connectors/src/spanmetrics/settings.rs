@@ -90,9 +90,10 @@ impl Settings {
     /// The labels shared by all spans of a scope. They are computed once, because reading the scope
     /// name scans all its spans.
     pub(super) fn of_scope<'a>(&self, scope: Scope<'a>) -> Vec<(&'static str, &'a str)> {
-        let name = match self.scopes.is_empty() {
-            true => "",
-            false => scope.name(),
+        let name = if self.scopes.is_empty() {
+            ""
+        } else {
+            scope.name()
         };
         if name.is_empty() || !self.scopes.iter().any(|it| it == name) {
             return Vec::new();

@@ -270,9 +270,10 @@ fn each_span_is_counted_once_in_any_order() {
         let mut chance = StdRng::seed_from_u64(seed);
         let is_delta = chance.random();
         let settings = Settings {
-            temporality: match is_delta {
-                true => AggregationTemporality::Delta,
-                false => AggregationTemporality::Cumulative,
+            temporality: if is_delta {
+                AggregationTemporality::Delta
+            } else {
+                AggregationTemporality::Cumulative
             },
             namespace: String::new(),
             dimensions: vec![named("user", Some("nobody"))],

@@ -168,9 +168,10 @@ fn open(receiver: &Entry) -> Node {
     let (kind, _) = receiver.key.split_once('/').unwrap_or((&receiver.key, ""));
     let at = |settings: &Node, port: &str| {
         let (line, key) = (receiver.line, "endpoint".to_owned());
-        let mut settings = match settings.is_null() {
-            true => Node::empty(line),
-            false => settings.clone(),
+        let mut settings = if settings.is_null() {
+            Node::empty(line)
+        } else {
+            settings.clone()
         };
         let value = Node::of(line, &format!("0.0.0.0:{port}"));
         settings.inherit(Entry { key, line, value });

@@ -122,9 +122,10 @@ pub(super) fn elements<'a>(settings: &'a Node, key: &str) -> &'a [Node] {
 
 /// Returns a template expression for a field's string value.
 fn operand(path: &str) -> String {
-    match is_line(path) {
-        true => ".Entry".to_owned(),
-        false => format!("(toString .{})", name(path)),
+    if is_line(path) {
+        ".Entry".to_owned()
+    } else {
+        format!("(toString .{})", name(path))
     }
 }
 

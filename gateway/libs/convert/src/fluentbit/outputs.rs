@@ -69,9 +69,10 @@ fn labels(settings: &Node) -> Vec<(String, Result<String, String>)> {
             None => own(path(label)),
             Some((key, value)) => {
                 let value = value.trim().trim_matches('"');
-                let value = match value.starts_with('$') && !value.starts_with("${") {
-                    true => Ok(path(value)),
-                    false => Err(value.to_owned()),
+                let value = if value.starts_with('$') && !value.starts_with("${") {
+                    Ok(path(value))
+                } else {
+                    Err(value.to_owned())
                 };
                 (label_name(key.trim()), value)
             }
@@ -530,9 +531,10 @@ fn otlp(pipeline: &mut Pipeline<'_>, converter: &mut Converter, output: &Plugin<
         }
     }
     exporter.block("client", client);
-    let component = match grpc {
-        true => "otelcol.exporter.otlp",
-        false => "otelcol.exporter.otlphttp",
+    let component = if grpc {
+        "otelcol.exporter.otlp"
+    } else {
+        "otelcol.exporter.otlphttp"
     };
     pipeline
         .wiring

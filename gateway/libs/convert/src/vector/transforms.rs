@@ -283,9 +283,10 @@ fn route(vector: &mut Vector<'_>, converter: &mut Converter, transform: &Entry) 
             Some(test) => {
                 let others = before.iter().filter(|_| exclusive);
                 let others: String = others.map(|other| format!(" (not {other})")).collect();
-                match others.is_empty() {
-                    true => keep(&test, &mut stages),
-                    false => keep(&format!("(and {test}{others})"), &mut stages),
+                if others.is_empty() {
+                    keep(&test, &mut stages)
+                } else {
+                    keep(&format!("(and {test}{others})"), &mut stages)
                 }
                 before.push(test);
             }

@@ -138,12 +138,13 @@ fn lex(text: &str) -> Vec<(Token, usize)> {
                     !(character.is_ascii_alphanumeric() || character == '_')
                 });
                 let end = end.unwrap_or(rest.len());
-                let (path, more) = match rest[end..].starts_with('.') {
-                    true => match field(&rest[end..]) {
+                let (path, more) = if rest[end..].starts_with('.') {
+                    match field(&rest[end..]) {
                         (Some(Token::Field(path)), more) => (format!(".{path}"), more),
                         _ => (String::new(), 0),
-                    },
-                    false => (String::new(), 0),
+                    }
+                } else {
+                    (String::new(), 0)
                 };
                 (
                     Some(Token::Word(format!("{}{path}", &rest[..end]))),
@@ -194,9 +195,10 @@ fn raw(text: &str) -> (Option<Token>, usize) {
     });
     let end = end.map_or(text.len(), |end| end + 2);
     let inner = text[2..end].replace("\\'", "'");
-    let token = match text.starts_with('r') {
-        true => Token::Pattern(compact_pattern(&inner)),
-        false => Token::Text(inner),
+    let token = if text.starts_with('r') {
+        Token::Pattern(compact_pattern(&inner))
+    } else {
+        Token::Text(inner)
     };
     (Some(token), (end + 1).min(text.len()))
 }

@@ -131,9 +131,10 @@ impl<'m> Member<'m> {
             }
             self.id = answer.member_id.clone();
             self.generation = answer.generation_id;
-            let assignments = match answer.leader == answer.member_id {
-                true => self.assign_partitions(&answer).await?,
-                false => Vec::new(),
+            let assignments = if answer.leader == answer.member_id {
+                self.assign_partitions(&answer).await?
+            } else {
+                Vec::new()
             };
             let request = SyncGroupRequest::default()
                 .with_group_id(self.group.clone())

@@ -196,9 +196,12 @@ fn find(function: &Function, name: &str) -> Option<usize> {
 
 /// Rejects a literal of the wrong type.
 fn check(kind: Kind, value: &Expr, at: usize) -> Result<(), CompileError> {
-    let must = |is_true: bool, what: &str| match is_true {
-        true => Ok(()),
-        false => Err(CompileError::new(at, format!("must be {what}"))),
+    let must = |is_true: bool, what: &str| {
+        if is_true {
+            Ok(())
+        } else {
+            Err(CompileError::new(at, format!("must be {what}")))
+        }
     };
     let literal = value.literal();
     let is_written = |is_kind: fn(&Value<'_>) -> bool| literal.is_some_and(is_kind);

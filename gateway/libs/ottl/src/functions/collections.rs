@@ -107,8 +107,8 @@ fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
                 "slice elements must be maps when using `key_path` or `value_path`, but could not cast element of type `{kind}` to a map"
             )));
         }
-        let key: Cow<'_, str> = match has_keys {
-            true => match walk(&part, &keys).map_err(|error| of(error, "key"))? {
+        let key: Cow<'_, str> = if has_keys {
+            match walk(&part, &keys).map_err(|error| of(error, "key"))? {
                 Value::Text(key) => key,
                 other => {
                     let kind = other.type_name();
@@ -116,12 +116,14 @@ fn slice_to_map(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
                         "element {index}: extracted key attribute is not of type string, got {kind}"
                     )));
                 }
-            },
-            false => index.to_string().into(),
+            }
+        } else {
+            index.to_string().into()
         };
-        let value = match has_values {
-            true => walk(&part, &values).map_err(|error| of(error, "value"))?,
-            false => part,
+        let value = if has_values {
+            walk(&part, &values).map_err(|error| of(error, "value"))?
+        } else {
+            part
         };
         result.set(key, value);
     }
@@ -177,10 +179,10 @@ fn sort(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>> {
         one.partial_cmp(&other)
             .unwrap_or_else(|| other.is_nan().cmp(&one.is_nan()))
     };
-    match values.iter().all(is_number) {
-        true => values.sort_by(order),
-        false => values
-            .sort_by_cached_key(|value| value.shown().map(Cow::into_owned).unwrap_or_default()),
+    if values.iter().all(is_number) {
+        values.sort_by(order)
+    } else {
+        values.sort_by_cached_key(|value| value.shown().map(Cow::into_owned).unwrap_or_default())
     }
     if is_descending {
         values.reverse();

@@ -164,9 +164,10 @@ fn general(number: f64, precision: Option<usize>) -> String {
     };
     let (mantissa, exponent) = digits.split_once('e').unwrap_or((&digits, "0"));
     let exponent: i32 = exponent.parse().unwrap_or_default();
-    let mantissa = match mantissa.contains('.') {
-        true => mantissa.trim_end_matches('0').trim_end_matches('.'),
-        false => mantissa,
+    let mantissa = if mantissa.contains('.') {
+        mantissa.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        mantissa
     };
     let count = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
     let limit = match precision {

@@ -138,10 +138,7 @@ fn known<'d>(definitions: &[&'d str]) -> Result<HashMap<&'d str, &'d str>, Strin
                 "pattern {definition:?} supplied to ExtractGrokPatterns at index {index} has incorrect format, expecting PATTERNNAME=pattern definition"
             )
         })?;
-        match name.contains(':') {
-            true => Err(format!("pattern ID {name:?} should not contain ':'")),
-            false => Ok((name, pattern)),
-        }
+        if name.contains(':') { Err(format!("pattern ID {name:?} should not contain ':'")) } else { Ok((name, pattern)) }
     });
     definitions.collect()
 }

@@ -59,9 +59,10 @@ impl<'v> Inputs<'v> {
         index: usize,
         default: &'static str,
     ) -> Result<Cow<'v, str>, EvalError> {
-        match self.has(index) {
-            true => self.text(index),
-            false => Ok(default.into()),
+        if self.has(index) {
+            self.text(index)
+        } else {
+            Ok(default.into())
         }
     }
 
@@ -74,16 +75,18 @@ impl<'v> Inputs<'v> {
     }
 
     pub(crate) fn int_or(&self, index: usize, default: i64) -> Result<i64, EvalError> {
-        match self.has(index) {
-            true => self.int(index),
-            false => Ok(default),
+        if self.has(index) {
+            self.int(index)
+        } else {
+            Ok(default)
         }
     }
 
     pub(crate) fn bool_or(&self, index: usize, default: bool) -> Result<bool, EvalError> {
-        match self.has(index) {
-            true => coerce::boolean(&self.any(index)?),
-            false => Ok(default),
+        if self.has(index) {
+            coerce::boolean(&self.any(index)?)
+        } else {
+            Ok(default)
         }
     }
 

@@ -48,9 +48,10 @@ pub(super) const TABLE: &[Function] = &[
         |inputs| {
             for (key, value) in parts(inputs)?.0 {
                 if test(inputs, &key, &value)? {
-                    return match inputs.has(2) {
-                        true => inputs.lambda(2)?.call(inputs.scope, &[key, value]),
-                        false => Ok(value),
+                    return if inputs.has(2) {
+                        inputs.lambda(2)?.call(inputs.scope, &[key, value])
+                    } else {
+                        Ok(value)
                     };
                 }
             }
@@ -115,9 +116,12 @@ pub(super) const TABLE: &[Function] = &[
             required("true_value", Kind::Any),
             required("false_value", Kind::Any),
         ],
-        |inputs| match inputs.lambda(0)?.test(inputs.scope, &[])? {
-            true => inputs.any(1),
-            false => inputs.any(2),
+        |inputs| {
+            if inputs.lambda(0)?.test(inputs.scope, &[])? {
+                inputs.any(1)
+            } else {
+                inputs.any(2)
+            }
         },
     ),
 ];

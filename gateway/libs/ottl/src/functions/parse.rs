@@ -182,9 +182,10 @@ fn to_key_value(inputs: Inputs<'_>) -> Result<Value<'_>, EvalError> {
     }
     let quoted = |text: &str| {
         let text = text.replace('"', "\\\"");
-        match text.contains(&*pair) || text.contains(&*delimiter) {
-            true => format!("\"{text}\""),
-            false => text,
+        if text.contains(&*pair) || text.contains(&*delimiter) {
+            format!("\"{text}\"")
+        } else {
+            text
         }
     };
     let pairs = entries.iter().map(|(key, value)| {

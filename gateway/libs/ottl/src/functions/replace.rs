@@ -117,9 +117,10 @@ fn finish(inputs: Inputs<'_>, replacement: &str, function: usize) -> Result<Stri
         )
     };
     let (before, after) = format.split_once("%s").ok_or_else(wrong)?;
-    match before.contains('%') || after.contains('%') {
-        true => Err(wrong()),
-        false => Ok(format!("{before}{converted}{after}")),
+    if before.contains('%') || after.contains('%') {
+        Err(wrong())
+    } else {
+        Ok(format!("{before}{converted}{after}"))
     }
 }
 
@@ -139,9 +140,10 @@ fn replace(
         // Group 0 is the whole match.
         let range = groups.get(0).map_or(end..end, |whole| whole.range());
         out.push_str(&text[end..range.start]);
-        match inputs.has(function) {
-            true => out.push_str(&finish(inputs, &expanded, function)?),
-            false => out.push_str(&expanded),
+        if inputs.has(function) {
+            out.push_str(&finish(inputs, &expanded, function)?)
+        } else {
+            out.push_str(&expanded)
         }
         end = range.end;
     }
@@ -177,9 +179,12 @@ fn replace_all_patterns(
     let mut result = MapBuilder::default();
     let mut is_changed = false;
     // If the converter fails, the string is left unchanged.
-    let replaced = |text: &str| match pattern.is_match(text) {
-        true => replace(inputs, &pattern, text, &replacement, 4).ok(),
-        false => None,
+    let replaced = |text: &str| {
+        if pattern.is_match(text) {
+            replace(inputs, &pattern, text, &replacement, 4).ok()
+        } else {
+            None
+        }
     };
     for (key, value) in map.0 {
         match (&value, is_keys) {
@@ -196,9 +201,10 @@ fn replace_all_patterns(
             _ => result.set(key, value),
         }
     }
-    match is_changed {
-        true => target.set(context, &result.into()),
-        false => Ok(()),
+    if is_changed {
+        target.set(context, &result.into())
+    } else {
+        Ok(())
     }
 }
 

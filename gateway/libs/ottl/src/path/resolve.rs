@@ -91,9 +91,10 @@ pub(crate) fn resolve(
         }
         return with_keys(at, rest, table::CACHE.1);
     }
-    let rows = match is_client {
-        true => table::CLIENT,
-        false => table::of(target),
+    let rows = if is_client {
+        table::CLIENT
+    } else {
+        table::of(target)
     };
     if let Some((_, place)) = rows.iter().find(|(known, _)| *known == name) {
         return with_keys(at, rest, *place);

@@ -127,11 +127,12 @@ static FUNCTIONS: &[Function] = &[
     function("repeat", (2, 2), |values| {
         let (text, count) = (text(&values[0])?, int(&values[1])?);
         let count = usize::try_from(count).map_err(|_| "the count must not be negative")?;
-        match text.len().saturating_mul(count) <= REPEATED_BYTES_MAX {
-            true => Ok(text.repeat(count).into()),
-            false => Err(format!(
+        if text.len().saturating_mul(count) <= REPEATED_BYTES_MAX {
+            Ok(text.repeat(count).into())
+        } else {
+            Err(format!(
                 "the result would exceed {REPEATED_BYTES_MAX} bytes"
-            )),
+            ))
         }
     }),
     function("replace", (3, 4), |values| {

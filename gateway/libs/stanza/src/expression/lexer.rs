@@ -87,9 +87,10 @@ fn number(text: &str) -> Result<(Token, usize), String> {
         length += 1;
     }
     let digits = text[..length].replace('_', "");
-    let token = match digits.contains(['.', 'e', 'E']) {
-        true => digits.parse().map(Token::Double).ok(),
-        false => digits.parse().map(Token::Int).ok(),
+    let token = if digits.contains(['.', 'e', 'E']) {
+        digits.parse().map(Token::Double).ok()
+    } else {
+        digits.parse().map(Token::Int).ok()
     };
     token
         .map(|token| (token, length))

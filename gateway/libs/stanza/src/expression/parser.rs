@@ -108,9 +108,10 @@ impl Parser {
     }
 
     fn expect(&mut self, wanted: &str) -> Result<(), String> {
-        match self.accept(wanted) {
-            true => Ok(()),
-            false => Err(format!("{wanted:?} is missing")),
+        if self.accept(wanted) {
+            Ok(())
+        } else {
+            Err(format!("{wanted:?} is missing"))
         }
     }
 
@@ -261,9 +262,10 @@ impl Parser {
                 }
                 _ => return Err(format!("unexpected token {word:?}")),
             };
-            left = match is_not {
-                true => Node::Not(Box::new(node)),
-                false => node,
+            left = if is_not {
+                Node::Not(Box::new(node))
+            } else {
+                node
             };
         }
     }

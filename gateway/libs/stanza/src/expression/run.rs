@@ -150,10 +150,13 @@ impl Node {
                     (value, pattern) => new(compile(text(pattern)?)?.is_match(text(value)?)),
                 }
             }
-            Self::Choice(condition, one, other) => match truth(&*condition.value(scope)?)? {
-                true => one.value(scope),
-                false => other.value(scope),
-            },
+            Self::Choice(condition, one, other) => {
+                if truth(&*condition.value(scope)?)? {
+                    one.value(scope)
+                } else {
+                    other.value(scope)
+                }
+            }
             Self::Call(function, nodes) => {
                 let values = nodes.iter().map(|node| node.value(scope));
                 let values = values.collect::<Result<Vec<_>, _>>()?;
@@ -275,9 +278,10 @@ pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) ->
 
 /// Resolves an index. A negative one counts from the end.
 fn place(index: i64, length: usize) -> Option<usize> {
-    match index < 0 {
-        true => length.checked_sub(usize::try_from(index.unsigned_abs()).ok()?),
-        false => usize::try_from(index).ok(),
+    if index < 0 {
+        length.checked_sub(usize::try_from(index.unsigned_abs()).ok()?)
+    } else {
+        usize::try_from(index).ok()
     }
 }
 

@@ -47,9 +47,10 @@ impl Container {
             Some(format) => format == Format::Docker,
             None => text.starts_with('{'),
         };
-        let line = match is_docker {
-            true => docker(text)?,
-            false => cri(text).ok_or("regex pattern does not match: not a container log line")?,
+        let line = if is_docker {
+            docker(text)?
+        } else {
+            cri(text).ok_or("regex pattern does not match: not a container log line")?
         };
         entry.timestamp = Some(time(&line.time)?);
         entry.goes_on = Some(line.goes_on);
@@ -63,9 +64,10 @@ impl Container {
             entry.set_attribute(&name, value);
         }
         entry.body = line.text.into();
-        match self.adds_metadata {
-            true => add_metadata(entry),
-            false => Ok(()),
+        if self.adds_metadata {
+            add_metadata(entry)
+        } else {
+            Ok(())
         }
     }
 }

@@ -160,13 +160,14 @@ pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, String> {
 
 /// Pairs values with names. The counts must match.
 fn named(names: &[String], values: Vec<Value>) -> Result<Value, String> {
-    match names.len() == values.len() {
-        true => Ok(Value::Object(names.iter().cloned().zip(values).collect())),
-        false => Err(format!(
+    if names.len() == values.len() {
+        Ok(Value::Object(names.iter().cloned().zip(values).collect()))
+    } else {
+        Err(format!(
             "wrong number of fields: expected {}, found {}",
             names.len(),
             values.len()
-        )),
+        ))
     }
 }
 
@@ -249,9 +250,10 @@ pub(crate) fn csv(settings: &Settings<'_>) -> Result<Change, String> {
                 }
             };
             let names: Vec<String> = header.split(header_delimiter).map(str::to_owned).collect();
-            let fields = match ignores_quotes {
-                true => text.split(delimiter).map(str::to_owned).collect(),
-                false => csv_fields(text, delimiter, is_lazy)?,
+            let fields = if ignores_quotes {
+                text.split(delimiter).map(str::to_owned).collect()
+            } else {
+                csv_fields(text, delimiter, is_lazy)?
             };
             named(&names, fields.into_iter().map(Value::from).collect())
         }),

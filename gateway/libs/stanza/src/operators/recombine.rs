@@ -146,11 +146,10 @@ impl Recombine {
             || self.bytes_max > 0 && batch.text.len() > self.bytes_max
             || reaches(batch.parts, self.parts_max)
             || !batch.is_recognised && reaches(batch.parts, self.unmatched_max);
-        match is_whole {
-            true => pipeline.forward(place, batch.entry(), state),
-            false => {
-                state.held.insert(key, batch);
-            }
+        if is_whole {
+            pipeline.forward(place, batch.entry(), state)
+        } else {
+            state.held.insert(key, batch);
         }
         Ok(())
     }

@@ -40,9 +40,10 @@ pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, Strin
     let from = Settings::required("from", settings.field("from", true)?)?;
     let to = Settings::required("to", settings.field("to", true)?)?;
     Ok(Box::new(move |entry| {
-        let value = match moves {
-            true => from.take(entry),
-            false => from.get(entry).cloned(),
+        let value = if moves {
+            from.take(entry)
+        } else {
+            from.get(entry).cloned()
         };
         to.set(entry, value.ok_or_else(|| absent(&from))?);
         Ok(())
@@ -183,9 +184,10 @@ pub(crate) fn unquote(settings: &Settings<'_>) -> Result<Change, String> {
             .strip_prefix('`')
             .and_then(|text| text.strip_suffix('`'))
         {
-            return match inside.contains('`') {
-                true => Err(wrong()),
-                false => Ok(inside.replace('\r', "")),
+            return if inside.contains('`') {
+                Err(wrong())
+            } else {
+                Ok(inside.replace('\r', ""))
             };
         }
         if let Some(inside) = text

@@ -89,9 +89,10 @@ impl Memory {
         let state = self.lock();
         let found = state.names.get(&handle.path);
         let is_there = found.is_some_and(|file| Arc::ptr_eq(file, &handle.file));
-        match handle.mount == state.mounts && (is_there || !state.holds_none) {
-            true => Ok(&handle.file),
-            false => Err(ErrorKind::StaleNetworkFileHandle.into()),
+        if handle.mount == state.mounts && (is_there || !state.holds_none) {
+            Ok(&handle.file)
+        } else {
+            Err(ErrorKind::StaleNetworkFileHandle.into())
         }
     }
 

@@ -141,9 +141,10 @@ fn numbers(agent: &Agent) -> Vec<usize> {
         // Headers have no number, and a partial line gets an invalid one.
         number
             .filter(|number| *text == line(*number))
-            .or(match text.starts_with('#') {
-                true => None,
-                false => Some(usize::MAX),
+            .or(if text.starts_with('#') {
+                None
+            } else {
+                Some(usize::MAX)
             })
     });
     numbers.collect()
@@ -172,13 +173,15 @@ fn run(seed: u64, every_name: bool, pace: Pace) -> Result<(), String> {
     if pace == Pace::Unheld {
         disk.hold_none();
     }
-    let targets = |disk: &Memory| match every_name {
-        true => disk
-            .paths()
-            .into_iter()
-            .filter(|path| !path.contains("/."))
-            .collect(),
-        false => vec![LOG.to_owned()],
+    let targets = |disk: &Memory| {
+        if every_name {
+            disk.paths()
+                .into_iter()
+                .filter(|path| !path.contains("/."))
+                .collect()
+        } else {
+            vec![LOG.to_owned()]
+        }
     };
     agent.follow(&targets(&disk));
     let mut history = Vec::new();

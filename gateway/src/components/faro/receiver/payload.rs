@@ -301,9 +301,10 @@ fn shown(value: &Json) -> String {
     reason = "it has no fraction, and is small enough"
 )]
 fn number(number: f64) -> Json {
-    match number.fract() == 0.0 && number.abs() < 1e15 {
-        true => (number as i64).into(),
-        false => number.into(),
+    if number.fract() == 0.0 && number.abs() < 1e15 {
+        (number as i64).into()
+    } else {
+        number.into()
     }
 }
 

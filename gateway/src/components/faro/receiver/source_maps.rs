@@ -263,17 +263,19 @@ impl Store {
         };
         if let Some(data) = place.strip_prefix("data:") {
             let (kind, data) = data.split_once(',').ok_or("its data URL has no data")?;
-            let data = match kind.ends_with(";base64") {
-                true => STANDARD.decode(data).map_err(|error| error.to_string())?,
-                false => data.as_bytes().to_vec(),
+            let data = if kind.ends_with(";base64") {
+                STANDARD.decode(data).map_err(|error| error.to_string())?
+            } else {
+                data.as_bytes().to_vec()
             };
             return Ok(Some((data, format!("{program}.map"))));
         }
         let place = resolve(&url, place).ok_or_else(|| format!("{place:?} is not a valid URL"))?;
         let is_asked = self.is_asked(&place.to_string(), &place);
-        match is_asked {
-            true => Ok(Some((self.get(&place).await?, place.to_string()))),
-            false => Ok(None),
+        if is_asked {
+            Ok(Some((self.get(&place).await?, place.to_string())))
+        } else {
+            Ok(None)
         }
     }
 

@@ -311,9 +311,10 @@ impl Wanted<'_> {
         if self.present == Some(first) {
             return Ok(Received::Commit(first));
         }
-        let prepared = match self.is_shallow {
-            true => prepared.with_shallow(Shallow::DepthAtRemote(NonZeroU32::MIN)),
-            false => prepared,
+        let prepared = if self.is_shallow {
+            prepared.with_shallow(Shallow::DepthAtRemote(NonZeroU32::MIN))
+        } else {
+            prepared
         };
         let received = prepared.receive(Discard, &AtomicBool::new(false));
         received.map_err(sentence)?;

@@ -85,9 +85,10 @@ pub(super) fn take(pid: u32, path: &str) -> Result<Vec<u8>, String> {
         .read_to_end(&mut recorded);
     let _ = unlinkat(&folder, name, AtFlags::empty());
     read.map_err(failed)?;
-    match recorded.len() as u64 > RECORDING_BYTES_MAX {
-        true => Err(format!("the recording {path} is too large")),
-        false => Ok(recorded),
+    if recorded.len() as u64 > RECORDING_BYTES_MAX {
+        Err(format!("the recording {path} is too large"))
+    } else {
+        Ok(recorded)
     }
 }
 

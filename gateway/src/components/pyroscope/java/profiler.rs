@@ -50,9 +50,10 @@ impl Profiler {
         let real = real.map_err(|error| format!("cannot use {}: {error}", program.display()))?;
         let folder = real.parent().and_then(Path::parent).unwrap_or(&real);
         let library = folder.join("lib/libasyncProfiler.so");
-        match library.is_file() {
-            true => Ok(Self { program, library }),
-            false => Err(format!("{} is missing", library.display())),
+        if library.is_file() {
+            Ok(Self { program, library })
+        } else {
+            Err(format!("{} is missing", library.display()))
         }
     }
 

@@ -173,9 +173,10 @@ impl Reader<'_> {
 
     /// When a profile was taken; 0 if that is not known.
     fn check(&self, profile: &Bytes) -> Result<u64, Refusal> {
-        match self.depth == Depth::Ends && pprof::seems_whole(profile) {
-            true => Ok(0),
-            false => Ok(pprof::open(profile, self.memory)?.time),
+        if self.depth == Depth::Ends && pprof::seems_whole(profile) {
+            Ok(0)
+        } else {
+            Ok(pprof::open(profile, self.memory)?.time)
         }
     }
 
@@ -195,9 +196,10 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// Bytes as protobuf's JSON has them: in base64, also that of URLs.
 fn decode(text: &str) -> Result<Vec<u8>, DecodeError> {
-    match text.contains(['-', '_']) {
-        true => BASE64.decode(text.replace('-', "+").replace('_', "/")),
-        false => BASE64.decode(text),
+    if text.contains(['-', '_']) {
+        BASE64.decode(text.replace('-', "+").replace('_', "/"))
+    } else {
+        BASE64.decode(text)
     }
 }
 

@@ -95,9 +95,10 @@ impl Job {
             .client
             .get_whole(&target.url, &headers, limit, ANSWER_BYTES_MAX);
         let (head, body) = answer.await?.into_parts();
-        match head.status.is_success() {
-            true => Ok(body),
-            false => Err(format!("it answered {}", head.status)),
+        if head.status.is_success() {
+            Ok(body)
+        } else {
+            Err(format!("it answered {}", head.status))
         }
     }
 }

@@ -62,11 +62,12 @@ fn one(arguments: &Arguments, target: &Target, kind: &Kind) -> Result<Resolved, 
         params.insert("seconds".to_owned(), vec![seconds]);
     }
     // The target responds only after the profiling duration.
-    let wait = match params.contains_key("seconds") {
-        true => arguments
+    let wait = if params.contains_key("seconds") {
+        arguments
             .scrape_interval
-            .saturating_sub(Duration::from_secs(1)),
-        false => Duration::ZERO,
+            .saturating_sub(Duration::from_secs(1))
+    } else {
+        Duration::ZERO
     };
     let part = |name| {
         all.get(name)

@@ -78,9 +78,10 @@ impl Backend {
         {
             content.insert(header::CONTENT_TYPE, value);
         }
-        let tenant = match self.names_tenant {
-            true => Tenant::default(),
-            false => request.tenant,
+        let tenant = if self.names_tenant {
+            Tenant::default()
+        } else {
+            request.tenant
         };
         let bytes = request.frame.bytes.len() as u64;
         let started = Instant::now();

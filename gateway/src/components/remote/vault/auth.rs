@@ -125,9 +125,10 @@ impl Auth {
         let (path, body) = match self {
             Self::Token(Token { token }) => return Ok(token.clone()),
             Self::AppRole(role) => {
-                let secret = match role.wrapping_token {
-                    true => unwrapped(&role.secret, vault).await?,
-                    false => role.secret.clone(),
+                let secret = if role.wrapping_token {
+                    unwrapped(&role.secret, vault).await?
+                } else {
+                    role.secret.clone()
                 };
                 let body = json!({"role_id": role.role_id, "secret_id": secret.expose()});
                 (format!("auth/{}/login", role.mount_path), body)

@@ -88,9 +88,10 @@ impl Scheme {
             };
             let credential = Credential::new(block.credentials.as_ref(), &block.credentials_file);
             // Some servers expect a custom scheme without credentials.
-            return match credential.is_empty() && kind == BEARER {
-                true => Ok(Self::None),
-                false => Ok(Self::Word(kind.to_owned(), credential)),
+            return if credential.is_empty() && kind == BEARER {
+                Ok(Self::None)
+            } else {
+                Ok(Self::Word(kind.to_owned(), credential))
             };
         }
         if let Some(block) = &arguments.basic_auth {
@@ -102,9 +103,10 @@ impl Scheme {
         }
         let token = arguments.bearer_token.as_ref();
         let credential = Credential::new(token, &arguments.bearer_token_file);
-        match credential.is_empty() {
-            true => Ok(Self::None),
-            false => Ok(Self::Word(BEARER.to_owned(), credential)),
+        if credential.is_empty() {
+            Ok(Self::None)
+        } else {
+            Ok(Self::Word(BEARER.to_owned(), credential))
         }
     }
 

@@ -68,11 +68,10 @@ pub(super) fn check_exclusive(
     text: Option<&Secret>,
     file: &str,
 ) -> Result<(), ArgumentError> {
-    match given(text).is_some() && !file.is_empty() {
-        true => {
-            let why = format!("and {argument}_file are mutually exclusive; set only one");
-            Err((argument, why))
-        }
-        false => Ok(()),
+    if given(text).is_some() && !file.is_empty() {
+        let why = format!("and {argument}_file are mutually exclusive; set only one");
+        Err((argument, why))
+    } else {
+        Ok(())
     }
 }

@@ -127,9 +127,10 @@ fn round(args: Args<'_>) -> CallResult {
 
 fn random(args: Args<'_>) -> CallResult {
     let (least, end) = (args[0].int()?, args[1].int()?);
-    match least < end {
-        true => Ok(Datum::Int(rand::rng().random_range(least..end))),
-        false => Err("the maximum must be greater than the minimum".to_owned()),
+    if least < end {
+        Ok(Datum::Int(rand::rng().random_range(least..end)))
+    } else {
+        Err("the maximum must be greater than the minimum".to_owned())
     }
 }
 
@@ -153,10 +154,7 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("add1f", 1, 1, |args| decimal(&[args[0].clone(), Datum::Int(1)], Decimal::add, |one, two| one + two)),
     ("subf", 1, ANY, |args| decimal(args, subtract, |one, two| one - two)),
     ("mulf", 1, ANY, |args| decimal(args, Decimal::multiply, |one, two| one * two)),
-    ("divf", 1, ANY, |args| match args[1..].iter().any(|by| by.to_float() == 0.0) {
-        true => Err("decimal division by 0".to_owned()),
-        false => decimal(args, Decimal::divide, |one, two| one / two),
-    }),
+    ("divf", 1, ANY, |args| if args[1..].iter().any(|by| by.to_float() == 0.0) { Err("decimal division by 0".to_owned()) } else { decimal(args, Decimal::divide, |one, two| one / two) }),
     ("maxf", 1, ANY, |args| float(args, f64::max)),
     ("minf", 1, ANY, |args| float(args, f64::min)),
     ("ceil", 1, 1, |args| Ok(Datum::Float(args[0].to_float().ceil()))),

@@ -35,9 +35,10 @@ fn pattern(source: &Datum) -> Result<Rc<Regex>, String> {
 pub(super) fn replace(args: Args<'_>, is_literal: bool) -> CallResult {
     let regex = pattern(&args[0])?;
     let (from, new) = (args[1].text()?, args[2].text()?);
-    text(match is_literal {
-        true => regex.replace_all(from, NoExpand(new)),
-        false => regex.replace_all(from, new),
+    text(if is_literal {
+        regex.replace_all(from, NoExpand(new))
+    } else {
+        regex.replace_all(from, new)
     })
 }
 

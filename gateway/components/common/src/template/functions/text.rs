@@ -82,9 +82,10 @@ fn part(from: &str, start: usize, end: usize) -> &str {
 fn trunc(args: Args<'_>) -> CallResult {
     let (length, from) = (args[0].int()?, args[1].text()?);
     let bytes = usize::try_from(length.unsigned_abs()).unwrap_or(usize::MAX);
-    text(match length < 0 {
-        true => part(from, from.len().saturating_sub(bytes), from.len()),
-        false => part(from, 0, bytes),
+    text(if length < 0 {
+        part(from, from.len().saturating_sub(bytes), from.len())
+    } else {
+        part(from, 0, bytes)
     })
 }
 
@@ -124,12 +125,13 @@ fn abbreviate(from: &str, start: usize, width: usize) -> String {
     if start <= 4 {
         return format!("{}{DOTS}", part(from, 0, room));
     }
-    match start + room < from.len() {
-        true => format!(
+    if start + room < from.len() {
+        format!(
             "{DOTS}{}",
             abbreviate(part(from, start, from.len()), 0, room)
-        ),
-        false => format!("{DOTS}{}", part(from, from.len() - room, from.len())),
+        )
+    } else {
+        format!("{DOTS}{}", part(from, from.len() - room, from.len()))
     }
 }
 

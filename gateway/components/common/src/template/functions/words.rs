@@ -26,9 +26,12 @@ pub(super) fn untitle(from: &str) -> String {
 }
 
 pub(super) fn swap_case(from: &str) -> String {
-    let each = from.chars().map(|letter| match letter.is_lowercase() {
-        true => upper(letter),
-        false => lower(letter),
+    let each = from.chars().map(|letter| {
+        if letter.is_lowercase() {
+            upper(letter)
+        } else {
+            lower(letter)
+        }
     });
     each.collect()
 }

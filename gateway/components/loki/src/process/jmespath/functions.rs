@@ -70,9 +70,10 @@ pub(super) enum Argument<'n> {
 pub(super) fn find(name: &str, arguments: usize) -> Result<&'static str, String> {
     let known = FUNCTIONS.iter().find(|(known, ..)| *known == name);
     let (name, least, most) = known.ok_or_else(|| format!("unknown function {name}()"))?;
-    match (*least..=*most).contains(&arguments) {
-        true => Ok(name),
-        false => Err(format!("{name}() does not take {arguments} arguments")),
+    if (*least..=*most).contains(&arguments) {
+        Ok(name)
+    } else {
+        Err(format!("{name}() does not take {arguments} arguments"))
     }
 }
 
@@ -136,9 +137,10 @@ fn call_by(name: &str, items: &Json, by: &Node) -> Option<Json> {
                 .or_insert_with(|| Json::Array(Vec::new()));
             group.as_array_mut()?.push(item.clone());
         }
-        return Some(match groups.is_empty() {
-            true => Json::Null,
-            false => Json::Object(groups),
+        return Some(if groups.is_empty() {
+            Json::Null
+        } else {
+            Json::Object(groups)
         });
     }
     if items.len() > 1 {

@@ -120,9 +120,10 @@ pub(super) fn read(body: &[u8], now: i64) -> Push {
 fn labels(resource: Resource<'_>) -> (Labels, Pairs) {
     let (mut indexed, mut metadata) = (Vec::new(), Vec::new());
     for attribute in resource.attributes() {
-        let to = match INDEXED.contains(&attribute.key) {
-            true => &mut indexed,
-            false => &mut metadata,
+        let to = if INDEXED.contains(&attribute.key) {
+            &mut indexed
+        } else {
+            &mut metadata
         };
         add(to, "", attribute.key, &attribute.value);
     }
@@ -189,9 +190,10 @@ fn number(number: u64) -> String {
 
 /// Formats an ID, or returns an empty string if it is all zeros.
 fn hex(id: &[u8]) -> String {
-    match id.iter().all(|byte| *byte == 0) {
-        true => String::new(),
-        false => id.iter().map(|byte| format!("{byte:02x}")).collect(),
+    if id.iter().all(|byte| *byte == 0) {
+        String::new()
+    } else {
+        id.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 }
 

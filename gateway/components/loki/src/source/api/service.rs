@@ -243,9 +243,10 @@ impl Service {
                 all.set(name, value);
             }
             let Some(labels) = relabel(&self.rules, &all, &mut set, &mut scratch) else {
-                match all.is_empty() {
-                    true => push.refuse(entries.len(), NO_LABELS),
-                    false => push.dropped += entries.len() as u64,
+                if all.is_empty() {
+                    push.refuse(entries.len(), NO_LABELS)
+                } else {
+                    push.dropped += entries.len() as u64
                 }
                 continue;
             };

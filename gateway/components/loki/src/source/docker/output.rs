@@ -91,30 +91,29 @@ impl LogDecoder {
                 return Ok(Some(found));
             }
             let rest = &self.buffer[self.start..];
-            let (stream, header, length) = match self.has_terminal {
-                true => match rest.iter().position(|byte| *byte == b'\n') {
+            let (stream, header, length) = if self.has_terminal {
+                match rest.iter().position(|byte| *byte == b'\n') {
                     Some(end) => (Stream::Out, 0, end + 1),
                     None if rest.len() > LINE_BYTES_MAX => (Stream::Out, 0, rest.len()),
                     None => return Ok(None),
-                },
-                false => {
-                    let Some((header, _)) = rest.split_first_chunk::<HEADER_BYTES>() else {
-                        return Ok(None);
-                    };
-                    let [stream, 0, 0, 0, length @ ..] = *header else {
-                        return Err(InvalidStreamError);
-                    };
-                    let length = u32::from_be_bytes(length) as usize;
-                    let stream = match stream {
-                        1 => Stream::Out,
-                        2 => Stream::Error,
-                        _ => return Err(InvalidStreamError),
-                    };
-                    if length > CHUNK_BYTES_MAX {
-                        return Err(InvalidStreamError);
-                    }
-                    (stream, HEADER_BYTES, length)
                 }
+            } else {
+                let Some((header, _)) = rest.split_first_chunk::<HEADER_BYTES>() else {
+                    return Ok(None);
+                };
+                let [stream, 0, 0, 0, length @ ..] = *header else {
+                    return Err(InvalidStreamError);
+                };
+                let length = u32::from_be_bytes(length) as usize;
+                let stream = match stream {
+                    1 => Stream::Out,
+                    2 => Stream::Error,
+                    _ => return Err(InvalidStreamError),
+                };
+                if length > CHUNK_BYTES_MAX {
+                    return Err(InvalidStreamError);
+                }
+                (stream, HEADER_BYTES, length)
             };
             let Some(chunk) = rest.get(header..header + length) else {
                 return Ok(None);

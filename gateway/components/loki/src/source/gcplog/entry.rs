@@ -86,12 +86,11 @@ impl EntryConverter {
         known: &[(String, String)],
     ) -> Result<Option<(Arc<Labels>, Entry)>, String> {
         let entry: LogEntry = serde_json::from_slice(data).map_err(|error| error.to_string())?;
-        let time = match self.keeps_time {
-            true => time(&entry)?,
-            false => {
-                self.times.catch_up();
-                self.times.next()
-            }
+        let time = if self.keeps_time {
+            time(&entry)?
+        } else {
+            self.times.catch_up();
+            self.times.next()
         };
         let set = self.labeler.begin();
         for (name, value) in known {
@@ -114,9 +113,10 @@ impl EntryConverter {
         let has_text = !self.is_whole && !entry.text_payload.trim().is_empty();
         let entry = Entry {
             timestamp_nanoseconds: time,
-            line: match has_text {
-                true => entry.text_payload,
-                false => text(data),
+            line: if has_text {
+                entry.text_payload
+            } else {
+                text(data)
             },
             metadata: Vec::new(),
         };
@@ -153,9 +153,10 @@ pub(super) fn snake_case(name: &str) -> String {
         if begins_word {
             made.push('_');
         }
-        match character.is_alphanumeric() {
-            true => made.extend(character.to_lowercase()),
-            false => made.push('_'),
+        if character.is_alphanumeric() {
+            made.extend(character.to_lowercase())
+        } else {
+            made.push('_')
         }
     }
     made

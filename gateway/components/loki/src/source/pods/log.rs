@@ -258,9 +258,10 @@ impl ContainerTailer {
         loop {
             let silent = idle_timeout.deadline(log_stream.opened);
             // Batch the data that is available immediately.
-            let until = match self.pending.is_empty() {
-                true => silent,
-                false => Instant::now(),
+            let until = if self.pending.is_empty() {
+                silent
+            } else {
+                Instant::now()
             };
             let bytes = match timeout_at(until, log_stream.stream.fill_buf()).await {
                 Err(_) if !self.pending.is_empty() => {
@@ -432,9 +433,10 @@ impl InstanceLog {
 
     /// What to do once the log has been fully read.
     fn next(self) -> NextStep {
-        match self.has_next {
-            true => NextStep::Later,
-            false => NextStep::Over,
+        if self.has_next {
+            NextStep::Later
+        } else {
+            NextStep::Over
         }
     }
 }

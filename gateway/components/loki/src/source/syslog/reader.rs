@@ -95,12 +95,11 @@ impl Reader {
         let text = text.trim_end_matches(['\r', '\n', '\0']);
         let block = &self.listener.block;
         let is_raw = block.syslog_format == Format::Raw;
-        let mut message = match is_raw {
-            true => Message::raw(text),
-            false => {
-                let cisco = block.rfc3164_cisco_components;
-                Message::read(text, cisco.map(|block| block.parts()))
-            }
+        let mut message = if is_raw {
+            Message::raw(text)
+        } else {
+            let cisco = block.rfc3164_cisco_components;
+            Message::read(text, cisco.map(|block| block.parts()))
         };
         if !is_raw && !message.is_known {
             self.listener.counts.errors.inc();
@@ -131,9 +130,10 @@ impl Reader {
         let time = time.and_then(|time| time.time(knows_year.then(jiff::Timestamp::now)));
         let entry = Entry {
             timestamp_nanoseconds: time.unwrap_or_else(|| self.times.next()),
-            line: match block.use_rfc5424_message && block.syslog_format == Format::Rfc5424 {
-                true => text.to_owned(),
-                false => message.text.to_owned(),
+            line: if block.use_rfc5424_message && block.syslog_format == Format::Rfc5424 {
+                text.to_owned()
+            } else {
+                message.text.to_owned()
             },
             metadata: Vec::new(),
         };

@@ -163,9 +163,10 @@ impl Resolver {
 
 impl Static {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.hostnames.is_empty() {
-            true => Err(("hostnames", "must name at least one backend".to_owned())),
-            false => Ok(()),
+        if self.hostnames.is_empty() {
+            Err(("hostnames", "must name at least one backend".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }
@@ -222,8 +223,9 @@ impl AwsCloudMap {
 
 /// Returns a backend's `host:port`, adding the default port.
 pub(super) fn endpoint(backend: &str) -> String {
-    match backend.contains(':') {
-        true => backend.to_owned(),
-        false => join_host_port(backend, PORT),
+    if backend.contains(':') {
+        backend.to_owned()
+    } else {
+        join_host_port(backend, PORT)
     }
 }

@@ -92,11 +92,14 @@ impl ActionBlock {
         if !self.converted_type.is_empty() && name != "convert" {
             return useless("converted_type");
         }
-        let pattern = || match has_pattern {
-            true => search(&self.pattern)
-                .map(Some)
-                .map_err(|error| ("pattern", format!("is invalid: {error}"))),
-            false => Ok(None),
+        let pattern = || {
+            if has_pattern {
+                search(&self.pattern)
+                    .map(Some)
+                    .map_err(|error| ("pattern", format!("is invalid: {error}")))
+            } else {
+                Ok(None)
+            }
         };
         let operation = match &*name {
             "insert" => Operation::Insert(self.source()?),

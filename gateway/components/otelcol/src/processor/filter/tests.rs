@@ -27,9 +27,10 @@ fn all<'v>(value: &'v Value, field: &str, found: &mut Vec<&'v Value>) {
             .for_each(|element| all(element, field, found)),
         Value::Object(fields) => {
             for (name, value) in fields {
-                match name == field {
-                    true => found.push(value),
-                    false => all(value, field, found),
+                if name == field {
+                    found.push(value)
+                } else {
+                    all(value, field, found)
                 }
             }
         }

@@ -256,9 +256,10 @@ impl Pod {
             started: status.and_then(|status| Some(status.start_time.clone()?.0)),
             deployment: deployment(&object, hash.as_deref()).map(Into::into),
             is_ignored: ignore.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
-            containers: match wanted.containers {
-                true => containers(pod),
-                false => Box::default(),
+            containers: if wanted.containers {
+                containers(pod)
+            } else {
+                Box::default()
             },
             object,
         }

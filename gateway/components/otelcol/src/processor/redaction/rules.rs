@@ -167,11 +167,12 @@ impl Rules {
                 report.allowed.record(key);
                 return None;
             }
-            let masked = match has(&self.blocked_key_patterns, key) {
-                true => self.mask.mask_all(&text),
-                false => self.masked(&text, |text| {
+            let masked = if has(&self.blocked_key_patterns, key) {
+                self.mask.mask_all(&text)
+            } else {
+                self.masked(&text, |text| {
                     self.sanitizers.attribute(key, text, system.as_deref())
-                })?,
+                })?
             };
             report.masked.record(key);
             Some(Encoded::from(&*masked))
@@ -208,18 +209,15 @@ impl Rules {
                     report.removed.record(&path);
                     return Part::Removed;
                 }
-                let changed = match has(&self.blocked_key_patterns, key) {
-                    true => {
-                        report.masked.record(&path);
-                        Some(text(
-                            &self.mask.mask_all(value.as_str().unwrap_or_default()),
-                        ))
-                    }
-                    false => {
-                        let value = Fields::new(pair).filter(|field| field.number == 2);
-                        let value = value.last().and_then(|field| field.value.bytes());
-                        value.and_then(|value| self.value(&path, value, report))
-                    }
+                let changed = if has(&self.blocked_key_patterns, key) {
+                    report.masked.record(&path);
+                    Some(text(
+                        &self.mask.mask_all(value.as_str().unwrap_or_default()),
+                    ))
+                } else {
+                    let value = Fields::new(pair).filter(|field| field.number == 2);
+                    let value = value.last().and_then(|field| field.value.bytes());
+                    value.and_then(|value| self.value(&path, value, report))
                 };
                 changed.map_or(Part::Kept, |changed| {
                     let mut pair = Vec::new();

@@ -152,9 +152,10 @@ impl Sanitizers {
         system: Option<&str>,
     ) -> Cow<'t, str> {
         let is_url = self.urls.as_ref().is_some_and(|urls| urls.contains(key));
-        let text = match is_url {
-            true => sanitize::url(&text).into(),
-            false => text,
+        let text = if is_url {
+            sanitize::url(&text).into()
+        } else {
+            text
         };
         let database = self.databases.iter().find(|(kind, keys)| {
             system.is_some_and(|system| kind.has(system)) && keys.contains(key)

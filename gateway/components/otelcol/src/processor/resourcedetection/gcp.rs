@@ -103,9 +103,10 @@ impl Machine<'_> {
         }
         let project = self.get("project/project-id").await?;
         self.found.add("cloud.account.id", &*project);
-        let location = match self.is_set("KUBERNETES_SERVICE_HOST") {
-            true => self.get("instance/attributes/cluster-location").await.ok(),
-            false => None,
+        let location = if self.is_set("KUBERNETES_SERVICE_HOST") {
+            self.get("instance/attributes/cluster-location").await.ok()
+        } else {
+            None
         };
         if let Some(location) = location {
             self.cluster(&location).await;

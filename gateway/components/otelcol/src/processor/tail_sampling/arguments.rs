@@ -392,12 +392,13 @@ impl NumericAttribute {
 
 impl StatusCode {
     fn check(&self) -> Result<(), ArgumentError> {
-        match self.status_codes.is_empty() {
-            true => Err((
+        if self.status_codes.is_empty() {
+            Err((
                 "status_codes",
                 "must contain at least one status code".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

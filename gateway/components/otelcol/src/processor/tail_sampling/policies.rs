@@ -44,9 +44,10 @@ impl PolicyResult {
     pub(super) const ALL: [Self; 3] = [Self::Sampled, Self::NotSampled, Self::Dropped];
 
     fn sampled_if(sampled: bool) -> Self {
-        match sampled {
-            true => Self::Sampled,
-            false => Self::NotSampled,
+        if sampled {
+            Self::Sampled
+        } else {
+            Self::NotSampled
         }
     }
 }
@@ -149,9 +150,10 @@ impl Policy {
             Self::And(policies) => all_sample(policies, id, summary, now),
             Self::Not(policy) => policy.answer(id, summary, now) != PolicyResult::Sampled,
             Self::Drop(policies) => {
-                return match all_sample(policies, id, summary, now) {
-                    true => PolicyResult::Dropped,
-                    false => PolicyResult::NotSampled,
+                return if all_sample(policies, id, summary, now) {
+                    PolicyResult::Dropped
+                } else {
+                    PolicyResult::NotSampled
                 };
             }
             Self::Composite(composite) => composite.samples(id, summary, now),

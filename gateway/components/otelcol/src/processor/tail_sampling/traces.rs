@@ -245,9 +245,10 @@ impl Traces {
         let (rules, sampled, due) = (&self.rules, &mut self.sampled, &mut self.due);
         let trace = self.open.entry(id).or_insert_with(|| {
             let follows = sampled.has(&id);
-            let at = match follows {
-                true => 0,
-                false => second_after(seconds + rules.wait),
+            let at = if follows {
+                0
+            } else {
+                second_after(seconds + rules.wait)
             };
             due.entry(at).or_default().push(id);
             Trace::new(
@@ -337,9 +338,10 @@ impl Traces {
 
     /// Caches a decision for late spans.
     pub(super) fn remember(&mut self, id: TraceId, is_sampled: bool, reason: Reason) {
-        match is_sampled {
-            true => self.sampled.add(id, reason),
-            false => self.not_sampled.add(id, reason),
+        if is_sampled {
+            self.sampled.add(id, reason)
+        } else {
+            self.not_sampled.add(id, reason)
         }
     }
 

@@ -491,9 +491,10 @@ impl Worker {
         let staying: HashSet<u64> = staying.map(|failure| failure.to).collect();
         let failed = ends(&failures);
         for (id, trace) in leaving {
-            match staying.contains(&to(&id)) {
-                true => self.traces.put_back(id, trace),
-                false => self.close(&trace, SpanOutcome::Forwarded, &failed),
+            if staying.contains(&to(&id)) {
+                self.traces.put_back(id, trace)
+            } else {
+                self.close(&trace, SpanOutcome::Forwarded, &failed)
             }
         }
         self.count();

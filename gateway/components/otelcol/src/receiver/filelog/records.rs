@@ -268,12 +268,11 @@ impl Lines for Records {
             let pieces = self.pieces(true);
             self.take(pieces);
         }
-        match is_over {
-            true => self.settings.pipeline.finish(&mut self.state),
-            false => {
-                let now = clock::nanoseconds().cast_signed();
-                self.settings.pipeline.flush(now, &mut self.state);
-            }
+        if is_over {
+            self.settings.pipeline.finish(&mut self.state)
+        } else {
+            let now = clock::nanoseconds().cast_signed();
+            self.settings.pipeline.flush(now, &mut self.state);
         }
         self.offer().await;
     }

@@ -94,9 +94,10 @@ fn lines(body: &[u8]) -> Vec<String> {
             .collect();
         let mut line = labels.join(",");
         for sample in &series.samples {
-            let value = match is_stale(sample.value) {
-                true => "stale".to_owned(),
-                false => sample.value.to_string(),
+            let value = if is_stale(sample.value) {
+                "stale".to_owned()
+            } else {
+                sample.value.to_string()
             };
             line.push_str(&format!(" {value}@{}", sample.timestamp));
         }

@@ -302,9 +302,10 @@ async fn exchange_tcp(
     let exchanged: std::io::Result<Vec<u8>> = exchange.await;
     let bytes = exchanged.map_err(|error| format!("connection failed: {error}"))?;
     let answer = read(&bytes)?;
-    match answer.metadata.id == id {
-        true => Ok((answer, begun.elapsed())),
-        false => Err("the response ID does not match the query".to_owned()),
+    if answer.metadata.id == id {
+        Ok((answer, begun.elapsed()))
+    } else {
+        Err("the response ID does not match the query".to_owned())
     }
 }
 

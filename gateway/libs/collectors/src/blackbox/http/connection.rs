@@ -103,17 +103,15 @@ impl Dialer<'_> {
             }
         };
         let connect = begun.elapsed();
-        let (stream, handshake) = match is_secure {
-            false => (stream, None),
-            true => {
-                let protocols: &[&str] = match self.offers_http2 {
-                    true => &["h2", "http/1.1"],
-                    false => &["http/1.1"],
-                };
-                let (stream, handshake) =
-                    encrypt(stream, self.tls, name, protocols, report).await?;
-                (Box::new(stream) as Stream, Some(handshake))
-            }
+        let (stream, handshake) = if !is_secure {
+            (stream, None)
+        } else {
+            let protocols: &[&str] = match self.offers_http2 {
+                true => &["h2", "http/1.1"],
+                false => &["http/1.1"],
+            };
+            let (stream, handshake) = encrypt(stream, self.tls, name, protocols, report).await?;
+            (Box::new(stream) as Stream, Some(handshake))
         };
         let is_http2 = handshake.as_ref().is_some_and(|found| found.is_http2);
         let tls = match handshake {

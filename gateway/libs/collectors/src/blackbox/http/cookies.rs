@@ -46,9 +46,10 @@ impl Jar {
         let pairs: Vec<String> = fitting
             .map(|cookie| format!("{}={}", cookie.name, cookie.value))
             .collect();
-        match pairs.is_empty() {
-            true => None,
-            false => HeaderValue::from_str(&pairs.join("; ")).ok(),
+        if pairs.is_empty() {
+            None
+        } else {
+            HeaderValue::from_str(&pairs.join("; ")).ok()
         }
     }
 }

@@ -359,9 +359,10 @@ impl HttpSettings {
             [] => (200..300).contains(&status),
             valid => valid.contains(&status),
         };
-        match is_valid {
-            true => Ok(()),
-            false => Err(format!("unexpected HTTP status {status}")),
+        if is_valid {
+            Ok(())
+        } else {
+            Err(format!("unexpected HTTP status {status}"))
         }
     }
 

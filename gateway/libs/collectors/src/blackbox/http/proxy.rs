@@ -63,9 +63,10 @@ impl ProxySettings<'_> {
             let given = variable(name).filter(|value| !value.is_empty());
             given.or_else(|| variable(&name.to_lowercase()))
         };
-        let except = match self.from_environment {
-            true => variable("NO_PROXY").unwrap_or_default(),
-            false => self.except.to_owned(),
+        let except = if self.from_environment {
+            variable("NO_PROXY").unwrap_or_default()
+        } else {
+            self.except.to_owned()
         };
         let builder = Matcher::builder().no(excepted_at(&except, url));
         let matcher = if self.from_environment {

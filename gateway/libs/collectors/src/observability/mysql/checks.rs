@@ -19,9 +19,10 @@ impl Checks<'_> {
         let rows = self.server.run_query(|_| "SHOW GRANTS".to_owned()).await?;
         let grants = rows.rows.iter().flatten().flatten();
         let missing = missing(grants.map(|grant| grant.to_uppercase()));
-        let value = match missing.is_empty() {
-            true => String::new(),
-            false => format!("missing grants: {}", missing.join(", ")),
+        let value = if missing.is_empty() {
+            String::new()
+        } else {
+            format!("missing grants: {}", missing.join(", "))
         };
         Ok((missing.is_empty(), value))
     }

@@ -88,9 +88,10 @@ impl<'o> History<'o> {
         } else {
             "0"
         };
-        let memory = match is_mysql(MEMORY) {
-            true => "s.max_controlled_memory, s.max_total_memory",
-            false => "0, 0",
+        let memory = if is_mysql(MEMORY) {
+            "s.max_controlled_memory, s.max_total_memory"
+        } else {
+            "0, 0"
         };
         let picoseconds = |time: Duration| time.as_nanos() * 1000;
         let wait_min = picoseconds(self.options.wait_min);
@@ -136,13 +137,12 @@ impl<'o> History<'o> {
             let Some(wait) = Wait::read(&mut fields).or(outer) else {
                 continue;
             };
-            let op = match self.options.sorts_waits {
-                true => {
-                    self.seen
-                        .add_wait_time(&statement.digest, &statement.schema, wait.took);
-                    "wait_event_v2"
-                }
-                false => "wait_event",
+            let op = if self.options.sorts_waits {
+                self.seen
+                    .add_wait_time(&statement.digest, &statement.schema, wait.took);
+                "wait_event_v2"
+            } else {
+                "wait_event"
             };
             let text = wait.text(&statement, self.options.sorts_waits);
             lines.push(Line { op, time, text });
@@ -160,10 +160,7 @@ impl Collector for History<'_> {
 
     async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
         let rows = self.server.run_query(|connection: &Connection| {
-            let schema = match is_mariadb(connection) {
-                true => "information_schema",
-                false => "performance_schema",
-            };
+            let schema = if is_mariadb(connection) { "information_schema" } else { "performance_schema" };
             format!(
                 "SELECT unix_timestamp(), variable_value FROM {schema}.global_status WHERE variable_name = 'UPTIME'"
             )

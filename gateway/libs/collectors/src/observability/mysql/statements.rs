@@ -32,10 +32,7 @@ impl Collector for Statements<'_> {
         let rows = self.server.run_query(|connection| {
             // Fetch the unredacted sample only if the digest text is truncated and may lack table
             // names.
-            let sample = match is_mariadb(connection) || connection.version[0] < 8 {
-                true => "NULL",
-                false => "if(digest_text LIKE '%...', query_sample_text, NULL)",
-            };
+            let sample = if is_mariadb(connection) || connection.version[0] < 8 { "NULL" } else { "if(digest_text LIKE '%...', query_sample_text, NULL)" };
             format!(
                 "SELECT schema_name, digest, digest_text, {sample} \
                  FROM performance_schema.events_statements_summary_by_digest \

@@ -194,9 +194,10 @@ impl Collector for Plans<'_> {
                 failed.extend(self.explain(&database, statements, teller).await.err());
             }
         }
-        match failed.is_empty() {
-            true => Ok(()),
-            false => Err(failed.join("; ")),
+        if failed.is_empty() {
+            Ok(())
+        } else {
+            Err(failed.join("; "))
         }
     }
 }

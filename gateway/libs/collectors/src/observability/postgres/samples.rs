@@ -253,9 +253,10 @@ impl Statement {
             text: text.finish(),
         });
         lines.extend(self.waits.found().iter().map(|wait| Line {
-            op: match options.sorts_waits {
-                true => "wait_event_v2",
-                false => "wait_event",
+            op: if options.sorts_waits {
+                "wait_event_v2"
+            } else {
+                "wait_event"
             },
             time,
             text: self.wait(wait, options),
@@ -264,9 +265,10 @@ impl Statement {
 
     fn wait(&self, wait: &Wait, options: &Samples) -> String {
         let last = &self.last;
-        let kind = match options.sorts_waits {
-            true => sorted(&wait.kind, &wait.event),
-            false => &wait.kind,
+        let kind = if options.sorts_waits {
+            sorted(&wait.kind, &wait.event)
+        } else {
+            &wait.kind
         };
         let blockers: Vec<String> = wait.blockers.iter().map(i64::to_string).collect();
         Text::new()

@@ -133,9 +133,10 @@ impl Collector for Schema<'_> {
             places.is_some_and(|places| places.contains(&(schema, table)))
         };
         self.told.keep(is_there);
-        match failed.is_empty() {
-            true => Ok(()),
-            false => Err(failed.join("; ")),
+        if failed.is_empty() {
+            Ok(())
+        } else {
+            Err(failed.join("; "))
         }
     }
 }

@@ -66,9 +66,10 @@ fn statement(action: &Node) -> Option<String> {
         "upsert" if has_source => {}
         _ => return None,
     }
-    match conditions.is_empty() {
-        true => Some(set),
-        false => Some(format!("{set} where {}", conditions.join(" and "))),
+    if conditions.is_empty() {
+        Some(set)
+    } else {
+        Some(format!("{set} where {}", conditions.join(" and ")))
     }
 }
 

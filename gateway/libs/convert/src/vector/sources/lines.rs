@@ -342,9 +342,12 @@ pub(super) fn journal(vector: &mut Vector<'_>, converter: &mut Converter, source
     ];
     const UNIT: &str = "__journal__systemd_unit";
     let mut body = convert_settings(converter, FIELDS, source);
-    let whole = |unit: &str| match unit.contains('.') {
-        true => unit.to_owned(),
-        false => format!("{unit}.service"),
+    let whole = |unit: &str| {
+        if unit.contains('.') {
+            unit.to_owned()
+        } else {
+            format!("{unit}.service")
+        }
     };
     let mut matches = Vec::new();
     for key in ["include_units", "units"] {

@@ -136,11 +136,12 @@ fn distribute(point: &ExponentialHistogramDataPoint, bounds: &[f64], spread: &st
 /// Parses a bucket limit.
 fn limit_of(value: &Value<'_>) -> Result<usize, EvalError> {
     let number = coerce::double_like(value)?.unwrap_or_default();
-    match number >= 1.0 && number.fract() == 0.0 {
-        true => Ok(number as usize),
-        false => Err(EvalError::new(format!(
+    if number >= 1.0 && number.fract() == 0.0 {
+        Ok(number as usize)
+    } else {
+        Err(EvalError::new(format!(
             "target_value must be a positive integer when method is \"limit_buckets\", got {number}"
-        ))),
+        )))
     }
 }
 

@@ -74,9 +74,10 @@ fn extract(
     }
     let is_sum = name == "extract_sum_metric";
     let data_points = points.into_iter().filter_map(|point| {
-        let value = match is_sum {
-            true => Number::AsDouble(point.sum?),
-            false => Number::AsInt(point.count as i64),
+        let value = if is_sum {
+            Number::AsDouble(point.sum?)
+        } else {
+            Number::AsInt(point.count as i64)
         };
         Some(NumberDataPoint {
             attributes: point.attributes.to_vec(),

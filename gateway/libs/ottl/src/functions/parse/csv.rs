@@ -38,9 +38,10 @@ fn names<'v>(inputs: Inputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, E
     if header.is_empty() {
         return Err(EvalError::new("headers must not be an empty string"));
     }
-    let delimiter = match inputs.has(3) {
-        true => &inputs.text(3)?,
-        false => delimiter,
+    let delimiter = if inputs.has(3) {
+        &inputs.text(3)?
+    } else {
+        delimiter
     };
     let names = header.split(delimiter);
     Ok(names.map(|name| name.to_owned().into()).collect())

@@ -195,9 +195,10 @@ fn client_of(agent: &str) -> (&str, String) {
         let most = if name == "Python Requests" { 2 } else { 3 };
         return (name, version(rest, most));
     }
-    match agent.contains("like Mac OS X") {
-        true => ("Mobile Safari UI/WKWebView", String::new()),
-        false => (UNKNOWN, String::new()),
+    if agent.contains("like Mac OS X") {
+        ("Mobile Safari UI/WKWebView", String::new())
+    } else {
+        (UNKNOWN, String::new())
     }
 }
 

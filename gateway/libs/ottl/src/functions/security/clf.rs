@@ -42,9 +42,10 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Str
         .parse()
         .map_err(|_| format!("invalid status code {status:?}"))?;
     result.set("clf.status", Value::Int(number));
-    let bytes = match is_combined {
-        true => word(&mut rest),
-        false => Some(std::mem::take(&mut rest)),
+    let bytes = if is_combined {
+        word(&mut rest)
+    } else {
+        Some(std::mem::take(&mut rest))
     };
     let bytes = bytes.filter(|bytes| !bytes.is_empty() && !bytes.contains(' '));
     let bytes = bytes.ok_or_else(wrong)?;
@@ -59,9 +60,10 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Str
             result.set(name, quoted(&mut rest).ok_or_else(wrong)?.into());
         }
     }
-    match rest.is_empty() {
-        true => Ok(result.into()),
-        false => Err(wrong()),
+    if rest.is_empty() {
+        Ok(result.into())
+    } else {
+        Err(wrong())
     }
 }
 

@@ -110,9 +110,10 @@ impl Document {
             return Err(format!("unexpected end of input: <{name}> is not closed"));
         }
         let mut top = document.nodes[ROOT].children.iter();
-        match top.any(|node| document.name(*node).is_some()) {
-            true => Ok(document),
-            false => Err("invalid XML document: no root element".to_owned()),
+        if top.any(|node| document.name(*node).is_some()) {
+            Ok(document)
+        } else {
+            Err("invalid XML document: no root element".to_owned())
         }
     }
 

@@ -70,9 +70,10 @@ fn fields(document: &Document, node: usize) -> Map<'static> {
             continue;
         }
         let leaf = leaf(document, *child);
-        let value = match leaf.is_empty() {
-            false => leaf.into(),
-            true => fields(document, *child).into(),
+        let value = if !leaf.is_empty() {
+            leaf.into()
+        } else {
+            fields(document, *child).into()
         };
         let is_empty = matches!(&value, Value::Map(map) if map.0.is_empty());
         if counts[name] > 1 {

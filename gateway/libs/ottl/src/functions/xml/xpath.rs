@@ -87,9 +87,10 @@ impl XPath {
         while reader.take("|") {
             routes.push(reader.route()?);
         }
-        match reader.rest.trim().is_empty() {
-            true => Ok(Self(routes)),
-            false => Err(reader.error()),
+        if reader.rest.trim().is_empty() {
+            Ok(Self(routes))
+        } else {
+            Err(reader.error())
         }
     }
 
@@ -112,9 +113,10 @@ impl Route {
                 let Match::Node(node) = found else {
                     continue;
                 };
-                let tops = match step.is_deep {
-                    true => descendants(document, *node),
-                    false => vec![*node],
+                let tops = if step.is_deep {
+                    descendants(document, *node)
+                } else {
+                    vec![*node]
                 };
                 for top in tops {
                     for found in step.find(document, top) {
@@ -238,9 +240,10 @@ impl<'p> Reader<'p> {
     }
 
     fn expect(&mut self, sign: &str) -> Result<(), String> {
-        match self.take(sign) {
-            true => Ok(()),
-            false => Err(self.error()),
+        if self.take(sign) {
+            Ok(())
+        } else {
+            Err(self.error())
         }
     }
 
@@ -272,12 +275,13 @@ impl<'p> Reader<'p> {
 
     fn step(&mut self, is_deep: bool) -> Result<Step, String> {
         let test = if self.take("@") {
-            match self.take("*") {
-                true => Test::AnyAttribute,
-                false => match self.name() {
+            if self.take("*") {
+                Test::AnyAttribute
+            } else {
+                match self.name() {
                     "" => return Err(self.error()),
                     name => Test::Attribute(name.to_owned()),
-                },
+                }
             }
         } else if self.take("*") {
             Test::AnyElement
@@ -374,9 +378,10 @@ impl<'p> Reader<'p> {
             self.expect(",")?;
             let text = self.literal()?;
             self.expect(")")?;
-            return Ok(match is_contains {
-                true => Predicate::Contains(route, text),
-                false => Predicate::StartsWith(route, text),
+            return Ok(if is_contains {
+                Predicate::Contains(route, text)
+            } else {
+                Predicate::StartsWith(route, text)
             });
         }
         if self.take("(") {
@@ -388,9 +393,10 @@ impl<'p> Reader<'p> {
         if self.take("!=") {
             return Ok(Predicate::Compare(route, false, self.literal()?));
         }
-        match self.take("=") {
-            true => Ok(Predicate::Compare(route, true, self.literal()?)),
-            false => Ok(Predicate::Exists(route)),
+        if self.take("=") {
+            Ok(Predicate::Compare(route, true, self.literal()?))
+        } else {
+            Ok(Predicate::Exists(route))
         }
     }
 

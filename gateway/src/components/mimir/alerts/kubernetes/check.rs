@@ -106,9 +106,10 @@ pub(super) fn duration(name: &str, text: &str) -> Result<(), String> {
             "{name} is {text:?}, expected a time such as 30s or 1h5m"
         ));
     }
-    match name == "groupWait" || text.contains(|digit| ('1'..='9').contains(&digit)) {
-        true => Ok(()),
-        false => Err(format!("{name} must be above zero")),
+    if name == "groupWait" || text.contains(|digit| ('1'..='9').contains(&digit)) {
+        Ok(())
+    } else {
+        Err(format!("{name} must be above zero"))
     }
 }
 
@@ -137,11 +138,12 @@ pub(super) fn days(start: i32, end: i32) -> Result<(), String> {
     let is_day = |day: i32| (1..=31).contains(&day.unsigned_abs());
     // As in the shortest month.
     let nth = |day: i32| if day < 0 { 28 + day } else { day };
-    match is_day(start) && is_day(end) && (start > 0 || end < 0) && nth(start) <= nth(end) {
-        true => Ok(()),
-        false => Err(format!(
+    if is_day(start) && is_day(end) && (start > 0 || end < 0) && nth(start) <= nth(end) {
+        Ok(())
+    } else {
+        Err(format!(
             "daysOfMonth go from {start} to {end}, expected a day and the same or a later one"
-        )),
+        ))
     }
 }
 

@@ -33,9 +33,10 @@ pub(super) fn add(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<T
 
 fn scheme(spec: &IngressSpec, host: &str) -> &'static str {
     let encrypted = spec.tls.iter().flatten().flat_map(|tls| &tls.hosts);
-    match encrypted.flatten().any(|pattern| matches(pattern, host)) {
-        true => "https",
-        false => "http",
+    if encrypted.flatten().any(|pattern| matches(pattern, host)) {
+        "https"
+    } else {
+        "http"
     }
 }
 

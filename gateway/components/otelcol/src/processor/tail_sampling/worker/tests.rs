@@ -155,12 +155,11 @@ impl Fixture {
 
     /// Stops the component gracefully, or simulates a crash.
     async fn end(self, is_told: bool) {
-        match is_told {
-            true => {
-                self.stop.cancel();
-                self.running.await.unwrap().unwrap();
-            }
-            false => self.running.abort(),
+        if is_told {
+            self.stop.cancel();
+            self.running.await.unwrap().unwrap();
+        } else {
+            self.running.abort()
         }
         drop(self.component);
         let log = self.services.log().clone();
