@@ -31,7 +31,7 @@ use crate::{
     components,
     graph::{Definition, Engine, Port, Reloaded, Stability, checking_library},
     ledger::FillForecast,
-    services::{RunBeside, Services},
+    services::{LoadRemoteConfig, Services},
     usage::Usage,
 };
 
@@ -75,7 +75,7 @@ impl App {
             .collect(Box::new(process::Process::new()));
         let (ready, stopped) = (AtomicBool::new(false), tokio::sync::Mutex::default());
         let remote = Arc::new(engine.beside(REMOTE));
-        services.beside().run_by(run_beside(remote.clone()));
+        services.beside().run_by(remote_config_loader(remote.clone()));
         Self {
             engine,
             remote,
@@ -101,7 +101,7 @@ impl App {
         let engine = self.engine.stopping_within(deadline);
         self.engine = engine.draining_for(drain).with_stall_timeout(stall);
         self.remote = Arc::new(self.engine.beside(REMOTE));
-        let run = run_beside(self.remote.clone());
+        let run = remote_config_loader(self.remote.clone());
         self.services.beside().run_by(run);
         self
     }
@@ -392,7 +392,7 @@ fn mistakes(diagnostics: &Diagnostics) -> String {
 }
 
 /// Returns the function that loads remote configurations into `engine`.
-fn run_beside(engine: Arc<Engine>) -> RunBeside {
+fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
     let follows = Arc::new(AtomicBool::new(false));
     Arc::new(move |text: String| {
         let (engine, follows) = (engine.clone(), follows.clone());

@@ -26,14 +26,14 @@ use prometheus_client::{
 };
 
 pub use self::{
-    account::{Account, Owed},
+    account::{Account, QueueBacklog},
     halt::{Halted, ManualPause},
     history::{INTERVAL, Row, Totals},
     outlook::FillForecast,
     setback::RetryableFailure,
     speed::Speed,
 };
-use self::{halt::Halts, history::History, setback::Setbacks, speed::DeliveryRates};
+use self::{halt::Halts, history::History, setback::RetryableFailures, speed::DeliveryRates};
 use crate::{
     batch::{QueueKey, Signal, Tenant, dead_letters_of},
     telemetry::Metrics,
@@ -92,7 +92,7 @@ struct Shared {
     /// The growth of each queue, and of the whole WAL under the key `None`.
     outlook: FillForecast<Option<QueueLabels>>,
     history: History,
-    setbacks: Setbacks,
+    setbacks: RetryableFailures,
     speeds: DeliveryRates,
     halts: Halts,
 }

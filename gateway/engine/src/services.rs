@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-pub use beside::{Beside, BesideHold, RunBeside, Running};
+pub use beside::{RemoteGraph, RemoteGraphHandle, LoadRemoteConfig, Running};
 pub use queue_registry::{QueueGuard, QueueLock, QueueRegistry};
 pub use shutdown::Shutdown;
 
@@ -39,7 +39,7 @@ struct Shared {
     memory: MemoryBudget,
     listeners: Listeners,
     gate: AdminAuth,
-    beside: Beside,
+    beside: RemoteGraph,
     ledger: Ledger,
     queues: QueueRegistry,
     shutdown: Shutdown,
@@ -64,7 +64,7 @@ impl Services {
             memory,
             listeners: Listeners::new(&metrics),
             gate: AdminAuth::default(),
-            beside: Beside::default(),
+            beside: RemoteGraph::default(),
             ledger: Ledger::new(&metrics),
             queues: QueueRegistry::default(),
             shutdown: Shutdown::default(),
@@ -168,7 +168,7 @@ impl Services {
     }
 
     /// Runs the configuration that `remotecfg` fetches.
-    pub fn beside(&self) -> &Beside {
+    pub fn beside(&self) -> &RemoteGraph {
         &self.shared.beside
     }
 

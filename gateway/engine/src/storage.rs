@@ -13,13 +13,13 @@ use crate::telemetry::Metrics;
 
 /// Registers the metrics of a WAL.
 pub(crate) fn show(log: &wal::Wal, metrics: &Metrics) {
-    metrics.collect(Box::new(Figures(log.clone())));
+    metrics.collect(Box::new(WalCollector(log.clone())));
 }
 
 #[derive(Debug)]
-struct Figures(wal::Wal);
+struct WalCollector(wal::Wal);
 
-impl Collector for Figures {
+impl Collector for WalCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let stats = self.0.stats();
         memory(&mut encoder, &self.0, &stats)?;

@@ -156,7 +156,7 @@ mod tests {
             refused: BTreeMap::new(),
             dropped: BTreeMap::new(),
             dead_lettered: BTreeMap::new(),
-            owed: Some(ledger::Owed {
+            owed: Some(ledger::QueueBacklog {
                 items,
                 bytes: 100 * items,
                 speed: ledger::Speed {
@@ -169,7 +169,7 @@ mod tests {
                     since: None,
                     again: now + Duration::from_secs(again),
                 }),
-                ..ledger::Owed::default()
+                ..ledger::QueueBacklog::default()
             }),
         };
         let accounts = [

@@ -110,15 +110,15 @@ impl Component {
                 // Another subscriber has taken over.
                 return stop.cancelled().await;
             }
-            self.hand_on_once(wanted, lines, stop).await;
+            self.forward_once(wanted, lines, stop).await;
         }
         let rest = wanted.rest();
         if !rest.is_empty() {
-            self.hand_on_once(wanted, rest, stop).await;
+            self.forward_once(wanted, rest, stop).await;
         }
     }
 
-    async fn hand_on_once(
+    async fn forward_once(
         &self,
         wanted: &WantedLines,
         lines: Vec<OwnLine>,

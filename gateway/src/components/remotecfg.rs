@@ -30,7 +30,7 @@ use self::{
 };
 use crate::{
     graph::{self, ComponentContext, Health},
-    services::BesideHold,
+    services::RemoteGraphHandle,
 };
 
 /// Minimum poll interval, as in Alloy.
@@ -110,7 +110,7 @@ pub struct Component {
     arguments: Arguments,
     client: HttpClient,
     ctx: ComponentContext,
-    beside: Option<Arc<BesideHold>>,
+    beside: Option<Arc<RemoteGraphHandle>>,
 }
 
 impl graph::Component for Component {
@@ -153,7 +153,7 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn follower(&self, beside: Arc<BesideHold>) -> Result<Follower, String> {
+    fn follower(&self, beside: Arc<RemoteGraphHandle>) -> Result<Follower, String> {
         let Arguments {
             id,
             name,

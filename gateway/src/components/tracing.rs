@@ -162,14 +162,14 @@ impl Component {
                 () = full => {}
                 () = tokio::time::sleep(GATHER) => {}
             }
-            self.hand_on_once(std::mem::take(&mut taken), stop).await;
+            self.forward_once(std::mem::take(&mut taken), stop).await;
         }
         wanted.end();
         taken.append(&mut wanted.rest());
-        self.hand_on_once(taken, stop).await;
+        self.forward_once(taken, stop).await;
     }
 
-    async fn hand_on_once(&self, spans: Vec<SpanData>, stop: &CancellationToken) {
+    async fn forward_once(&self, spans: Vec<SpanData>, stop: &CancellationToken) {
         let count = spans.len() as u64;
         if count == 0 {
             return;

@@ -11,12 +11,12 @@ use tokio::{
 use crate::gateway::{Gateway, PATIENCE};
 
 /// A client of one component's live stream.
-struct Onlooker {
+struct LiveClient {
     stream: TcpStream,
     seen: String,
 }
 
-impl Onlooker {
+impl LiveClient {
     async fn of(gateway: &Gateway, component: &str) -> Self {
         let mut stream = TcpStream::connect(gateway.admin).await.unwrap();
         let request = format!(
@@ -120,7 +120,7 @@ async fn data_is_streamed_only_while_enabled() {
     ];
     let mut onlookers = Vec::new();
     for component in components {
-        onlookers.push(Onlooker::of(&gateway, component).await);
+        onlookers.push(LiveClient::of(&gateway, component).await);
     }
     send_log(receiver, "good morning").await;
     for onlooker in &mut onlookers {

@@ -161,7 +161,7 @@ impl Endpoint {
     }
 
     /// The highest number of concurrent requests.
-    pub(crate) fn most_under_way(&self) -> usize {
+    pub(crate) fn max_concurrent_requests(&self) -> usize {
         self.shared.under_way.lock().unwrap().1
     }
 

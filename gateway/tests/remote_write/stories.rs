@@ -154,7 +154,7 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
         assert_eq!(times, (0..20).collect::<Vec<_>>(), "host-{number}");
     }
     assert!(
-        backend.most_under_way() > 1,
+        backend.max_concurrent_requests() > 1,
         "requests for different series were not concurrent"
     );
     gateway.stop().await;

@@ -68,13 +68,13 @@ mod tests {
     use super::*;
 
     /// Long enough that a test which waits for it hangs.
-    const FOR_EVER: Duration = Duration::from_secs(3600);
+    const VERY_LONG: Duration = Duration::from_secs(3600);
 
     #[test]
     fn the_last_caller_ends_the_wait() {
         let arrivals = Arrivals::default();
         for round in 1..=500 {
-            let linger = arrivals.expect(3, FOR_EVER).unwrap();
+            let linger = arrivals.expect(3, VERY_LONG).unwrap();
             std::thread::scope(|scope| {
                 scope.spawn(|| (0..3).for_each(|_| arrivals.add()));
                 arrivals.wait(&linger, 0);
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn one_caller_and_large_groups_do_not_wait() {
         let arrivals = Arrivals::default();
-        assert!(arrivals.expect(1, FOR_EVER).is_none());
-        arrivals.wait(&arrivals.expect(2, FOR_EVER).unwrap(), ENOUGH_BYTES);
+        assert!(arrivals.expect(1, VERY_LONG).is_none());
+        arrivals.wait(&arrivals.expect(2, VERY_LONG).unwrap(), ENOUGH_BYTES);
     }
 }

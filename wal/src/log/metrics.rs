@@ -11,7 +11,7 @@ use crate::recovery::corruption::Corruption;
 const BUCKETS: usize = 24;
 
 /// Maximum corruptions retained in detail. More would not help the operator, and all are counted.
-pub(crate) const DAMAGE_KEPT: usize = 32;
+pub(crate) const MAX_CORRUPTIONS_KEPT: usize = 32;
 
 /// A latency histogram with buckets in powers of two of a microsecond.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,7 +104,7 @@ impl Metrics {
             return false;
         }
         Self::add(&self.damaged, 1);
-        if kept.len() < DAMAGE_KEPT {
+        if kept.len() < MAX_CORRUPTIONS_KEPT {
             kept.push(damage);
         }
         true

@@ -42,7 +42,7 @@ impl Fanout {
 impl Consumer for Fanout {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         if let Some(origin) = &self.origin {
-            origin.show_handed_on(&batch);
+            origin.publish_output(&batch);
         }
         match &*self.ports {
             [] => {

@@ -103,7 +103,7 @@ impl Port {
     }
 
     /// Publishes an outgoing batch to subscribers.
-    pub(super) fn show_handed_on(&self, batch: &Batch) {
+    pub(super) fn publish_output(&self, batch: &Batch) {
         publish(&self.handed_on, batch);
         self.trail.hands_on(&self.id, batch);
     }

@@ -32,12 +32,12 @@ pub struct Account {
     /// Items that the backend rejected permanently, by reason.
     pub dead_lettered: BTreeMap<String, u64>,
     /// The state of the queue, if the component has one.
-    pub owed: Option<Owed>,
+    pub owed: Option<QueueBacklog>,
 }
 
 /// The pending data and delivery state of a queue.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Owed {
+pub struct QueueBacklog {
     /// Pending items.
     pub items: u64,
     /// Pending bytes, as stored.
@@ -143,7 +143,7 @@ impl Ledger {
                     items: account.delivered,
                     bytes: stats.delivered_bytes,
                 };
-                account.owed = Some(Owed {
+                account.owed = Some(QueueBacklog {
                     speed: self.shared.speeds.of(now, labels, delivered),
                     ..self.owed(labels, stats, survives)
                 });
@@ -152,11 +152,11 @@ impl Ledger {
         accounts.into_values().collect()
     }
 
-    fn owed(&self, labels: &QueueLabels, stats: &wal::QueueStats, survives: f64) -> Owed {
+    fn owed(&self, labels: &QueueLabels, stats: &wal::QueueStats, survives: f64) -> QueueBacklog {
         let bounds = outlook::bounds(&stats.limits).into_iter();
         let used = bounds.zip(outlook::amounts(stats));
         let used = used.filter_map(|(bound, amount)| Some(amount / bound?.max(1.0)));
-        Owed {
+        QueueBacklog {
             items: stats.items,
             bytes: stats.bytes,
             oldest: stats.oldest,

@@ -21,9 +21,9 @@ pub struct RetryableFailure {
 
 /// The failures by queue name.
 #[derive(Debug, Default)]
-pub(super) struct Setbacks(Mutex<HashMap<String, RetryableFailure>>);
+pub(super) struct RetryableFailures(Mutex<HashMap<String, RetryableFailure>>);
 
-impl Setbacks {
+impl RetryableFailures {
     pub(super) fn of(&self, queue: &str) -> Option<RetryableFailure> {
         self.lock().get(queue).cloned()
     }

@@ -15,28 +15,28 @@ use crate::boxed;
 
 /// Replaces the remote configuration; an empty string stops all its components. On error nothing
 /// changes, and the message lists every problem.
-pub type RunBeside = Arc<dyn Fn(String) -> Running + Send + Sync>;
+pub type LoadRemoteConfig = Arc<dyn Fn(String) -> Running + Send + Sync>;
 
-/// The future that [`RunBeside`] returns.
+/// The future that [`LoadRemoteConfig`] returns.
 pub type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 /// Access to the remote configuration's graph. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Beside {
+pub struct RemoteGraph {
     shared: Arc<Shared>,
 }
 
 #[derive(Default)]
 struct Shared {
-    run: Mutex<Option<RunBeside>>,
+    run: Mutex<Option<LoadRemoteConfig>>,
     holders: AtomicUsize,
     /// Serialises changes.
     changing: tokio::sync::Mutex<()>,
 }
 
-impl Beside {
+impl RemoteGraph {
     /// Installs the function that loads a configuration.
-    pub fn run_by(&self, run: RunBeside) {
+    pub fn run_by(&self, run: LoadRemoteConfig) {
         *self.shared.run() = Some(run);
     }
 
@@ -48,9 +48,9 @@ impl Beside {
     }
 
     /// Returns a handle. The remote configuration stops when the last handle is dropped.
-    pub fn hold(&self) -> BesideHold {
+    pub fn hold(&self) -> RemoteGraphHandle {
         self.shared.holders.fetch_add(1, Ordering::SeqCst);
-        BesideHold {
+        RemoteGraphHandle {
             shared: self.shared.clone(),
         }
     }
@@ -66,7 +66,7 @@ impl Shared {
         self.holders.load(Ordering::SeqCst) > 0
     }
 
-    fn run(&self) -> MutexGuard<'_, Option<RunBeside>> {
+    fn run(&self) -> MutexGuard<'_, Option<LoadRemoteConfig>> {
         self.run.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -82,18 +82,18 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Beside {
+impl fmt::Debug for RemoteGraph {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Beside")
+        formatter.write_str("RemoteGraph")
     }
 }
 
 /// A handle that can replace the remote configuration.
-pub struct BesideHold {
+pub struct RemoteGraphHandle {
     shared: Arc<Shared>,
 }
 
-impl BesideHold {
+impl RemoteGraphHandle {
     /// Replaces the remote configuration.
     ///
     /// # Errors
@@ -116,7 +116,7 @@ impl BesideHold {
     }
 }
 
-impl Drop for BesideHold {
+impl Drop for RemoteGraphHandle {
     fn drop(&mut self) {
         let was_last = self.shared.holders.fetch_sub(1, Ordering::SeqCst) == 1;
         // Without a runtime, the process is exiting anyway.
@@ -137,9 +137,9 @@ impl Drop for BesideHold {
     }
 }
 
-impl fmt::Debug for BesideHold {
+impl fmt::Debug for RemoteGraphHandle {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("BesideHold")
+        formatter.write_str("RemoteGraphHandle")
     }
 }
 
@@ -149,7 +149,7 @@ mod tests {
 
     #[tokio::test]
     async fn remote_configuration_stops_with_the_last_handle() {
-        let beside = Beside::default();
+        let beside = RemoteGraph::default();
         let runs: Arc<Mutex<Vec<String>>> = Arc::default();
         let seen = runs.clone();
         beside.run_by(Arc::new(move |text| {

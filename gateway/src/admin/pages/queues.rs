@@ -19,7 +19,7 @@ use crate::{
         redact,
     },
     delivery::{DeadLetters, Kept, Selection},
-    ledger::{self, Owed},
+    ledger::{self, QueueBacklog},
 };
 
 /// Maximum number of dead letters shown per destination, to keep the page small.
@@ -96,7 +96,7 @@ fn sort(queues: &mut [Queue]) {
 }
 
 fn queue(account: ledger::Account) -> Option<Queue> {
-    let Owed {
+    let QueueBacklog {
         items,
         bytes,
         oldest,

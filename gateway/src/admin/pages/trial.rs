@@ -150,7 +150,7 @@ pub(super) async fn run(visit: PageRequest, Path(id): Path<String>, form: Bytes)
 pub(super) async fn complete(visit: PageRequest, Path(id): Path<String>, form: Bytes) -> Response {
     let fields: BTreeMap<String, String> = form_urlencoded::parse(&form).into_owned().collect();
     let field = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
-    let beside = visit.app.graph_of(&id).beside_block(&id).await;
+    let beside = visit.app.graph_of(&id).sibling_blocks(&id).await;
     let beside = beside.into_iter().map(|block| block.text).collect();
     let found = candidates(field("before"), field("behind"), beside);
     // Between words, completions are only shown for values or on request.

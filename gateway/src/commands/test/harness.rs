@@ -106,7 +106,7 @@ impl TestHarness {
         services.open(log);
         let engine = Engine::new(*components::VOCABULARY, stability, services.clone());
         let given = test_mode.exports.clone();
-        let engine = engine.rehearsing(test_mode);
+        let engine = engine.with_test_mode(test_mode);
         engine.load(files).await.map_err(|found| {
             let mut found = components::alloy::note(files, found);
             found.sort();

@@ -16,7 +16,7 @@ use super::{
     },
     meters::Meters,
 };
-use crate::services::BesideHold;
+use crate::services::RemoteGraphHandle;
 
 /// Poll jitter, so that gateways that started together do not poll in lockstep.
 const JITTER: Duration = Duration::from_millis(100);
@@ -85,7 +85,7 @@ pub(super) struct Follower {
     api: Api,
     identity: Identity,
     cache: Cache,
-    beside: Arc<BesideHold>,
+    beside: Arc<RemoteGraphHandle>,
     meters: Meters,
     is_registered: bool,
     /// The server's hash of the last configuration it sent.
@@ -104,7 +104,7 @@ impl Follower {
         api: Api,
         identity: Identity,
         cache: Cache,
-        beside: Arc<BesideHold>,
+        beside: Arc<RemoteGraphHandle>,
         meters: Meters,
     ) -> Self {
         let status = Told {

@@ -139,7 +139,7 @@ impl Engine {
 
     /// Puts the engine in test mode.
     #[must_use]
-    pub fn rehearsing(mut self, test_mode: TestMode) -> Self {
+    pub fn with_test_mode(mut self, test_mode: TestMode) -> Self {
         self.rules.library = test_mode.library.clone();
         self.test_mode = Some(test_mode);
         self

@@ -84,7 +84,7 @@ impl Engine {
 
     /// The sources of the other blocks in a component's module, including declarations.
     #[boxed]
-    pub async fn beside_block(&self, id: &str) -> Vec<Written> {
+    pub async fn sibling_blocks(&self, id: &str) -> Vec<Written> {
         let state = self.state.lock().await;
         let nodes = state.nodes.values().map(|node| &node.planned);
         let beside =
