@@ -75,7 +75,9 @@ impl App {
             .collect(Box::new(process::Process::new()));
         let (ready, stopped) = (AtomicBool::new(false), tokio::sync::Mutex::default());
         let remote = Arc::new(engine.beside(REMOTE));
-        services.beside().run_by(remote_config_loader(remote.clone()));
+        services
+            .beside()
+            .run_by(remote_config_loader(remote.clone()));
         Self {
             engine,
             remote,

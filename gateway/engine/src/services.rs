@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-pub use beside::{RemoteGraph, RemoteGraphHandle, LoadRemoteConfig, Running};
+pub use beside::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
 pub use queue_registry::{QueueGuard, QueueLock, QueueRegistry};
 pub use shutdown::Shutdown;
 

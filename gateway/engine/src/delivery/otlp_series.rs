@@ -140,6 +140,9 @@ pub(super) mod tests {
         ExportMetricsServiceRequest { resource_metrics }.encode_to_vec()
     }
 
+    /// The attributes of a resource and of its data point.
+    type Point<'a> = [Pairs<'a>; 2];
+
     #[test]
     fn points_are_ordered_together_if_the_backend_shares_a_series_between_them() {
         let (a, b) = (("a", "1"), ("b", "2"));
@@ -148,7 +151,7 @@ pub(super) mod tests {
             ("service.name", "cart"),
             (INSTANCE, "p"),
         );
-        let table: [([Pairs<'_>; 2], [Pairs<'_>; 2], (bool, bool)); 5] = [
+        let table: [(Point<'_>, Point<'_>, (bool, bool)); 5] = [
             ([&[shop], &[a, b]], [&[shop], &[b, a]], (true, true)),
             ([&[shop], &[a]], [&[shop], &[b]], (false, false)),
             ([&[shop, a], &[a]], [&[cart, a], &[a]], (false, false)),

@@ -396,7 +396,7 @@ mod tests {
     fn arguments(username: Option<&str>, inline: Option<&str>) -> Arguments {
         Arguments {
             delegates: None,
-            users_are_tenants: true,
+            users_are_tenants: Some(true),
             username: username.map(str::to_owned),
             password: username.map(|_| Secret::new("sesame")),
             client_auth: None,
