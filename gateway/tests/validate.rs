@@ -274,7 +274,7 @@ a.pipe \"x\" {
         &[
             "3 error poll_frequency must be at least \"10s\"",
             "4 error unknown attribute \"atributes\"",
-            "11 error repository cannot be reached by git",
+            "11 error repository has the unsupported scheme git",
             "16 error revision cannot be a special Git reference",
             "19 error missing required attribute \"path\"",
             "23 error component \"otelcol.exporter.debug.absent.input\" does not exist",
