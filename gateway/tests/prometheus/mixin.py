@@ -34,7 +34,7 @@ prometheus.remote_write "away" {
 """
 
 # This test causes none of the events that these panels show.
-EMPTY = {"Refused", "Dropped", "Dead letters", "Handed to other nodes"}
+EMPTY = {"Refused", "Dropped", "Dead letters", "Forwarded to other nodes"}
 
 
 def panels():
