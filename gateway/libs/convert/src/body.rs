@@ -2,6 +2,11 @@
 
 use syntax::SourceFile;
 
+/// The converter produced text that does not parse.
+#[derive(Debug, thiserror::Error)]
+#[error("the generated configuration is not valid syntax")]
+pub(crate) struct PrintError;
+
 /// The statements of a block or file, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Body {
@@ -86,12 +91,12 @@ impl Body {
     }
 
     /// Renders the formatted file.
-    pub(crate) fn print(&self) -> Result<String, String> {
+    pub(crate) fn print(&self) -> Result<String, PrintError> {
         let mut text = String::new();
         self.write(&mut text);
         let (file, diagnostics) = syntax::parse(&SourceFile::new("", text));
         if diagnostics.has_errors() {
-            Err("the generated configuration is not valid syntax".to_owned())
+            Err(PrintError)
         } else {
             Ok(syntax::print(&file))
         }

@@ -140,7 +140,7 @@ pub fn convert(format: Format, text: &str, flags: &[&str], exists: Exists) -> Co
     }
     let root = match root {
         Ok(root) => root,
-        Err((line, reason)) => return fail(Some(line), reason),
+        Err(error) => return fail(Some(error.line), error.message),
     };
     let (converter, body) = match format {
         Format::Fluentbit => fluentbit::convert(&root, exists),
@@ -179,8 +179,8 @@ fn finish(mut report: Report, body: &Body) -> Conversion {
         report.add(Level::Critical, None, message);
     }
     let printed = body.print();
-    if let Err(reason) = &printed {
-        report.add(Level::Critical, None, reason);
+    if let Err(error) = &printed {
+        report.add(Level::Critical, None, error.to_string());
     }
     let diagnostics = report.finish();
     let critical = diagnostics

@@ -16,7 +16,7 @@ pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
         Err(error) => {
             let at = error.span().map_or(text.len(), |span| span.start);
             let reason = format!("invalid TOML: {}", error.message());
-            Err((lines.at(at), reason))
+            Err(SyntaxError::new(lines.at(at), reason))
         }
     }
 }

@@ -39,8 +39,23 @@ pub(crate) struct Entry {
     pub(crate) value: Node,
 }
 
-/// A syntax error: its line number and message.
-pub(crate) type SyntaxError = (usize, String);
+/// The source file cannot be parsed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct SyntaxError {
+    /// The 1-based line number.
+    pub(crate) line: usize,
+    pub(crate) message: String,
+}
+
+impl SyntaxError {
+    pub(crate) fn new(line: usize, message: impl Into<String>) -> Self {
+        Self {
+            line,
+            message: message.into(),
+        }
+    }
+}
 
 /// Parses the first document. Empty input is an empty map.
 pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
@@ -195,9 +210,9 @@ impl<'a> Composer<'a> {
             Some(Ok((event, span))) => Ok((event, span.start.line())),
             Some(Err(error)) => {
                 let reason = format!("invalid YAML: {}", error.info());
-                Err((error.marker().line(), reason))
+                Err(SyntaxError::new(error.marker().line(), reason))
             }
-            None => Err((1, "invalid YAML: unexpected end of input".to_owned())),
+            None => Err(SyntaxError::new(1, "invalid YAML: unexpected end of input")),
         }
     }
 
@@ -208,13 +223,13 @@ impl<'a> Composer<'a> {
     ) -> Result<Node, SyntaxError> {
         if depth > NESTING_MAX {
             let reason = format!("nested too deeply (limit: {NESTING_MAX} levels)");
-            return Err((line, reason));
+            return Err(SyntaxError::new(line, reason));
         }
         self.count(1, line)?;
         let (anchor, content) = match event {
             Event::Alias(anchor) => {
                 let target = self.anchors.get(&anchor).cloned();
-                let target = target.ok_or((line, "unknown anchor".to_owned()))?;
+                let target = target.ok_or_else(|| SyntaxError::new(line, "unknown anchor"))?;
                 self.count(target.size(), line)?;
                 return Ok(target);
             }
@@ -225,7 +240,7 @@ impl<'a> Composer<'a> {
             }
             Event::SequenceStart(anchor, _) => (anchor, self.list(depth + 1)?),
             Event::MappingStart(anchor, _) => (anchor, self.map(depth + 1)?),
-            _ => return Err((line, "expected a value".to_owned())),
+            _ => return Err(SyntaxError::new(line, "expected a value")),
         };
         let node = Node { line, content };
         if anchor > 0 {
@@ -237,7 +252,10 @@ impl<'a> Composer<'a> {
     fn count(&mut self, nodes: usize, line: usize) -> Result<(), SyntaxError> {
         self.nodes += nodes;
         if self.nodes > NODES_MAX {
-            Err((line, format!("too many values (limit: {NODES_MAX})")))
+            Err(SyntaxError::new(
+                line,
+                format!("too many values (limit: {NODES_MAX})"),
+            ))
         } else {
             Ok(())
         }
@@ -265,7 +283,7 @@ impl<'a> Composer<'a> {
             let line = event.1;
             let key = self.node(event, depth)?;
             let Content::Scalar { text: key, plain } = key.content else {
-                return Err((line, "a key must be a string".to_owned()));
+                return Err(SyntaxError::new(line, "a key must be a string"));
             };
             let value = self.next()?;
             let value = self.node(value, depth)?;
@@ -276,7 +294,7 @@ impl<'a> Composer<'a> {
                     "duplicate key `{key}`, first defined on line {}",
                     first.line
                 );
-                return Err((line, reason));
+                return Err(SyntaxError::new(line, reason));
             } else {
                 entries.push(Entry { key, line, value });
             }
@@ -300,9 +318,9 @@ fn merge(from: Node, entries: &mut Vec<Entry>) -> Result<(), SyntaxError> {
             Ok(())
         }
         Content::List(maps) => maps.into_iter().try_for_each(|map| merge(map, entries)),
-        Content::Scalar { .. } => Err((
+        Content::Scalar { .. } => Err(SyntaxError::new(
             from.line,
-            "`<<` requires a map or a list of maps".to_owned(),
+            "`<<` requires a map or a list of maps",
         )),
     }
 }

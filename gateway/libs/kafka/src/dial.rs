@@ -4,6 +4,8 @@ use std::{fmt, pin::Pin, sync::Arc};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::BoxError;
+
 /// A bidirectional byte stream.
 pub trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -12,8 +14,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 /// A plain or TLS connection.
 pub type Stream = Box<dyn ReadWrite>;
 
-/// A pending connection, or the message of the error that prevented it.
-pub type DialFuture = Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>;
+/// A pending connection, or the error that prevented it.
+pub type DialFuture = Pin<Box<dyn Future<Output = Result<Stream, BoxError>> + Send>>;
 
 /// Opens connections to a `host:port`.
 #[derive(Clone)]
@@ -25,7 +27,7 @@ impl Dialer {
         Self(Arc::new(dial))
     }
 
-    pub(crate) async fn dial(&self, place: &str) -> Result<Stream, String> {
+    pub(crate) async fn dial(&self, place: &str) -> Result<Stream, BoxError> {
         (self.0)(place.to_owned()).await
     }
 }

@@ -1,22 +1,28 @@
 //! Errors of the Kafka client.
 
-use std::fmt;
-
 use kafka_protocol::ResponseError;
 
+/// An error of a function that the caller supplies, such as a dialer, or of the message codec.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
 /// A failed request or an error response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Connecting failed, so nothing was sent.
+    #[error("{0}")]
     Unreachable(String),
     /// The connection failed, or the response could not be decoded.
+    #[error("{0}")]
     Broken(String),
     /// A permanent failure to read or write the data.
+    #[error("{0}")]
     Unreadable(String),
     /// Authentication failed.
+    #[error("{0}")]
     Unauthenticated(String),
     /// The broker returned an error code.
-    Answer(ResponseError),
+    #[error("Kafka returned {0}")]
+    Answer(#[source] ResponseError),
 }
 
 impl Error {
@@ -36,17 +42,3 @@ impl Error {
         *self == Self::Answer(answer)
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreachable(why)
-            | Self::Broken(why)
-            | Self::Unreadable(why)
-            | Self::Unauthenticated(why) => formatter.write_str(why),
-            Self::Answer(answer) => write!(formatter, "Kafka returned {answer}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}

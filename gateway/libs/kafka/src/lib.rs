@@ -25,7 +25,7 @@ pub mod stand_in;
 mod wire;
 
 pub use cluster::{Cluster, Settings};
-pub use error::Error;
+pub use error::{BoxError, Error};
 pub use kafka_protocol::{ResponseError, messages::ApiKey};
 
 // Boxing the public futures compiles them once here instead of in every calling crate.

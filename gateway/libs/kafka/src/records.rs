@@ -5,7 +5,18 @@ use std::ops::Range;
 use bytes::{Buf, Bytes};
 use kafka_protocol::records::{Compression, RecordBatchDecoder};
 
-use crate::compression::decompress;
+use crate::{BoxError, compression::decompress};
+
+/// A record batch cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BatchError {
+    #[error("invalid batch at offset {offset}: {source}")]
+    Invalid { offset: i64, source: BoxError },
+    #[error("record formats before Kafka 0.11 are not supported")]
+    OldFormat,
+    #[error("batch is shorter than its header")]
+    Truncated,
+}
 
 /// A consumed record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,7 +67,7 @@ const LOG_APPEND_TIME: i16 = 1 << 3;
 ///
 /// # Errors
 /// If a batch is corrupt or in an unsupported format.
-pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
+pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, BatchError> {
     let mut read = Read {
         records: Vec::new(),
         next: from,
@@ -69,8 +80,10 @@ pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
         let inflate =
             |compressed: &mut Bytes, codec: Compression| Ok(decompress(compressed, codec)?);
         let decoded = RecordBatchDecoder::decode_with_custom_compression(&mut batch, Some(inflate));
-        let decoded =
-            decoded.map_err(|error| format!("invalid batch at offset {first}: {error}"))?;
+        let decoded = decoded.map_err(|error| BatchError::Invalid {
+            offset: first,
+            source: error.into(),
+        })?;
         let wanted = decoded.records.into_iter();
         let wanted = wanted.filter(|record| record.offset >= from && !record.control);
         read.records.extend(wanted.map(|record| {
@@ -91,17 +104,17 @@ pub(crate) fn read(mut bytes: Bytes, from: i64) -> Result<Read, String> {
     Ok(read)
 }
 
-fn next_batch(bytes: &mut Bytes) -> Result<Option<Bytes>, String> {
+fn next_batch(bytes: &mut Bytes) -> Result<Option<Bytes>, BatchError> {
     if bytes.len() <= VERSION {
         return Ok(None);
     }
     if bytes[VERSION] < 2 {
-        return Err("record formats before Kafka 0.11 are not supported".to_owned());
+        return Err(BatchError::OldFormat);
     }
     let length = usize::try_from(bytes.slice(LENGTH).get_i32()).unwrap_or_default();
     let whole = LENGTH.end.saturating_add(length);
     if whole < HEAD_BYTES {
-        return Err("batch is shorter than its header".to_owned());
+        return Err(BatchError::Truncated);
     }
     Ok((bytes.len() >= whole).then(|| bytes.split_to(whole)))
 }

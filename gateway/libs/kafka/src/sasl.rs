@@ -11,7 +11,10 @@ use kafka_protocol::{
 };
 use tokio::time::Instant;
 
-use crate::{Error, wire::Connection};
+use crate::{
+    BoxError, Error,
+    wire::{Connection, WireError},
+};
 
 /// Maximum SCRAM iteration count, so that a server cannot exhaust our CPU. Kafka's own limit is
 /// 16384.
@@ -54,7 +57,7 @@ pub enum Hash {
 pub struct Tokens(Arc<dyn Fn(String) -> TokenFuture + Send + Sync>);
 
 /// A pending token request.
-pub type TokenFuture = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+pub type TokenFuture = Pin<Box<dyn Future<Output = Result<String, BoxError>> + Send>>;
 
 impl Tokens {
     /// Wraps a function that provides tokens.
@@ -82,26 +85,61 @@ impl fmt::Debug for Sasl {
     }
 }
 
+/// Authentication with a broker failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SaslError {
+    #[error(transparent)]
+    Wire(#[from] WireError),
+    #[error("the broker has no SASL mechanisms enabled")]
+    NoMechanisms,
+    #[error("the broker does not support {mechanism}: expected one of {supported}")]
+    UnsupportedMechanism {
+        mechanism: &'static str,
+        supported: String,
+    },
+    /// The broker returned an error with a message.
+    #[error("{0}")]
+    Rejected(String),
+    #[error(transparent)]
+    Broker(Error),
+    #[error(transparent)]
+    Token(BoxError),
+    #[error("the broker rejected the token: {0}")]
+    TokenRejected(String),
+    #[error("the SASL response is not valid UTF-8")]
+    NotUtf8,
+    #[error("the SCRAM challenge lacks {0:?}")]
+    ScramMissingField(String),
+    #[error("the SCRAM challenge has the wrong nonce")]
+    ScramNonce,
+    #[error("the SCRAM salt is not valid base64")]
+    ScramSalt,
+    #[error("the SCRAM iteration count is invalid or too high")]
+    ScramIterations,
+    #[error("invalid SCRAM server signature")]
+    ScramSignature,
+}
+
 /// Authenticates a connection.
 pub(crate) async fn authenticate(
     connection: &mut Connection,
     sasl: &Sasl,
     place: &str,
-) -> Result<(), String> {
+) -> Result<(), SaslError> {
     let mechanism = sasl.mechanism();
     let wanted = StrBytes::from_static_str(mechanism);
     let request = SaslHandshakeRequest::default().with_mechanism(wanted);
     let answer = connection.exchange(&request, true).await?;
-    let answer = answer.ok_or("no response")?;
+    let answer = answer.ok_or(WireError::NoResponse)?;
     if Error::check(answer.error_code).is_err() {
         let known: Vec<&str> = answer.mechanisms.iter().map(|known| &**known).collect();
         return Err(if known.is_empty() {
-            "the broker has no SASL mechanisms enabled".to_owned()
+            SaslError::NoMechanisms
         } else {
-            format!(
-                "the broker does not support {mechanism}: expected one of {}",
-                known.join(", ")
-            )
+            SaslError::UnsupportedMechanism {
+                mechanism,
+                supported: known.join(", "),
+            }
         });
     }
     match sasl {
@@ -123,31 +161,33 @@ pub(crate) async fn authenticate(
             if is_known {
                 Ok(())
             } else {
-                Err("invalid SCRAM server signature".to_owned())
+                Err(SaslError::ScramSignature)
             }
         }
         Sasl::Token(tokens) => {
-            let token = (tokens.0)(place.to_owned()).await?;
+            let token = (tokens.0)(place.to_owned())
+                .await
+                .map_err(SaslError::Token)?;
             let said = format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}");
             let answer = authenticate_step(connection, said.into()).await?;
             if answer.is_empty() {
                 Ok(())
             } else {
-                Err(format!("the broker rejected the token: {}", text(&answer)?))
+                Err(SaslError::TokenRejected(text(&answer)?.to_owned()))
             }
         }
     }
 }
 
 /// Performs one SASL round trip.
-async fn authenticate_step(connection: &mut Connection, said: Bytes) -> Result<Bytes, String> {
+async fn authenticate_step(connection: &mut Connection, said: Bytes) -> Result<Bytes, SaslError> {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(said);
     let answer = connection.exchange(&request, true).await?;
-    let answer = answer.ok_or("no response")?;
+    let answer = answer.ok_or(WireError::NoResponse)?;
     if let Err(error) = Error::check(answer.error_code) {
         return Err(match &answer.error_message {
-            Some(why) if !why.is_empty() => why.to_string(),
-            _ => error.to_string(),
+            Some(why) if !why.is_empty() => SaslError::Rejected(why.to_string()),
+            _ => SaslError::Broker(error),
         });
     }
     if let Ok(lifetime @ 1..) = u64::try_from(answer.session_lifetime_ms) {
@@ -158,8 +198,8 @@ async fn authenticate_step(connection: &mut Connection, said: Bytes) -> Result<B
     Ok(answer.auth_bytes)
 }
 
-fn text(bytes: &[u8]) -> Result<&str, String> {
-    std::str::from_utf8(bytes).map_err(|_| "the SASL response is not valid UTF-8".to_owned())
+fn text(bytes: &[u8]) -> Result<&str, SaslError> {
+    std::str::from_utf8(bytes).map_err(|_| SaslError::NotUtf8)
 }
 
 /// The client state of a SCRAM exchange (RFC 5802).
@@ -185,23 +225,23 @@ impl Scram {
     }
 
     /// Returns the client's final message and the expected server signature.
-    fn answer(&self, challenge: &[u8], password: &str) -> Result<(String, Vec<u8>), String> {
+    fn answer(&self, challenge: &[u8], password: &str) -> Result<(String, Vec<u8>), SaslError> {
         let challenge = text(challenge)?;
         let part = |name: &str| {
             let mut parts = challenge.split(',');
             let found = parts.find_map(|part| part.strip_prefix(name));
-            found.ok_or_else(|| format!("the SCRAM challenge lacks {name:?}"))
+            found.ok_or_else(|| SaslError::ScramMissingField(name.to_owned()))
         };
         let (nonce, salt, iterations) = (part("r=")?, part("s=")?, part("i=")?);
         if !nonce.starts_with(&self.nonce) {
-            return Err("the SCRAM challenge has the wrong nonce".to_owned());
+            return Err(SaslError::ScramNonce);
         }
         let salt = STANDARD.decode(salt);
-        let salt = salt.map_err(|_| "the SCRAM salt is not valid base64")?;
+        let salt = salt.map_err(|_| SaslError::ScramSalt)?;
         let iterations = iterations.parse::<u32>().ok();
         let iterations = iterations.filter(|iterations| *iterations <= ITERATIONS_MAX);
         let iterations = iterations.and_then(NonZeroU32::new);
-        let iterations = iterations.ok_or("the SCRAM iteration count is invalid or too high")?;
+        let iterations = iterations.ok_or(SaslError::ScramIterations)?;
         let (derive, sign, digest) = match self.hash {
             Hash::Sha256 => (
                 pbkdf2::PBKDF2_HMAC_SHA256,

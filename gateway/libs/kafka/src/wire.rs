@@ -1,6 +1,6 @@
 //! A connection to one broker, with sequential requests and responses.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, io, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::{
@@ -16,11 +16,42 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{Error, Settings, dial::Stream, sasl};
+use crate::{BoxError, Error, Settings, dial::Stream, sasl};
 
 /// Maximum response size. Brokers respect the request's limits, except for a single oversized
 /// batch.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
+
+/// An exchange with a broker failed, or a message cannot be encoded or decoded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WireError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Broker(#[from] Error),
+    #[error("timed out after {0:?}")]
+    Timeout(Duration),
+    #[error("no response")]
+    NoResponse,
+    #[error("no common protocol version for {0}: the broker is too old or too new")]
+    NoCommonVersion(String),
+    #[error("failed to encode the request: {0}")]
+    Encode(#[source] BoxError),
+    #[error("the request is too large")]
+    RequestTooLarge,
+    #[error("failed to decode the response: {0}")]
+    Decode(#[source] BoxError),
+    #[error("the response has the wrong correlation ID")]
+    WrongCorrelationId,
+    #[error("response of {0} bytes exceeds the limit of {MAX_RESPONSE_BYTES}")]
+    ResponseTooLarge(usize),
+    #[error("the connection closed during a response")]
+    Closed,
+    #[error("the message is too short")]
+    MessageTooShort,
+    #[error(transparent)]
+    Message(BoxError),
+}
 
 /// A client for one broker that connects on demand.
 #[derive(Debug)]
@@ -104,8 +135,7 @@ impl BrokerClient {
             None => self.connect().await?,
         };
         let exchanged = timeout(limit, connection.exchange(request, is_answered)).await;
-        let answer = exchanged.map_err(|_| format!("timed out after {limit:?}"));
-        let answer = answer.and_then(|answer| answer);
+        let answer = exchanged.unwrap_or(Err(WireError::Timeout(limit)));
         let answer =
             answer.map_err(|why| Error::Broken(format!("connection to {}: {why}", self.place)))?;
         *slot = Some(connection);
@@ -129,7 +159,7 @@ impl Connection {
     async fn open(place: &str, settings: &Settings) -> Result<Self, Error> {
         let stream = settings.dialer.dial(place).await;
         let mut connection = Self {
-            stream: stream.map_err(Error::Unreachable)?,
+            stream: stream.map_err(|error| Error::Unreachable(error.to_string()))?,
             client: StrBytes::from_string(settings.client_id.clone()),
             versions: HashMap::new(),
             number: 0,
@@ -148,13 +178,13 @@ impl Connection {
     }
 
     /// Fetches the broker's API versions, using version 0, which every broker supports.
-    async fn fetch_versions(&mut self) -> Result<(), String> {
+    async fn fetch_versions(&mut self) -> Result<(), WireError> {
         let key = ApiKey::ApiVersions as i16;
         self.versions.insert(key, VersionRange { min: 0, max: 0 });
         let request = ApiVersionsRequest::default();
         let answer = self.exchange(&request, true).await?;
-        let answer = answer.ok_or("no response")?;
-        Error::check(answer.error_code).map_err(|error| error.to_string())?;
+        let answer = answer.ok_or(WireError::NoResponse)?;
+        Error::check(answer.error_code)?;
         self.versions = answer
             .api_keys
             .iter()
@@ -175,7 +205,7 @@ impl Connection {
         &mut self,
         request: &R,
         is_answered: bool,
-    ) -> Result<Option<R::Response>, String> {
+    ) -> Result<Option<R::Response>, WireError> {
         let version = self.version::<R>()?;
         self.number = self.number.wrapping_add(1);
         let mut message = BytesMut::from(&[0; 4][..]);
@@ -186,33 +216,31 @@ impl Connection {
             .with_client_id(Some(self.client.clone()));
         let written = encode_request_header_into_buffer(&mut message, &header)
             .and_then(|()| request.encode(&mut message, version));
-        written.map_err(|error| format!("failed to encode the request: {error}"))?;
-        let length = u32::try_from(message.len() - 4).map_err(|_| "the request is too large")?;
+        written.map_err(|error| WireError::Encode(error.into()))?;
+        let length = u32::try_from(message.len() - 4).map_err(|_| WireError::RequestTooLarge)?;
         message[..4].copy_from_slice(&length.to_be_bytes());
-        let wrote = self.stream.write_all(&message).await;
-        wrote.map_err(|error| error.to_string())?;
-        self.stream
-            .flush()
-            .await
-            .map_err(|error| error.to_string())?;
+        self.stream.write_all(&message).await?;
+        self.stream.flush().await?;
         self.used = Instant::now();
         if !is_answered {
             return Ok(None);
         }
         let mut answer = self.read().await?;
         self.used = Instant::now();
-        let unreadable = |error| format!("failed to decode the response: {error}");
+
         let header = R::Response::header_version(version);
-        let header = ResponseHeader::decode(&mut answer, header).map_err(unreadable)?;
+        let header = ResponseHeader::decode(&mut answer, header)
+            .map_err(|error| WireError::Decode(error.into()))?;
         if header.correlation_id != self.number {
-            return Err("the response has the wrong correlation ID".to_owned());
+            return Err(WireError::WrongCorrelationId);
         }
-        let answer = R::Response::decode(&mut answer, version).map_err(unreadable)?;
+        let answer = R::Response::decode(&mut answer, version)
+            .map_err(|error| WireError::Decode(error.into()))?;
         Ok(Some(answer))
     }
 
     /// Returns the latest version that both sides support.
-    fn version<R: Request>(&self) -> Result<i16, String> {
+    fn version<R: Request>(&self) -> Result<i16, WireError> {
         let ours = VersionRange {
             max: R::VERSIONS.max.min(latest(R::KEY)),
             ..R::VERSIONS
@@ -225,27 +253,24 @@ impl Connection {
                 |_| format!("request {}", R::KEY),
                 |key| format!("request {key:?}"),
             );
-            format!("no common protocol version for {name}: the broker is too old or too new")
+            WireError::NoCommonVersion(name)
         })
     }
 
-    async fn read(&mut self) -> Result<Bytes, String> {
-        let broken = |error: std::io::Error| error.to_string();
-        let length = self.stream.read_u32().await.map_err(broken)?;
+    async fn read(&mut self) -> Result<Bytes, WireError> {
+        let length = self.stream.read_u32().await?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > MAX_RESPONSE_BYTES {
-            return Err(format!(
-                "response of {length} bytes exceeds the limit of {MAX_RESPONSE_BYTES}"
-            ));
+            return Err(WireError::ResponseTooLarge(length));
         }
         // Grow the buffer as data arrives instead of trusting the declared length.
         let mut answer = Vec::new();
         let mut rest = (&mut self.stream).take(length as u64);
-        rest.read_to_end(&mut answer).await.map_err(broken)?;
+        rest.read_to_end(&mut answer).await?;
         if answer.len() == length {
             Ok(Bytes::from(answer))
         } else {
-            Err("the connection closed during a response".to_owned())
+            Err(WireError::Closed)
         }
     }
 }
@@ -271,10 +296,10 @@ impl std::fmt::Debug for Connection {
 }
 
 /// Decodes a message with a version prefix, as the consumer protocol uses.
-pub(crate) fn versioned<T: Decodable>(mut bytes: Bytes, latest: i16) -> Result<T, String> {
+pub(crate) fn versioned<T: Decodable>(mut bytes: Bytes, latest: i16) -> Result<T, WireError> {
     if bytes.remaining() < 2 {
-        return Err("the message is too short".to_owned());
+        return Err(WireError::MessageTooShort);
     }
     let version = bytes.get_i16().clamp(0, latest);
-    T::decode(&mut bytes, version).map_err(|error| error.to_string())
+    T::decode(&mut bytes, version).map_err(|error| WireError::Message(error.into()))
 }

@@ -21,8 +21,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Log records per request.
 const RECORDS: u64 = 512;
 
-fn compile(pattern: &str) -> Result<Regex, String> {
-    Regex::new(pattern).map_err(|error| error.to_string())
+fn compile(pattern: &str) -> Result<Regex, ottl::RegexError> {
+    Regex::new(pattern).map_err(ottl::RegexError::new)
 }
 
 fn value(text: &str) -> Option<AnyValue> {

@@ -1,6 +1,7 @@
 //! Compile-time and run-time errors.
 
 use std::borrow::Cow;
+use std::error::Error;
 use std::fmt;
 
 /// A statement or condition is invalid.
@@ -59,6 +60,68 @@ impl EvalError {
     pub(crate) fn within(self, what: impl fmt::Display) -> Self {
         Self(format!("{what}: {self}").into())
     }
+}
+
+impl From<RegexError> for EvalError {
+    fn from(error: RegexError) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
+impl From<TimeParseError> for EvalError {
+    fn from(error: TimeParseError) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
+/// A regular expression is invalid. Wraps the error of the [`Compile`](crate::Compile) function.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct RegexError(Box<dyn Error + Send + Sync>);
+
+impl RegexError {
+    /// Wraps the error of a regular expression compiler.
+    pub fn new(source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+        Self(source.into())
+    }
+}
+
+/// A strptime format is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimeFormatError {
+    /// The format contains a digit.
+    #[error("format string should not contain decimals")]
+    Digit,
+    /// A fractional seconds directive does not follow a decimal separator.
+    #[error("invalid fractional seconds directive: '%{0}'. must be preceded with '.' or ','")]
+    MisplacedFraction(char),
+    /// A directive is not supported.
+    #[error("unsupported directive %{directive} in {format:?}")]
+    UnsupportedDirective {
+        /// The character after the `%`.
+        directive: char,
+        /// The whole format.
+        format: String,
+    },
+}
+
+/// A string is not a time in the expected format.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimeParseError {
+    /// The string does not match the format, or is not a valid time.
+    #[error("parsing time {0:?}: it does not match the format")]
+    Mismatch(String),
+    /// The string continues after the end of the format.
+    #[error("parsing time {text:?}: extra text: {extra:?}")]
+    ExtraText {
+        /// The whole string.
+        text: String,
+        /// The part after the time.
+        extra: String,
+    },
+    /// The string names an unknown time zone.
+    #[error("failed to load location {0}")]
+    UnknownZone(String),
 }
 
 /// Returns the name most similar to `given`, if it is close enough to be a typo.

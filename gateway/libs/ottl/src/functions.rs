@@ -27,10 +27,13 @@ use std::sync::Arc;
 
 use regex::Regex;
 
-use crate::context::{Context, Level};
 use crate::eval::{Expr, Lambda, Scope};
 use crate::path::{Key, Path, pick};
 use crate::{EvalError, Value};
+use crate::{
+    context::{Context, Level},
+    error::RegexError,
+};
 
 pub(crate) use inputs::Inputs;
 pub use parse::{csv_fields, split_pairs};
@@ -38,7 +41,7 @@ pub(crate) use replace::Glob;
 pub use time::parse_duration;
 
 /// Compiles a regular expression in Go's syntax, or returns an error message.
-pub type Compile = fn(&str) -> Result<Regex, String>;
+pub type Compile = fn(&str) -> Result<Regex, RegexError>;
 
 /// A function that statements can call.
 pub(crate) struct Function {

@@ -33,7 +33,7 @@ mod walk;
 
 pub use clock::{now, set_clock};
 pub use context::{Client, Level};
-pub use error::{CompileError, EvalError};
+pub use error::{CompileError, EvalError, RegexError, TimeFormatError, TimeParseError};
 pub use functions::{Compile, csv_fields, parse_duration, split_pairs};
 pub use measure::{AttributeLevel, Item, Measure, Number, measure};
 pub use parser::{NESTING_MAX, STATEMENT_BYTES_MAX};

@@ -108,6 +108,14 @@ impl<'v> Item<'v> {
     }
 }
 
+/// A value of a measure could not be evaluated.
+#[derive(Debug)]
+struct ValueError<'m> {
+    /// The expression that failed.
+    text: &'m str,
+    source: EvalError,
+}
+
 impl Measure {
     /// Compiles conditions and numeric expressions for the context `level`.
     ///
@@ -156,10 +164,10 @@ impl Measure {
     }
 
     /// Evaluates the expressions. Returns `None` if the item is to be skipped.
-    fn numbers(&self, context: &Context<'_>) -> Result<Option<Vec<Number>>, (String, EvalError)> {
+    fn numbers(&self, context: &Context<'_>) -> Result<Option<Vec<Number>>, ValueError<'_>> {
         let mut numbers = Vec::with_capacity(self.values.len());
         for (text, value) in &self.values {
-            let fail = |failure| (text.clone(), failure);
+            let fail = |source| ValueError { text, source };
             numbers.push(match value.get(Scope::of(context)).map_err(fail)? {
                 Value::Int(number) => Number::Int(number),
                 Value::Double(number) => Number::Double(number),
@@ -226,11 +234,11 @@ impl Visitor for MeasureVisitor<'_, '_> {
             match measure.numbers(context) {
                 Ok(Some(numbers)) => (self.take)(place, Item { level, context }, &numbers),
                 Ok(None) => {}
-                Err((text, failure)) => match self.mode {
+                Err(ValueError { text, source }) => match self.mode {
                     ErrorMode::Propagate => {
-                        return Err(failure.within(format!("failed to execute: {text}")));
+                        return Err(source.within(format!("failed to execute: {text}")));
                     }
-                    ErrorMode::Ignore => (self.report)(&text, &failure),
+                    ErrorMode::Ignore => (self.report)(text, &source),
                     ErrorMode::Silent => {}
                 },
             }
@@ -265,8 +273,8 @@ mod tests {
 
     use super::*;
 
-    fn compile(source: &str) -> Result<Regex, String> {
-        Regex::new(source).map_err(|error| error.to_string())
+    fn compile(source: &str) -> Result<Regex, crate::RegexError> {
+        Regex::new(source).map_err(crate::RegexError::new)
     }
 
     fn attribute(key: &str, value: i64) -> KeyValue {

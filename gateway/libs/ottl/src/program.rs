@@ -130,14 +130,10 @@ fn find_level(
     conditions: &[&str],
 ) -> Result<(Level, Names), Vec<StatementError>> {
     let Some(level) = level else {
-        let texts = || statements.iter().chain(conditions);
         let level = infer(signal, functions, statements, conditions);
         return level
             .map(|level| (level, Names::Full))
-            .map_err(|(index, error)| {
-                let text = texts().nth(index).map_or("", |text| text).to_owned();
-                vec![StatementError { text, error }]
-            });
+            .map_err(|error| vec![error]);
     };
     if belongs(level, signal) {
         return Ok((level, Names::Short));

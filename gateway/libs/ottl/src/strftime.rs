@@ -12,7 +12,10 @@ use jiff::{
     tz::{Offset, TimeZone},
 };
 
-use crate::value::Time;
+use crate::{
+    error::{TimeFormatError, TimeParseError},
+    value::Time,
+};
 
 pub(crate) use locale::Locale;
 
@@ -165,7 +168,7 @@ impl Format {
     ///
     /// # Errors
     /// Fails if `text` does not match the format.
-    pub fn nanoseconds(&self, text: &str, zone: &TimeZone) -> Result<i64, String> {
+    pub fn nanoseconds(&self, text: &str, zone: &TimeZone) -> Result<i64, TimeParseError> {
         let time = self.read(text, zone.clone())?;
         Ok(time.unix_nanoseconds())
     }
@@ -174,7 +177,7 @@ impl Format {
     ///
     /// # Errors
     /// Fails if `text` does not match the format.
-    pub fn zoned(&self, text: &str, zone: &TimeZone) -> Result<jiff::Zoned, String> {
+    pub fn zoned(&self, text: &str, zone: &TimeZone) -> Result<jiff::Zoned, TimeParseError> {
         Ok(self.read(text, zone.clone())?.zoned())
     }
 
@@ -182,9 +185,9 @@ impl Format {
     ///
     /// # Errors
     /// Fails if the format contains digits or an unsupported directive.
-    pub fn new(format: &str) -> Result<Self, String> {
+    pub fn new(format: &str) -> Result<Self, TimeFormatError> {
         if format.contains(|letter: char| letter.is_ascii_digit()) {
-            return Err("format string should not contain decimals".to_owned());
+            return Err(TimeFormatError::Digit);
         }
         let mut parts = Vec::new();
         let mut letters = format.chars();
@@ -227,9 +230,7 @@ impl Format {
                     match parts.pop() {
                         Some(Part::Letter(point @ ('.' | ','))) => Part::Fraction(point, digits),
                         _ => {
-                            return Err(format!(
-                                "invalid fractional seconds directive: '%{directive}'. must be preceded with '.' or ','"
-                            ));
+                            return Err(TimeFormatError::MisplacedFraction(directive));
                         }
                     }
                 }
@@ -242,7 +243,12 @@ impl Format {
                 'n' => Part::Letter('\n'),
                 't' => Part::Letter('\t'),
                 '%' => Part::Letter('%'),
-                other => return Err(format!("unsupported directive %{other} in {format:?}")),
+                other => {
+                    return Err(TimeFormatError::UnsupportedDirective {
+                        directive: other,
+                        format: format.to_owned(),
+                    });
+                }
             };
             parts.push(part);
         }
@@ -263,7 +269,7 @@ impl Format {
     ///
     /// # Errors
     /// Fails if `text` does not match the format.
-    pub(crate) fn read(&self, text: &str, zone: TimeZone) -> Result<Time, String> {
+    pub(crate) fn read(&self, text: &str, zone: TimeZone) -> Result<Time, TimeParseError> {
         self.read_in(text, zone, None)
     }
 
@@ -276,8 +282,8 @@ impl Format {
         text: &str,
         zone: TimeZone,
         locale: Option<Locale>,
-    ) -> Result<Time, String> {
-        let wrong = || format!("parsing time {text:?}: it does not match the format");
+    ) -> Result<Time, TimeParseError> {
+        let wrong = || TimeParseError::Mismatch(text.to_owned());
         let mut reader = Reader {
             rest: text,
             locale,
@@ -288,10 +294,10 @@ impl Format {
             reader.take(*part, next).ok_or_else(wrong)?;
         }
         if !reader.rest.is_empty() {
-            return Err(format!(
-                "parsing time {text:?}: extra text: {:?}",
-                reader.rest
-            ));
+            return Err(TimeParseError::ExtraText {
+                text: text.to_owned(),
+                extra: reader.rest.to_owned(),
+            });
         }
         reader.found.time(zone).ok_or_else(wrong)?
     }
@@ -568,7 +574,7 @@ fn digits<N: std::str::FromStr>(text: &str) -> Option<N> {
 
 impl ParsedFields {
     /// Builds the time. A missing year is chosen so that the time is at most a week in the future.
-    fn time(self, zone: TimeZone) -> Option<Result<Time, String>> {
+    fn time(self, zone: TimeZone) -> Option<Result<Time, TimeParseError>> {
         let hour = match (self.is_afternoon, self.hour) {
             (Some(true), hour) if hour < 12 => hour + 12,
             (Some(false), 12) => 0,
@@ -604,7 +610,7 @@ impl ParsedFields {
                 } else {
                     match TimeZone::get(&name) {
                         Ok(zone) => zone,
-                        Err(_) => return Some(Err(format!("failed to load location {name}"))),
+                        Err(_) => return Some(Err(TimeParseError::UnknownZone(name))),
                     }
                 }
             }

@@ -5,14 +5,14 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use ottl::Compile;
 
 use crate::{
-    FILE_PATH, Field, Labels, Value,
+    ConfigError, FILE_PATH, Field, Labels, SettingError, Value,
     expression::Expression,
     operators::{
         parse,
         recombine::{Recombine, Rule},
         transform,
     },
-    pipeline::{ConfigError, Kind, Operator, Pipeline, Route},
+    pipeline::{Kind, Operator, Pipeline, Route},
     settings::Settings,
 };
 
@@ -34,7 +34,7 @@ pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<Pipeline, Conf
     let (mut unlinked, mut unknown) = (Vec::new(), Vec::new());
     for (place, value) in all.iter().enumerate() {
         let made = operator(value, place, compile, &mut unlinked, &mut unknown);
-        made.map_err(|why| ConfigError::new(place, why))?;
+        made.map_err(|error| ConfigError::new(place, error))?;
     }
     connect(unlinked, unknown)
 }
@@ -59,7 +59,10 @@ fn connect(
         }
         let found = ids.iter().map(|id| {
             let found = places.get(id).copied();
-            found.ok_or_else(|| ConfigError::new(place, format!("operator '{id}' does not exist")))
+            found.ok_or_else(|| {
+                let error = SettingError::invalid(format!("operator '{id}' does not exist"));
+                ConfigError::new(place, error)
+            })
         });
         found.collect()
     };
@@ -78,7 +81,7 @@ fn connect(
         .collect();
     if let Some(at) = (0..last).find(|at| has_cycle(&operators, *at)) {
         let why = format!("operator '{}' is part of a cycle", operators[at].id);
-        return Err(ConfigError::new(place_of[at], why));
+        return Err(ConfigError::new(place_of[at], SettingError::invalid(why)));
     }
     Ok(Pipeline {
         operators,
@@ -114,11 +117,11 @@ fn operator(
     compile: Compile,
     unlinked: &mut Vec<UnlinkedOperator>,
     unknown: &mut Vec<String>,
-) -> Result<(), String> {
+) -> Result<(), SettingError> {
     let settings = Settings::new(value)?;
     let name = Settings::required("type", settings.text("type")?)?;
     let mut routes = Vec::new();
-    let within = |why| format!("{name}: {why}");
+    let within = |error: SettingError| error.within(name);
     let kind = kind(name, &settings, compile, &mut routes).map_err(within)?;
     let on_error = settings.text("on_error").map_err(within)?;
     let (drops_on_error, is_quiet) = match on_error.unwrap_or("send") {
@@ -127,9 +130,9 @@ fn operator(
         "drop" => (true, false),
         "drop_quiet" => (true, true),
         other => {
-            return Err(within(format!(
+            return Err(within(SettingError::invalid(format!(
                 "invalid 'on_error' {other:?}: use one of 'send', 'send_quiet', 'drop', 'drop_quiet'"
-            )));
+            ))));
         }
     };
     let condition = settings.text("if").map_err(within)?;
@@ -152,7 +155,9 @@ fn operator(
             place,
         });
     };
-    let condition = condition.transpose().map_err(within)?;
+    let condition = condition
+        .transpose()
+        .map_err(|error| within(error.into()))?;
     if name == "container" {
         let bytes_max = settings
             .bytes("max_log_size", CONTAINER_BYTES_MAX)
@@ -182,7 +187,7 @@ fn operator(
     Ok(())
 }
 
-fn texts(settings: &Settings<'_>, name: &str) -> Result<Vec<String>, String> {
+fn texts(settings: &Settings<'_>, name: &str) -> Result<Vec<String>, SettingError> {
     Ok(settings
         .texts(name)?
         .into_iter()
@@ -195,7 +200,7 @@ fn kind(
     settings: &Settings<'_>,
     compile: Compile,
     routes: &mut Vec<Vec<String>>,
-) -> Result<Kind, String> {
+) -> Result<Kind, SettingError> {
     let change = match name {
         "add" => transform::add(settings, compile),
         "assign_keys" => transform::assign_keys(settings),
@@ -227,16 +232,15 @@ fn kind(
         "trace_parser" => parse::trace(settings),
         "unquote" => transform::unquote(settings),
         "uri_parser" => parse::uri(settings),
-        "file_output" | "stdout" => Err(
-            "output operators are not supported; forward to otelcol.exporter.debug instead"
-                .to_owned(),
-        ),
-        _ => Err("unsupported operator type".to_owned()),
+        "file_output" | "stdout" => Err(SettingError::invalid(
+            "output operators are not supported; forward to otelcol.exporter.debug instead",
+        )),
+        _ => Err(SettingError::invalid("unsupported operator type")),
     };
     change.map(Kind::Change)
 }
 
-fn filter(settings: &Settings<'_>, compile: Compile) -> Result<Kind, String> {
+fn filter(settings: &Settings<'_>, compile: Compile) -> Result<Kind, SettingError> {
     let condition = Settings::required("expr", settings.text("expr")?)?;
     let share = settings.share("drop_ratio")?.unwrap_or(1.0);
     Ok(Kind::Filter(Expression::new(condition, compile)?, share))
@@ -246,7 +250,7 @@ fn router(
     settings: &Settings<'_>,
     compile: Compile,
     outputs: &mut Vec<Vec<String>>,
-) -> Result<Kind, String> {
+) -> Result<Kind, SettingError> {
     let listed = match settings.value("routes") {
         Some(Value::Array(routes)) => routes.as_slice(),
         _ => &[],
@@ -260,7 +264,9 @@ fn router(
         let attributes = attributes.filter_map(|(name, value)| Some((name, value.as_str()?)));
         let to = texts(&route, "output")?;
         if to.is_empty() {
-            return Err("missing required field 'output' of a route".to_owned());
+            return Err(SettingError::invalid(
+                "missing required field 'output' of a route",
+            ));
         }
         outputs.push(to);
         routes.push(Route {
@@ -279,33 +285,39 @@ fn router(
         });
     }
     if routes.is_empty() {
-        Err("missing required field 'routes'".to_owned())
+        Err(SettingError::Missing("routes".to_owned()))
     } else {
         Ok(Kind::Router(routes))
     }
 }
 
-fn recombine(settings: &Settings<'_>, compile: Compile) -> Result<Kind, String> {
-    let condition = |name| {
+fn recombine(settings: &Settings<'_>, compile: Compile) -> Result<Kind, SettingError> {
+    let condition = |name| -> Result<_, SettingError> {
         let source = settings.text(name)?.filter(|source| !source.is_empty());
         let condition = source.map(|source| Expression::new(source, compile));
-        condition.transpose()
+        Ok(condition.transpose()?)
     };
     let rule = match (condition("is_first_entry")?, condition("is_last_entry")?) {
         (Some(first), None) => Rule::First(first),
         (None, Some(last)) => Rule::Last(last),
         (None, None) => {
-            return Err("one of is_first_entry and is_last_entry must be set".to_owned());
+            return Err(SettingError::invalid(
+                "one of is_first_entry and is_last_entry must be set",
+            ));
         }
-        _ => return Err("only one of is_first_entry and is_last_entry can be set".to_owned()),
+        _ => {
+            return Err(SettingError::invalid(
+                "only one of is_first_entry and is_last_entry can be set",
+            ));
+        }
     };
     let keeps_newest = match settings.text("overwrite_with")?.unwrap_or_default() {
         "newest" => true,
         "" | "oldest" => false,
         other => {
-            return Err(format!(
+            return Err(SettingError::invalid(format!(
                 "invalid value '{other}' for parameter 'overwrite_with'"
-            ));
+            )));
         }
     };
     let source = settings.field("source_identifier", false)?;

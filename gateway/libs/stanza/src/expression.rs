@@ -14,7 +14,7 @@ use std::{borrow::Cow, sync::Arc};
 use ottl::Compile;
 use regex::Regex;
 
-use crate::{Entry, Value, field::Root};
+use crate::{Entry, ExpressionError, Value, field::Root};
 use collections::Predicate;
 use functions::Function;
 
@@ -104,9 +104,11 @@ impl Expression {
     ///
     /// # Errors
     /// Fails if the expression is invalid.
-    pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, String> {
-        let root = parser::parse(source, compile)
-            .map_err(|why| format!("invalid expression {source:?}: {why}"))?;
+    pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, ExpressionError> {
+        let root = parser::parse(source, compile).map_err(|reason| ExpressionError::Invalid {
+            expression: source.to_owned(),
+            reason,
+        })?;
         Ok(Self {
             source: source.to_owned(),
             root: Arc::new(root),
@@ -117,25 +119,28 @@ impl Expression {
     ///
     /// # Errors
     /// Fails if an operand has the wrong type.
-    pub(crate) fn value<'e>(&'e self, entry: &'e Entry) -> Result<Cow<'e, Value>, String> {
+    pub(crate) fn value<'e>(&'e self, entry: &'e Entry) -> Result<Cow<'e, Value>, ExpressionError> {
         let mut value = self.root.value(&run::Scope::of(entry));
         if let Ok(Cow::Owned(value)) = &mut value {
             time::stringify(value);
         }
-        value.map_err(|why| format!("failed to evaluate the expression {:?}: {why}", self.source))
+        value.map_err(|reason| ExpressionError::Failed {
+            expression: self.source.clone(),
+            reason,
+        })
     }
 
     /// Evaluates a boolean expression.
     ///
     /// # Errors
     /// Fails if evaluation fails or the result is not a boolean.
-    pub(crate) fn is_true(&self, entry: &Entry) -> Result<bool, String> {
+    pub(crate) fn is_true(&self, entry: &Entry) -> Result<bool, ExpressionError> {
         match &*self.value(entry)? {
             Value::Bool(value) => Ok(*value),
-            other => Err(format!(
-                "the expression {:?} returned {other}, which is not a boolean",
-                self.source
-            )),
+            other => Err(ExpressionError::NotBoolean {
+                expression: self.source.clone(),
+                value: other.to_string(),
+            }),
         }
     }
 }
@@ -146,8 +151,8 @@ mod tests {
 
     use super::*;
 
-    pub(crate) fn compile(source: &str) -> Result<Regex, String> {
-        Regex::new(source).map_err(|error| error.to_string())
+    pub(crate) fn compile(source: &str) -> Result<Regex, ottl::RegexError> {
+        Regex::new(source).map_err(ottl::RegexError::new)
     }
 
     fn entry() -> Entry {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Entry, Map, Value};
+use crate::{Entry, FieldError, Map, Value};
 
 /// A reference to a field of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,15 +72,15 @@ impl Field {
     ///
     /// # Errors
     /// Fails if the reference is invalid.
-    pub fn new(text: &str, may_be_root: bool) -> Result<Self, String> {
-        let mut keys = split(text)?.into_iter();
+    pub fn new(text: &str, may_be_root: bool) -> Result<Self, FieldError> {
+        let mut keys = split(text).map_err(FieldError::Syntax)?.into_iter();
         let first = keys.next().unwrap_or_default();
         let root = Root::named(&first)
             .filter(|_| first != "$")
-            .ok_or("unrecognized prefix")?;
+            .ok_or(FieldError::UnknownRoot)?;
         let keys: Vec<String> = keys.collect();
         if keys.is_empty() && root != Root::Body && !may_be_root {
-            return Err(format!("{first} cannot be referenced without subfield"));
+            return Err(FieldError::BareRoot(first));
         }
         Ok(Self { root, keys })
     }

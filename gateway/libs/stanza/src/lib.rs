@@ -15,6 +15,7 @@ mod build;
 mod duration;
 mod encode;
 mod entry;
+mod error;
 mod expression;
 mod field;
 mod operators;
@@ -26,8 +27,11 @@ mod template;
 
 pub use encode::encode;
 pub use entry::{Entry, Severity};
+pub use error::{
+    ConfigError, EntryError, ExpressionError, FieldError, LabelError, OperatorError, SettingError,
+};
 pub use field::Field;
-pub use pipeline::{ConfigError, OperatorError, Pipeline, State};
+pub use pipeline::{Pipeline, State};
 pub use splitter::{Boundary, Piece, Split, Splitter};
 pub use template::Labels;
 

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use ottl::Compile;
 
 use crate::{
-    Entry, Value, build,
+    ConfigError, Entry, EntryError, OperatorError, Value, build,
     expression::Expression,
-    operators::recombine::{Batch, Recombine},
+    operators::recombine::{Batch, Recombine, RecombineError},
 };
 
 /// Maximum number of errors retained until they are collected. A misconfigured operator fails on
@@ -34,7 +34,7 @@ pub(crate) struct Operator {
 }
 
 /// Modifies an entry.
-pub(crate) type Change = Box<dyn Fn(&mut Entry) -> Result<(), String> + Send + Sync>;
+pub(crate) type Change = Box<dyn Fn(&mut Entry) -> Result<(), EntryError> + Send + Sync>;
 
 pub(crate) enum Kind {
     Change(Change),
@@ -59,31 +59,6 @@ pub struct State {
     done: Vec<Entry>,
     dropped: BTreeMap<&'static str, u64>,
     failures: Vec<OperatorError>,
-}
-
-/// An operator failed on an entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperatorError {
-    /// The operator's ID.
-    pub operator: String,
-    /// The error message.
-    pub why: String,
-}
-
-/// An operator's configuration is invalid.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("operator {index}: {message}")]
-pub struct ConfigError {
-    /// Index of the operator in the configured list.
-    pub index: usize,
-    /// Why it is invalid.
-    pub message: String,
-}
-
-impl ConfigError {
-    pub(crate) fn new(index: usize, message: String) -> Self {
-        Self { index, message }
-    }
 }
 
 impl fmt::Debug for Pipeline {
@@ -179,27 +154,30 @@ impl Pipeline {
         };
         let worked = match is_meant {
             Ok(false) => Ok(()),
-            Err(why) => Err(why),
+            Err(error) => Err(error.into()),
             Ok(true) => match &operator.kind {
                 Kind::Change(change) => change(&mut entry),
                 Kind::Filter(condition, share) => match condition.is_true(&entry) {
                     Ok(true) if *share >= 1.0 || rand::random::<f64>() < *share => {
                         return state.drop("filtered");
                     }
-                    worked => worked.map(drop),
+                    worked => worked.map(drop).map_err(EntryError::from),
                 },
                 Kind::Router(routes) => return self.route(operator, routes, entry, state),
                 Kind::Recombine(recombine) => match recombine.take(self, to, entry, state) {
                     Ok(()) => return,
-                    Err((back, why)) => {
-                        entry = *back;
-                        Err(why)
+                    Err(RecombineError {
+                        entry: returned,
+                        source,
+                    }) => {
+                        entry = *returned;
+                        Err(source)
                     }
                 },
             },
         };
-        if let Err(why) = worked {
-            state.fail(operator, why);
+        if let Err(error) = worked {
+            state.fail(operator, error);
             if operator.drops_on_error {
                 return state.drop("operator_failed");
             }
@@ -216,12 +194,12 @@ impl Pipeline {
             match is_meant {
                 Ok(false) => {}
                 Ok(true) => {
-                    if let Err(why) = route.labels.apply(&mut entry) {
-                        state.fail(operator, why);
+                    if let Err(error) = route.labels.apply(&mut entry) {
+                        state.fail(operator, error.into());
                     }
                     return self.send_all(&route.outputs, entry, state);
                 }
-                Err(why) => state.fail(operator, why),
+                Err(error) => state.fail(operator, error.into()),
             }
         }
         state.drop("unrouted");
@@ -229,10 +207,10 @@ impl Pipeline {
 }
 
 impl State {
-    fn fail(&mut self, operator: &Operator, why: String) {
+    fn fail(&mut self, operator: &Operator, source: EntryError) {
         if !operator.is_quiet && self.failures.len() < FAILURES_MAX {
             let operator = operator.id.clone();
-            self.failures.push(OperatorError { operator, why });
+            self.failures.push(OperatorError { operator, source });
         }
     }
 

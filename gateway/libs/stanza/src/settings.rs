@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, time::Duration};
 
-use crate::{Field, Map, Value, duration};
+use crate::{Field, Map, SettingError, Value, duration};
 
 /// An operator's settings. Tracks which of them were read.
 pub(crate) struct Settings<'s> {
@@ -13,10 +13,10 @@ pub(crate) struct Settings<'s> {
 impl<'s> Settings<'s> {
     /// # Errors
     /// Fails if `value` is not an object.
-    pub(crate) fn new(value: &'s Value) -> Result<Self, String> {
+    pub(crate) fn new(value: &'s Value) -> Result<Self, SettingError> {
         let values = value
             .as_object()
-            .ok_or_else(|| format!("expected an object, got {value}"))?;
+            .ok_or_else(|| SettingError::invalid(format!("expected an object, got {value}")))?;
         Ok(Self {
             values,
             asked: RefCell::default(),
@@ -39,29 +39,33 @@ impl<'s> Settings<'s> {
     fn read<T>(
         &self,
         name: &str,
-        kind: &str,
+        expected: &'static str,
         read: impl FnOnce(&'s Value) -> Option<T>,
-    ) -> Result<Option<T>, String> {
+    ) -> Result<Option<T>, SettingError> {
         let Some(value) = self.value(name) else {
             return Ok(None);
         };
         match read(value) {
             Some(read) => Ok(Some(read)),
-            None => Err(format!("'{name}' must be {kind}, got {value}")),
+            None => Err(SettingError::Type {
+                name: name.to_owned(),
+                expected,
+                value: value.to_string(),
+            }),
         }
     }
 
-    pub(crate) fn text(&self, name: &str) -> Result<Option<&'s str>, String> {
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&'s str>, SettingError> {
         self.read(name, "a string", Value::as_str)
     }
 
-    pub(crate) fn flag(&self, name: &str, default: bool) -> Result<bool, String> {
+    pub(crate) fn flag(&self, name: &str, default: bool) -> Result<bool, SettingError> {
         let flag = self.read(name, "a bool", Value::as_bool)?;
         Ok(flag.unwrap_or(default))
     }
 
     /// Reads a non-negative integer.
-    pub(crate) fn count(&self, name: &str, default: usize) -> Result<usize, String> {
+    pub(crate) fn count(&self, name: &str, default: usize) -> Result<usize, SettingError> {
         let count = self.read(name, "a non-negative integer", |value| {
             let whole = value.as_u64().or_else(|| {
                 let number = value.as_f64().filter(|number| number.fract() == 0.0)?;
@@ -73,19 +77,19 @@ impl<'s> Settings<'s> {
     }
 
     /// Reads a ratio between 0 and 1.
-    pub(crate) fn share(&self, name: &str) -> Result<Option<f64>, String> {
+    pub(crate) fn share(&self, name: &str) -> Result<Option<f64>, SettingError> {
         self.read(name, "a number between 0 and 1", |value| {
             value.as_f64().filter(|number| (0.0..=1.0).contains(number))
         })
     }
 
-    pub(crate) fn duration(&self, name: &str, default: Duration) -> Result<Duration, String> {
+    pub(crate) fn duration(&self, name: &str, default: Duration) -> Result<Duration, SettingError> {
         let read = |value: &Value| duration::duration(value.as_str()?);
         let found = self.read(name, "a duration such as \"5s\"", read)?;
         Ok(found.unwrap_or(default))
     }
 
-    pub(crate) fn bytes(&self, name: &str, default: usize) -> Result<usize, String> {
+    pub(crate) fn bytes(&self, name: &str, default: usize) -> Result<usize, SettingError> {
         let found = self.read(name, "a size such as \"1MiB\"", |value| match value {
             Value::String(text) => usize::try_from(duration::bytes(text)?).ok(),
             value => usize::try_from(value.as_u64()?).ok(),
@@ -94,24 +98,30 @@ impl<'s> Settings<'s> {
     }
 
     /// Reads a field reference.
-    pub(crate) fn field(&self, name: &str, may_be_root: bool) -> Result<Option<Field>, String> {
+    pub(crate) fn field(
+        &self,
+        name: &str,
+        may_be_root: bool,
+    ) -> Result<Option<Field>, SettingError> {
         let text = self.text(name)?;
         let field = text.map(|text| Field::new(text, may_be_root));
-        field.transpose().map_err(|why| format!("'{name}' {why}"))
+        field
+            .transpose()
+            .map_err(|error| SettingError::field(name, error))
     }
 
-    pub(crate) fn required<T>(name: &str, found: Option<T>) -> Result<T, String> {
-        found.ok_or_else(|| format!("missing required field '{name}'"))
+    pub(crate) fn required<T>(name: &str, found: Option<T>) -> Result<T, SettingError> {
+        found.ok_or_else(|| SettingError::Missing(name.to_owned()))
     }
 
     /// Reads a nested object.
-    pub(crate) fn inside(&self, name: &str) -> Result<Option<Self>, String> {
+    pub(crate) fn inside(&self, name: &str) -> Result<Option<Self>, SettingError> {
         let inside = self.value(name).map(Self::new).transpose();
-        inside.map_err(|why| format!("'{name}': {why}"))
+        inside.map_err(|error| error.within(format!("'{name}'")))
     }
 
     /// Reads a list of strings, or a single string.
-    pub(crate) fn texts(&self, name: &str) -> Result<Vec<&'s str>, String> {
+    pub(crate) fn texts(&self, name: &str) -> Result<Vec<&'s str>, SettingError> {
         let found = self.read(name, "a list of strings", |value| match value {
             Value::Array(values) => values.iter().map(Value::as_str).collect(),
             value => Some(vec![value.as_str()?]),

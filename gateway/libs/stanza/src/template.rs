@@ -2,7 +2,9 @@
 
 use ottl::Compile;
 
-use crate::{Entry, Field, Value, expression::Expression, field::Root};
+use crate::{
+    Entry, ExpressionError, Field, LabelError, Value, expression::Expression, field::Root,
+};
 
 const BEGIN: &str = "EXPR(";
 
@@ -16,7 +18,7 @@ pub(crate) struct Template {
 impl Template {
     /// # Errors
     /// Fails if an expression is invalid.
-    pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, String> {
+    pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, ExpressionError> {
         let (mut parts, mut rest) = (Vec::new(), source);
         while let Some((before, behind)) = rest.split_once(BEGIN) {
             // An expression may contain parentheses, so it ends at the last one before the next
@@ -36,16 +38,14 @@ impl Template {
 
     /// # Errors
     /// Fails if an expression fails or does not return a string.
-    pub(crate) fn text(&self, entry: &Entry) -> Result<String, String> {
+    pub(crate) fn text(&self, entry: &Entry) -> Result<String, ExpressionError> {
         let mut text = String::new();
         for (before, expression) in &self.parts {
             text.push_str(before);
             match &*expression.value(entry)? {
                 Value::String(value) => text.push_str(value),
                 other => {
-                    return Err(format!(
-                        "an embedded expression returned {other}, which is not a string"
-                    ));
+                    return Err(ExpressionError::NotString(other.to_string()));
                 }
             }
         }
@@ -67,7 +67,7 @@ impl Labels {
         attributes: impl IntoIterator<Item = (&'t str, &'t str)>,
         resource: impl IntoIterator<Item = (&'t str, &'t str)>,
         compile: Compile,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LabelError> {
         let attributes = attributes.into_iter().map(|pair| (Root::Attributes, pair));
         let resource = resource.into_iter().map(|pair| (Root::Resource, pair));
         let labels = attributes.chain(resource).map(|(root, (name, value))| {
@@ -75,17 +75,20 @@ impl Labels {
             let template = Template::new(value, compile);
             Ok((
                 Field { root, keys },
-                template.map_err(|why| format!("{name}: {why}"))?,
+                template.map_err(|source| LabelError {
+                    name: name.to_owned(),
+                    source,
+                })?,
             ))
         });
-        labels.collect::<Result<_, String>>().map(Self)
+        labels.collect::<Result<_, LabelError>>().map(Self)
     }
 
     /// Adds the attributes to an entry.
     ///
     /// # Errors
     /// Fails if an expression fails. The other attributes are still added.
-    pub fn apply(&self, entry: &mut Entry) -> Result<(), String> {
+    pub fn apply(&self, entry: &mut Entry) -> Result<(), ExpressionError> {
         let mut failed = Ok(());
         for (field, template) in &self.0 {
             match template.text(entry) {
@@ -105,8 +108,7 @@ mod tests {
 
     #[test]
     fn embedded_expressions_are_evaluated() {
-        let compile: Compile =
-            |source| regex::Regex::new(source).map_err(|error| error.to_string());
+        let compile: Compile = |source| regex::Regex::new(source).map_err(ottl::RegexError::new);
         let mut entry = Entry::new("hello", 0, (0, 0));
         let labels = [
             ("plain", "a) EXPR b"),

@@ -9,13 +9,13 @@ const OBSERVED: i64 = 1_700_000_000_000_000_000;
 
 fn pipeline(operators: Value) -> Result<Pipeline, stanza::ConfigError> {
     Pipeline::new(operators.as_array().unwrap(), |source| {
-        regex::Regex::new(source).map_err(|error| error.to_string())
+        regex::Regex::new(source).map_err(ottl::RegexError::new)
     })
 }
 
 /// Runs one operator on an entry. Returns the output and whether it failed.
 fn run(operator: Value, entry: Entry) -> (Option<Entry>, bool) {
-    let pipeline = pipeline(json!([operator])).unwrap_or_else(|error| panic!("{}", error.message));
+    let pipeline = pipeline(json!([operator])).unwrap_or_else(|error| panic!("{}", error.source));
     let mut state = State::default();
     pipeline.take(entry, &mut state);
     pipeline.finish(&mut state);
@@ -680,7 +680,7 @@ fn invalid_operators_report_the_cause() {
     ] {
         let shown = operators.to_string();
         let error = pipeline(operators).unwrap_err();
-        let (at, why) = (error.index, error.message);
+        let (at, why) = (error.index, error.source.to_string());
         assert!(at == place && why.contains(words), "{shown}: {at} {why}");
     }
     let known =

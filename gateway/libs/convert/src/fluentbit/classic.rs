@@ -46,11 +46,14 @@ pub(crate) fn read(text: &str) -> Result<Node, SyntaxError> {
             finish(&mut root, section.take());
             let name = name.trim().to_lowercase();
             let known = SECTIONS.iter().find(|(known, ..)| *known == name);
-            let known = known.ok_or((number, "unknown section".to_owned()))?;
+            let known = known.ok_or_else(|| SyntaxError::new(number, "unknown section"))?;
             section = Some((known, Node::empty(number)));
         } else {
             let Some((_, settings)) = &mut section else {
-                return Err((number, "expected a section such as `[INPUT]`".to_owned()));
+                return Err(SyntaxError::new(
+                    number,
+                    "expected a section such as `[INPUT]`",
+                ));
             };
             let (name, value) = pair(line);
             push(settings, number, &name.to_lowercase(), value);

@@ -53,11 +53,18 @@ pub(super) fn consumer(output: &Plugin<'_>, form: DataModel) -> Option<Consumer>
     Some(Consumer::new(form, component, &output.key))
 }
 
-/// Returns an output's labels, each with a field path (`Ok`) or a constant (`Err`).
-fn labels(settings: &Node) -> Vec<(String, Result<String, String>)> {
+/// Where the value of a label comes from.
+enum LabelValue {
+    /// The path of a field of the record.
+    Field(String),
+    Constant(String),
+}
+
+/// Returns an output's labels.
+fn labels(settings: &Node) -> Vec<(String, LabelValue)> {
     let mut found = Vec::new();
     // `$a['b']` is the label `a_b`.
-    let own = |path: String| (label_name(&path), Ok(path));
+    let own = |path: String| (label_name(&path), LabelValue::Field(path));
     // Grafana's plugin uses braces and quotes.
     let labels = settings.text_of("labels").trim_matches(['{', '}']);
     for label in labels
@@ -70,9 +77,9 @@ fn labels(settings: &Node) -> Vec<(String, Result<String, String>)> {
             Some((key, value)) => {
                 let value = value.trim().trim_matches('"');
                 let value = if value.starts_with('$') && !value.starts_with("${") {
-                    Ok(path(value))
+                    LabelValue::Field(path(value))
                 } else {
-                    Err(value.to_owned())
+                    LabelValue::Constant(value.to_owned())
                 };
                 (label_name(key.trim()), value)
             }
@@ -83,7 +90,10 @@ fn labels(settings: &Node) -> Vec<(String, Result<String, String>)> {
         found.extend(keys.filter(|key| !key.is_empty()).map(|key| own(path(key))));
     }
     if found.is_empty() {
-        found.push(("job".to_owned(), Err("fluent-bit".to_owned())));
+        found.push((
+            "job".to_owned(),
+            LabelValue::Constant("fluent-bit".to_owned()),
+        ));
     }
     found
 }
@@ -94,7 +104,10 @@ pub(super) fn reads(settings: &Node, read: &mut BTreeSet<String>) {
         read.extend(
             labels(settings)
                 .into_iter()
-                .filter_map(|(_, value)| value.ok()),
+                .filter_map(|(_, value)| match value {
+                    LabelValue::Field(path) => Some(path),
+                    LabelValue::Constant(_) => None,
+                }),
         );
         for key in ["auto_kubernetes_labels", "autokuberneteslabels"] {
             if is_on(settings, key) {
@@ -398,7 +411,7 @@ fn write(
     let mut removed = Vec::new();
     for (label, value) in labels(output.settings) {
         match value {
-            Ok(path) => {
+            LabelValue::Field(path) => {
                 if is_line(&path) || records::is_unavailable(pipeline, &path) {
                     let message = format!(
                         "the label `{label}` is not converted: its field is not available in the result"
@@ -408,7 +421,9 @@ fn write(
                 found.push((label, quote(&name(&path))));
                 removed.push(path);
             }
-            Err(text) => fixed.push((label, converter.variables.expression(&text))),
+            LabelValue::Constant(text) => {
+                fixed.push((label, converter.variables.expression(&text)))
+            }
         }
     }
     let all = ["auto_kubernetes_labels", "autokuberneteslabels"];

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use protos::Signal;
 
 use super::symbols;
-use crate::CompileError;
 use crate::context::Level;
 use crate::functions::{Functions, known};
 use crate::parser;
 use crate::path::{level_of, reach};
 use crate::tree::{Expression, Node};
+use crate::{CompileError, StatementError};
 
 /// Contexts in order of priority. A statement that refers to several runs in the first of them.
 const PRIORITY: [Level; 8] = [
@@ -44,16 +44,24 @@ pub(crate) fn infer(
     functions: Functions,
     statements: &[&str],
     conditions: &[&str],
-) -> Result<Level, (usize, CompileError)> {
+) -> Result<Level, StatementError> {
+    let invalid = |text: &str, error| StatementError {
+        text: text.to_owned(),
+        error,
+    };
+    let first = statements
+        .first()
+        .or(conditions.first())
+        .map_or("", |text| text);
     let mut trees = Vec::new();
-    for (index, text) in statements.iter().enumerate() {
-        let statement = parser::statement(text).map_err(|error| (index, error))?;
+    for text in statements {
+        let statement = parser::statement(text).map_err(|error| invalid(text, error))?;
         trees.push(statement.editor);
         trees.extend(statement.condition);
     }
-    for (index, text) in conditions.iter().enumerate() {
+    for text in conditions {
         let condition = parser::expression(text);
-        trees.push(condition.map_err(|error| (statements.len() + index, error))?);
+        trees.push(condition.map_err(|error| invalid(text, error))?);
     }
     let mut hints = Hints::default();
     trees.iter().for_each(|tree| hints.gather(tree));
@@ -70,7 +78,7 @@ pub(crate) fn infer(
     };
     if !hints.has_paths {
         let message = "cannot infer the context because there is no path; specify a context";
-        return Err((0, CompileError::new(0, message)));
+        return Err(invalid(first, CompileError::new(0, message)));
     }
     let Some(named) = named else {
         let names: Vec<&str> = candidates.clone().map(Level::name).collect();
@@ -82,7 +90,7 @@ pub(crate) fn infer(
             "no path starts with a context of {signal}: {}",
             names.join(", ")
         );
-        return found.ok_or((0, CompileError::new(0, message)));
+        return found.ok_or_else(|| invalid(first, CompileError::new(0, message)));
     };
     if fits(&named) {
         return Ok(named);

@@ -157,7 +157,7 @@ impl Grok {
             fields: HashMap::new(),
         };
         expansion.add(pattern, 0)?;
-        let regex = compile(&expansion.out)?;
+        let regex = compile(&expansion.out).map_err(|error| error.to_string())?;
         if names_only && regex.capture_names().flatten().count() == 0 {
             return Err(NO_GROUP.to_owned());
         }
@@ -224,7 +224,7 @@ mod tests {
             let ascii = source
                 .replace(r"\w", "[[:word:]]")
                 .replace(r"\b", r"(?-u:\b)");
-            Regex::new(&ascii).map_err(|error| error.to_string())
+            Regex::new(&ascii).map_err(crate::RegexError::new)
         };
         let grok = Grok::new(pattern, true, &[], compile).unwrap();
         let Some(groups) = grok.regex.captures(line) else {

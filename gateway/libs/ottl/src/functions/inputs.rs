@@ -135,7 +135,7 @@ impl<'v> Inputs<'v> {
             Argument::Pattern(pattern) => Ok(Cow::Borrowed(pattern)),
             Argument::PatternOf(source, compile) => {
                 let source = coerce::text(source.get(self.scope)?)?;
-                compile(&source).map(Cow::Owned).map_err(EvalError::new)
+                Ok(Cow::Owned(compile(&source)?))
             }
             _ => Err(EvalError::new("the pattern is missing")),
         }

@@ -13,7 +13,7 @@ use crate::functions::Functions;
 use crate::path::{Names, hex};
 use crate::value::{Map, write_attribute};
 
-fn compile(pattern: &str) -> Result<regex::Regex, String> {
+fn compile(pattern: &str) -> Result<regex::Regex, crate::RegexError> {
     let why = |error: regex::Error| {
         error
             .to_string()
@@ -22,7 +22,7 @@ fn compile(pattern: &str) -> Result<regex::Regex, String> {
             .unwrap_or_default()
             .to_owned()
     };
-    regex::Regex::new(pattern).map_err(why)
+    regex::Regex::new(pattern).map_err(|error| crate::RegexError::new(why(error)))
 }
 
 const TARGET: Target = Target {

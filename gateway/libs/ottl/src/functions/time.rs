@@ -37,7 +37,7 @@ pub(super) const TABLE: &[Function] = &[
                 locale,
             } = inputs.ready(1)?;
             let time = format.read_in(&text, zone.clone(), *locale);
-            time.map(Value::Time).map_err(EvalError::new)
+            Ok(Value::Time(time?))
         },
     )
     .checked(|arguments, _| {
@@ -170,7 +170,7 @@ fn in_units(nanoseconds: i64, unit: i64) -> f64 {
 fn format(arguments: &[Argument]) -> Result<Format, String> {
     match literal_text(arguments, 1) {
         None | Some("") => Err("format cannot be nil".to_owned()),
-        Some(format) => Format::new(format),
+        Some(format) => Format::new(format).map_err(|error| error.to_string()),
     }
 }
 

@@ -13,8 +13,8 @@ use protos::otlp::{
 
 use super::*;
 
-fn compile(pattern: &str) -> Result<regex::Regex, String> {
-    regex::Regex::new(pattern).map_err(|error| error.to_string())
+fn compile(pattern: &str) -> Result<regex::Regex, crate::RegexError> {
+    regex::Regex::new(pattern).map_err(crate::RegexError::new)
 }
 
 const NONE: [&str; 0] = [];

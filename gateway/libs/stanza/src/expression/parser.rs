@@ -273,7 +273,8 @@ impl Parser {
     fn matches(&self, text: Node, pattern: Node) -> Result<Node, String> {
         match pattern {
             Node::Literal(Value::String(pattern)) => {
-                Ok(Node::Matches(Box::new(text), (self.compile)(&pattern)?))
+                let pattern = (self.compile)(&pattern).map_err(|error| error.to_string())?;
+                Ok(Node::Matches(Box::new(text), pattern))
             }
             pattern => Ok(Node::MatchesSome(
                 Box::new(text),

@@ -147,7 +147,10 @@ impl Node {
             Self::MatchesSome(node, pattern, compile) => {
                 match (&*node.value(scope)?, &*pattern.value(scope)?) {
                     (Value::Null, _) | (_, Value::Null) => new(false),
-                    (value, pattern) => new(compile(text(pattern)?)?.is_match(text(value)?)),
+                    (value, pattern) => {
+                        let pattern = compile(text(pattern)?).map_err(|error| error.to_string())?;
+                        new(pattern.is_match(text(value)?))
+                    }
                 }
             }
             Self::Choice(condition, one, other) => {

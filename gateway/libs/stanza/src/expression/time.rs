@@ -146,7 +146,8 @@ fn date(values: &[Cow<'_, Value>]) -> Result<Value, String> {
     let zone = values.get(2).map_or(Ok(TimeZone::UTC), |name| zone(name))?;
     let parse = |layout: &str| TimeFormat::from_go_layout(layout).zoned(input, &zone);
     if let Some(layout) = values.get(1) {
-        return Ok(from_time(&parse(text(layout)?)?));
+        let time = parse(text(layout)?).map_err(|error| error.to_string())?;
+        return Ok(from_time(&time));
     }
     let with_offset = || {
         let offset = jiff::fmt::temporal::Pieces::parse(input)

@@ -1,7 +1,7 @@
 //! The `container` operator, which parses Docker's JSON logs and the Container Runtime Interface
 //! (CRI) format.
 
-use crate::{Entry, FILE_PATH, Field, Value};
+use crate::{Entry, EntryError, FILE_PATH, Field, Value};
 
 /// The attribute that holds the output stream, `stdout` or `stderr`.
 pub(crate) const STREAM: &str = "log.iostream";
@@ -37,12 +37,12 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), String> {
+    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), EntryError> {
         let value = self.from.get(entry);
-        let value = value.ok_or_else(|| super::severity::missing(&self.from))?;
-        let text = value
-            .as_str()
-            .ok_or_else(|| format!("{value} cannot be parsed as container logs"))?;
+        let value = value.ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
+        let text = value.as_str().ok_or_else(|| {
+            EntryError::invalid(format!("{value} cannot be parsed as container logs"))
+        })?;
         let is_docker = match self.format {
             Some(format) => format == Format::Docker,
             None => text.starts_with('{'),
@@ -50,7 +50,9 @@ impl Container {
         let line = if is_docker {
             docker(text)?
         } else {
-            cri(text).ok_or("regex pattern does not match: not a container log line")?
+            cri(text).ok_or_else(|| {
+                EntryError::invalid("regex pattern does not match: not a container log line")
+            })?
         };
         entry.timestamp = Some(time(&line.time)?);
         entry.goes_on = Some(line.goes_on);
@@ -73,10 +75,11 @@ impl Container {
 }
 
 /// Parses an RFC 3339 time into Unix nanoseconds.
-fn time(text: &str) -> Result<i64, String> {
+fn time(text: &str) -> Result<i64, EntryError> {
     let time: Result<jiff::Timestamp, _> = text.parse();
-    let time = time.map_err(|_| format!("failed to parse time: {text:?}"))?;
-    i64::try_from(time.as_nanosecond()).map_err(|_| format!("the time {text:?} is out of range"))
+    let time = time.map_err(|_| EntryError::invalid(format!("failed to parse time: {text:?}")))?;
+    i64::try_from(time.as_nanosecond())
+        .map_err(|_| EntryError::invalid(format!("the time {text:?} is out of range")))
 }
 
 /// `2024-04-13T07:59:37.5Z stdout F text`
@@ -96,14 +99,18 @@ fn cri(text: &str) -> Option<Line> {
 }
 
 /// `{"log": "text\n", "stream": "stdout", "time": "2024-04-13T07:59:37.5Z"}`
-fn docker(text: &str) -> Result<Line, String> {
-    let fields: Value = crate::parse_json(text).map_err(|error| error.to_string())?;
+fn docker(text: &str) -> Result<Line, EntryError> {
+    let fields: Value = crate::parse_json(text).map_err(EntryError::DockerLine)?;
     let Value::Object(mut fields) = fields else {
-        return Err("a Docker log line must be a JSON object".to_owned());
+        return Err(EntryError::invalid(
+            "a Docker log line must be a JSON object",
+        ));
     };
     let mut field = |name: &str| match fields.shift_remove(name) {
         Some(Value::String(text)) => Ok(text),
-        _ => Err(format!("the Docker log line has no string field {name}")),
+        _ => Err(EntryError::invalid(format!(
+            "the Docker log line has no string field {name}"
+        ))),
     };
     let (text, stream, time) = (field("log")?, field("stream")?, field("time")?);
     let goes_on = text.len() >= DOCKER_PART && !text.ends_with('\n');
@@ -120,11 +127,12 @@ fn docker(text: &str) -> Result<Line, String> {
 
 /// Adds the metadata in the kubelet's log path,
 /// `/var/log/pods/NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
-fn add_metadata(entry: &mut Entry) -> Result<(), String> {
+fn add_metadata(entry: &mut Entry) -> Result<(), EntryError> {
     let path = entry.attributes.get(FILE_PATH).and_then(Value::as_str);
     let path = path.or(entry.path.as_deref()).unwrap_or_default();
-    let found =
-        metadata(path).ok_or_else(|| format!("failed to detect a valid log path: {path:?}"))?;
+    let found = metadata(path).ok_or_else(|| {
+        EntryError::invalid(format!("failed to detect a valid log path: {path:?}"))
+    })?;
     let found = found.map(|(name, value)| (name, value.to_owned()));
     if let Value::Object(resource) = &mut entry.resource {
         for (name, value) in found {

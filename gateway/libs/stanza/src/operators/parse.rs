@@ -4,19 +4,19 @@ use ottl::{Compile, csv_fields, split_pairs};
 
 use super::{
     container::{Container, Format},
-    severity::{SeverityParser, missing},
+    severity::SeverityParser,
     time::TimeParser,
     uri,
 };
 use crate::{
-    Entry, Field, Map, Severity, Value,
+    Entry, EntryError, Field, Map, SettingError, Severity, Value,
     pipeline::Change,
     settings::Settings,
     syslog::{Message, Priority},
 };
 
 /// Parses a string into fields.
-type Parse = Box<dyn Fn(&str, &Entry) -> Result<Value, String> + Send + Sync>;
+type Parse = Box<dyn Fn(&str, &Entry) -> Result<Value, EntryError> + Send + Sync>;
 
 /// Settings common to all parsers.
 struct Parser {
@@ -36,15 +36,15 @@ struct Parsed {
 }
 
 impl Parsed {
-    fn new(settings: &Settings<'_>) -> Result<Self, String> {
+    fn new(settings: &Settings<'_>) -> Result<Self, SettingError> {
         fn inside<T>(
             settings: &Settings<'_>,
             name: &str,
-            read: impl FnOnce(&Settings<'_>) -> Result<T, String>,
-        ) -> Result<Option<T>, String> {
+            read: impl FnOnce(&Settings<'_>) -> Result<T, SettingError>,
+        ) -> Result<Option<T>, SettingError> {
             let inside = settings.inside(name)?;
             let read = inside.map(|inside| read(&inside));
-            read.transpose().map_err(|why| format!("{name}: {why}"))
+            read.transpose().map_err(|error| error.within(name))
         }
         Ok(Self {
             time: inside(settings, "timestamp", TimeParser::new)?,
@@ -57,7 +57,7 @@ impl Parsed {
     }
 
     /// Runs all embedded parsers and returns the first error.
-    fn find(&self, entry: &mut Entry) -> Result<(), String> {
+    fn find(&self, entry: &mut Entry) -> Result<(), EntryError> {
         let time = self.time.as_ref().map_or(Ok(()), |time| time.parse(entry));
         let severity = self.severity.as_ref();
         let severity = severity.map_or(Ok(()), |severity| severity.parse(entry));
@@ -67,14 +67,14 @@ impl Parsed {
             .map_or(Ok(()), |trace| trace.parse(entry));
         let scope = self.scope_name.as_ref();
         let scope = scope.map_or(Ok(()), |field| set_scope_name(field, entry));
-        time.map_err(|why| format!("time parser: {why}"))?;
-        severity.map_err(|why| format!("severity parser: {why}"))?;
-        trace.map_err(|why| format!("trace parser: {why}"))?;
-        scope.map_err(|why| format!("scope_name parser: {why}"))
+        time.map_err(|error| error.embedded("time"))?;
+        severity.map_err(|error| error.embedded("severity"))?;
+        trace.map_err(|error| error.embedded("trace"))?;
+        scope.map_err(|error| error.embedded("scope_name"))
     }
 }
 
-fn parser(settings: &Settings<'_>, parse: Parse) -> Result<Change, String> {
+fn parser(settings: &Settings<'_>, parse: Parse) -> Result<Change, SettingError> {
     let parser = Parser {
         from: settings.field("parse_from", false)?.unwrap_or(Field::BODY),
         to: settings
@@ -84,16 +84,18 @@ fn parser(settings: &Settings<'_>, parse: Parse) -> Result<Change, String> {
         found: Parsed::new(settings)?,
     };
     if parser.body.is_some() && parser.to == Field::BODY {
-        return Err("'parse_to: body' not allowed when 'body' is configured".to_owned());
+        return Err(SettingError::invalid(
+            "'parse_to: body' not allowed when 'body' is configured",
+        ));
     }
     Ok(Box::new(move |entry| {
         let value = parser
             .from
             .get(entry)
-            .ok_or_else(|| missing(&parser.from))?;
-        let text = value
-            .as_str()
-            .ok_or_else(|| format!("cannot parse {value}: expected a string"))?;
+            .ok_or_else(|| EntryError::MissingInput(parser.from.clone()))?;
+        let text = value.as_str().ok_or_else(|| {
+            EntryError::invalid(format!("cannot parse {value}: expected a string"))
+        })?;
         let parsed = parse(text, entry)?;
         parser.to.set(entry, parsed);
         if let Some(body) = parser.body.as_ref().and_then(|body| body.get(entry)) {
@@ -103,15 +105,14 @@ fn parser(settings: &Settings<'_>, parse: Parse) -> Result<Change, String> {
     }))
 }
 
-pub(crate) fn json(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn json(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let keeps_ints = settings.flag("parse_ints", false)?;
     parser(
         settings,
         Box::new(move |text, _| {
-            let mut value: Value =
-                crate::parse_json(text).map_err(|error| format!("invalid JSON: {error}"))?;
+            let mut value: Value = crate::parse_json(text).map_err(EntryError::Json)?;
             if !value.is_object() {
-                return Err("invalid JSON: expected an object".to_owned());
+                return Err(EntryError::invalid("invalid JSON: expected an object"));
             }
             if !keeps_ints {
                 make_doubles(&mut value);
@@ -135,7 +136,7 @@ fn make_doubles(value: &mut Value) {
     }
 }
 
-pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let header = settings.text("header")?.filter(|header| !header.is_empty());
     let header =
         header.map(|header| -> Vec<String> { header.split(',').map(str::to_owned).collect() });
@@ -144,7 +145,7 @@ pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, String> {
         Box::new(move |text, _| {
             let values: Result<Vec<Value>, _> =
                 crate::parse_json(text).and_then(serde_json::from_value);
-            let values = values.map_err(|error| format!("failed to parse entry: {error}"))?;
+            let values = values.map_err(EntryError::JsonArray)?;
             // Nested values are kept as JSON strings.
             let values = values.into_iter().map(|value| match value {
                 Value::Object(_) | Value::Array(_) => Value::String(value.to_string()),
@@ -159,19 +160,19 @@ pub(crate) fn json_array(settings: &Settings<'_>) -> Result<Change, String> {
 }
 
 /// Pairs values with names. The counts must match.
-fn named(names: &[String], values: Vec<Value>) -> Result<Value, String> {
+fn named(names: &[String], values: Vec<Value>) -> Result<Value, EntryError> {
     if names.len() == values.len() {
         Ok(Value::Object(names.iter().cloned().zip(values).collect()))
     } else {
-        Err(format!(
+        Err(EntryError::invalid(format!(
             "wrong number of fields: expected {}, found {}",
             names.len(),
             values.len()
-        ))
+        )))
     }
 }
 
-pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
+pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change, SettingError> {
     let source = settings.text("regex")?.filter(|source| !source.is_empty());
     let pattern = compile(Settings::required("regex", source)?)?;
     // The `cache` setting has no effect, because matching is fast enough without one.
@@ -181,17 +182,16 @@ pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change,
         .filter_map(|(at, name)| Some((at, syntax::pattern::group_name(name?).to_owned())))
         .collect();
     if names.is_empty() {
-        return Err(
-            "no named capture groups in regex pattern: use one such as '^(?P<my_key>.*)$'"
-                .to_owned(),
-        );
+        return Err(SettingError::invalid(
+            "no named capture groups in regex pattern: use one such as '^(?P<my_key>.*)$'",
+        ));
     }
     parser(
         settings,
         Box::new(move |text, _| {
             let found = pattern
                 .captures(text)
-                .ok_or("regex pattern does not match")?;
+                .ok_or_else(|| EntryError::invalid("regex pattern does not match"))?;
             let fields = names.iter().map(|(at, name)| {
                 let value = found.get(*at).map_or("", |group| group.as_str());
                 (name.clone(), Value::from(value))
@@ -201,14 +201,14 @@ pub(crate) fn regex(settings: &Settings<'_>, compile: Compile) -> Result<Change,
     )
 }
 
-pub(crate) fn csv(settings: &Settings<'_>) -> Result<Change, String> {
-    let letter = |name: &str, default: char| -> Result<char, String> {
+pub(crate) fn csv(settings: &Settings<'_>) -> Result<Change, SettingError> {
+    let letter = |name: &str, default: char| -> Result<char, SettingError> {
         let text = settings.text(name)?.unwrap_or_default();
         let mut letters = text.chars();
         match (letters.next(), letters.next()) {
             (None, _) => Ok(default),
             (Some(letter), None) => Ok(letter),
-            _ => Err(format!("invalid '{name}': '{text}'")),
+            _ => Err(SettingError::invalid(format!("invalid '{name}': '{text}'"))),
         }
     };
     let delimiter = letter("delimiter", ',')?;
@@ -216,23 +216,27 @@ pub(crate) fn csv(settings: &Settings<'_>) -> Result<Change, String> {
     let is_lazy = settings.flag("lazy_quotes", false)?;
     let ignores_quotes = settings.flag("ignore_quotes", false)?;
     if is_lazy && ignores_quotes {
-        return Err("only one of 'ignore_quotes' or 'lazy_quotes' can be true".to_owned());
+        return Err(SettingError::invalid(
+            "only one of 'ignore_quotes' or 'lazy_quotes' can be true",
+        ));
     }
-    let given = |name| -> Result<Option<String>, String> {
+    let given = |name| -> Result<Option<String>, SettingError> {
         let text = settings.text(name)?.filter(|text| !text.is_empty());
         Ok(text.map(str::to_owned))
     };
     let header = match (given("header")?, given("header_attribute")?) {
         (None, None) => {
-            return Err("missing required field 'header' or 'header_attribute'".to_owned());
+            return Err(SettingError::invalid(
+                "missing required field 'header' or 'header_attribute'",
+            ));
         }
         (Some(_), Some(_)) => {
-            return Err(
-                "only one header parameter can be set: 'header' or 'header_attribute'".to_owned(),
-            );
+            return Err(SettingError::invalid(
+                "only one header parameter can be set: 'header' or 'header_attribute'",
+            ));
         }
         (Some(header), _) if !header.contains(header_delimiter) => {
-            return Err("missing field delimiter in header".to_owned());
+            return Err(SettingError::invalid("missing field delimiter in header"));
         }
         (Some(header), _) => Ok(header),
         (_, Some(attribute)) => Err(attribute),
@@ -245,7 +249,9 @@ pub(crate) fn csv(settings: &Settings<'_>) -> Result<Change, String> {
                 Err(attribute) => {
                     let header = entry.attributes.get(attribute).and_then(Value::as_str);
                     header.ok_or_else(|| {
-                        format!("failed to read dynamic header attribute {attribute}")
+                        EntryError::invalid(format!(
+                            "failed to read dynamic header attribute {attribute}"
+                        ))
                     })?
                 }
             };
@@ -253,63 +259,70 @@ pub(crate) fn csv(settings: &Settings<'_>) -> Result<Change, String> {
             let fields = if ignores_quotes {
                 text.split(delimiter).map(str::to_owned).collect()
             } else {
-                csv_fields(text, delimiter, is_lazy)?
+                csv_fields(text, delimiter, is_lazy).map_err(EntryError::invalid)?
             };
             named(&names, fields.into_iter().map(Value::from).collect())
         }),
     )
 }
 
-pub(crate) fn key_value(settings: &Settings<'_>) -> Result<Change, String> {
-    let text = |name, default: &str| -> Result<String, String> {
+pub(crate) fn key_value(settings: &Settings<'_>) -> Result<Change, SettingError> {
+    let text = |name, default: &str| -> Result<String, SettingError> {
         let text = settings.text(name)?.filter(|text| !text.is_empty());
         Ok(text.unwrap_or(default).to_owned())
     };
     let (delimiter, between) = (text("delimiter", "=")?, text("pair_delimiter", " ")?);
     if delimiter == between {
-        return Err("delimiter and pair_delimiter cannot be the same value".to_owned());
+        return Err(SettingError::invalid(
+            "delimiter and pair_delimiter cannot be the same value",
+        ));
     }
     parser(
         settings,
         Box::new(move |text, _| {
             if text.is_empty() {
-                return Err("cannot parse an empty string".to_owned());
+                return Err(EntryError::invalid("cannot parse an empty string"));
             }
-            let pairs = split_pairs(text, &between).ok_or(
-                "failed to parse pairs from input: never reached the end of a quoted value",
-            )?;
+            let pairs = split_pairs(text, &between).ok_or_else(|| {
+                EntryError::invalid(
+                    "failed to parse pairs from input: never reached the end of a quoted value",
+                )
+            })?;
             let pairs = pairs.iter().map(|pair| {
-                let (name, value) = pair
-                    .split_once(&delimiter)
-                    .ok_or_else(|| format!("cannot split {pair:?} into 2 items, got 1 item(s)"))?;
+                let (name, value) = pair.split_once(&delimiter).ok_or_else(|| {
+                    EntryError::invalid(format!(
+                        "cannot split {pair:?} into 2 items, got 1 item(s)"
+                    ))
+                })?;
                 Ok((name.trim().to_owned(), Value::from(value.trim())))
             });
-            Ok(Value::Object(pairs.collect::<Result<Map<_, _>, String>>()?))
+            Ok(Value::Object(
+                pairs.collect::<Result<Map<_, _>, EntryError>>()?,
+            ))
         }),
     )
 }
 
-pub(crate) fn uri(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn uri(settings: &Settings<'_>) -> Result<Change, SettingError> {
     parser(settings, Box::new(|text, _| uri::parse(text)))
 }
 
-pub(crate) fn container(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn container(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let format = match settings.text("format")?.unwrap_or_default() {
         "" => None,
         "docker" => Some(Format::Docker),
         "crio" | "containerd" => Some(Format::Cri),
         _ => {
-            return Err(
-                "operator config has an invalid 'format' field: use one of 'docker', 'crio', 'containerd'"
-                    .to_owned(),
-            );
+            return Err(SettingError::invalid(
+                "operator config has an invalid 'format' field: use one of 'docker', 'crio', 'containerd'",
+            ));
         }
     };
     let to = settings
         .field("parse_to", true)?
         .unwrap_or(Field::ATTRIBUTES);
     if to != Field::ATTRIBUTES {
-        return Err("'parse_to' can only be attributes".to_owned());
+        return Err(SettingError::invalid("'parse_to' can only be attributes"));
     }
     settings.value("cache");
     let container = Container {
@@ -324,31 +337,33 @@ pub(crate) fn container(settings: &Settings<'_>) -> Result<Change, String> {
     }))
 }
 
-pub(crate) fn time(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn time(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let time = TimeParser::new(settings)?;
     Ok(Box::new(move |entry| time.parse(entry)))
 }
 
-pub(crate) fn severity(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn severity(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let severity = SeverityParser::new(settings)?;
     Ok(Box::new(move |entry| severity.parse(entry)))
 }
 
-pub(crate) fn scope_name(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn scope_name(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let field = Settings::required("parse_from", settings.field("parse_from", false)?)?;
     Ok(Box::new(move |entry| set_scope_name(&field, entry)))
 }
 
-fn set_scope_name(field: &Field, entry: &mut Entry) -> Result<(), String> {
-    let value = field.get(entry).ok_or_else(|| missing(field))?;
+fn set_scope_name(field: &Field, entry: &mut Entry) -> Result<(), EntryError> {
+    let value = field
+        .get(entry)
+        .ok_or_else(|| EntryError::MissingInput(field.clone()))?;
     let name = value
         .as_str()
-        .ok_or_else(|| format!("{value} cannot be a scope name"))?;
+        .ok_or_else(|| EntryError::invalid(format!("{value} cannot be a scope name")))?;
     entry.scope_name = name.to_owned();
     Ok(())
 }
 
-pub(crate) fn trace(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn trace(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let trace = TraceParser::new(settings)?;
     Ok(Box::new(move |entry| trace.parse(entry)))
 }
@@ -357,15 +372,16 @@ pub(crate) fn trace(settings: &Settings<'_>) -> Result<Change, String> {
 struct TraceParser([Field; 3]);
 
 impl TraceParser {
-    fn new(settings: &Settings<'_>) -> Result<Self, String> {
-        let field = |name: &str| -> Result<Field, String> {
+    fn new(settings: &Settings<'_>) -> Result<Self, SettingError> {
+        let field = |name: &str| -> Result<Field, SettingError> {
             let given = match settings.inside(name)? {
                 Some(inside) => inside.field("parse_from", false)?,
                 None => None,
             };
             match given {
                 Some(field) => Ok(field),
-                None => Field::new(&format!("body.{name}"), false),
+                None => Field::new(&format!("body.{name}"), false)
+                    .map_err(|error| SettingError::field(name, error)),
             }
         };
         Ok(Self([
@@ -375,8 +391,8 @@ impl TraceParser {
         ]))
     }
 
-    fn parse(&self, entry: &mut Entry) -> Result<(), String> {
-        let read = |field: &Field| -> Result<Vec<u8>, String> {
+    fn parse(&self, entry: &mut Entry) -> Result<(), EntryError> {
+        let read = |field: &Field| -> Result<Vec<u8>, EntryError> {
             match field.get(entry) {
                 None => Ok(Vec::new()),
                 Some(Value::String(text)) => hexadecimal(text),
@@ -392,20 +408,23 @@ impl TraceParser {
         ] {
             match bytes {
                 Ok(bytes) => *found = bytes,
-                Err(why) => failed = Err(format!("error decoding {name}: {why}")),
+                Err(why) => {
+                    failed = Err(EntryError::invalid(format!("error decoding {name}: {why}")))
+                }
             }
         }
         failed
     }
 }
 
-fn hexadecimal(text: &str) -> Result<Vec<u8>, String> {
+fn hexadecimal(text: &str) -> Result<Vec<u8>, EntryError> {
     let digits: Option<Vec<u8>> = text
         .chars()
         .map(|digit| u8::try_from(digit.to_digit(16)?).ok())
         .collect();
     let digits = digits.filter(|digits| digits.len().is_multiple_of(2));
-    let digits = digits.ok_or_else(|| format!("{text:?} is not hexadecimal"))?;
+    let digits =
+        digits.ok_or_else(|| EntryError::invalid(format!("{text:?} is not hexadecimal")))?;
     let (pairs, _) = digits.as_chunks::<2>();
     Ok(pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
@@ -430,7 +449,7 @@ struct Syslog {
     may_skip_priority: bool,
 }
 
-pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let protocol = settings
         .text("protocol")?
         .unwrap_or_default()
@@ -439,28 +458,31 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, String> {
     let trailer = settings.text("non_transparent_framing_trailer")?;
     settings.value("max_octets");
     let is_rfc5424 = match protocol.as_str() {
-        "" => return Err("missing field 'protocol'".to_owned()),
+        "" => return Err(SettingError::invalid("missing field 'protocol'")),
         "rfc5424" => true,
         "rfc3164" if is_counted || trailer.is_some() => {
-            return Err(
-                "octet_counting and non_transparent_framing are only compatible with protocol rfc5424"
-                    .to_owned(),
-            );
+            return Err(SettingError::invalid(
+                "octet_counting and non_transparent_framing are only compatible with protocol rfc5424",
+            ));
         }
         "rfc3164" => false,
-        other => return Err(format!("unsupported protocol version: {other}")),
+        other => {
+            return Err(SettingError::invalid(format!(
+                "unsupported protocol version: {other}"
+            )));
+        }
     };
     match trailer {
         Some(_) if is_counted => {
-            return Err(
-                "only one of octet_counting or non_transparent_framing can be enabled".to_owned(),
-            );
+            return Err(SettingError::invalid(
+                "only one of octet_counting or non_transparent_framing can be enabled",
+            ));
         }
         None | Some("NUL" | "LF") => {}
         Some(other) => {
-            return Err(format!(
+            return Err(SettingError::invalid(format!(
                 "invalid non_transparent_framing_trailer '{other}'. Must be either 'LF' or 'NUL'"
-            ));
+            )));
         }
     }
     let location = settings.text("location")?.filter(|name| !name.is_empty());
@@ -468,7 +490,7 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, String> {
     let syslog = Syslog {
         is_rfc5424,
         zone: jiff::tz::TimeZone::get(location)
-            .map_err(|_| format!("failed to load location {location}"))?,
+            .map_err(|_| SettingError::invalid(format!("failed to load location {location}")))?,
         may_skip_priority: settings.flag("allow_skip_pri_header", false)?,
     };
     let from = settings.field("parse_from", false)?.unwrap_or(Field::BODY);
@@ -477,10 +499,12 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, String> {
         .unwrap_or(Field::ATTRIBUTES);
     let found = Parsed::new(settings)?;
     Ok(Box::new(move |entry| {
-        let value = from.get(entry).ok_or_else(|| missing(&from))?;
+        let value = from
+            .get(entry)
+            .ok_or_else(|| EntryError::MissingInput(from.clone()))?;
         let text = value
             .as_str()
-            .ok_or_else(|| format!("{value} cannot be parsed as syslog"))?;
+            .ok_or_else(|| EntryError::invalid(format!("{value} cannot be parsed as syslog")))?;
         // With octet counting, the message may have a length prefix.
         let text = match text.split_once(' ').filter(|_| is_counted) {
             Some((length, text)) if length.bytes().all(|digit| digit.is_ascii_digit()) => text,
@@ -506,14 +530,14 @@ pub(crate) fn syslog(settings: &Settings<'_>) -> Result<Change, String> {
 
 impl Syslog {
     /// A message that follows the other RFC is accepted too.
-    fn check(&self, message: &Message<'_>) -> Result<(), String> {
+    fn check(&self, message: &Message<'_>) -> Result<(), EntryError> {
         match message.priority {
-            None if !self.may_skip_priority => {
-                Err("expecting a priority value within angle brackets".to_owned())
-            }
-            _ if message.text.is_empty() && message.time.is_none() && !message.is_known => {
-                Err("the message matches neither RFC 5424 nor RFC 3164".to_owned())
-            }
+            None if !self.may_skip_priority => Err(EntryError::invalid(
+                "expecting a priority value within angle brackets",
+            )),
+            _ if message.text.is_empty() && message.time.is_none() && !message.is_known => Err(
+                EntryError::invalid("the message matches neither RFC 5424 nor RFC 3164"),
+            ),
             _ => Ok(()),
         }
     }

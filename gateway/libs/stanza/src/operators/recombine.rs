@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::container::STREAM;
 use crate::{
-    Entry, Field, Value,
+    Entry, EntryError, Field, Value,
     expression::Expression,
     pipeline::{Pipeline, State},
 };
@@ -42,6 +42,23 @@ pub(crate) struct Recombine {
     pub(crate) patience: Duration,
 }
 
+/// An entry could not be buffered, and is handed back to continue through the pipeline.
+#[derive(Debug, thiserror::Error)]
+#[error("{source}")]
+pub(crate) struct RecombineError {
+    pub(crate) entry: Box<Entry>,
+    pub(crate) source: EntryError,
+}
+
+impl RecombineError {
+    fn new(entry: Entry, source: EntryError) -> Self {
+        Self {
+            entry: Box::new(entry),
+            source,
+        }
+    }
+}
+
 /// An incomplete combined entry.
 #[derive(Debug)]
 pub(crate) struct Batch {
@@ -73,15 +90,14 @@ impl Recombine {
         u128::from(waited.unsigned_abs()) >= self.patience.as_nanos()
     }
 
-    /// Buffers an entry until its combined entry is complete. On an error, returns the entry with
-    /// the message.
+    /// Buffers an entry until its combined entry is complete.
     pub(crate) fn take(
         &self,
         pipeline: &Pipeline,
         place: usize,
         entry: Entry,
         state: &mut State,
-    ) -> Result<(), (Box<Entry>, String)> {
+    ) -> Result<(), RecombineError> {
         let (is_first, is_last) = match &self.rule {
             Rule::First(condition) => (condition.is_true(&entry), Ok(false)),
             Rule::Last(condition) => (Ok(false), condition.is_true(&entry)),
@@ -96,11 +112,13 @@ impl Recombine {
         };
         let (is_first, is_last) = match (is_first, is_last) {
             (Ok(is_first), Ok(is_last)) => (is_first, is_last),
-            (Err(why), _) | (_, Err(why)) => return Err((Box::new(entry), why)),
+            (Err(error), _) | (_, Err(error)) => {
+                return Err(RecombineError::new(entry, error.into()));
+            }
         };
         let Some(text) = self.field.get(&entry).and_then(Value::as_str) else {
             let why = format!("the entry has no string at {}", self.field);
-            return Err((Box::new(entry), why));
+            return Err(RecombineError::new(entry, EntryError::invalid(why)));
         };
         let text = text.to_owned();
         let source = self.source.get(&entry).and_then(Value::as_str);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::{Entry, Field, Severity, Value, settings::Settings};
+use crate::{Entry, EntryError, Field, SettingError, Severity, Value, settings::Settings};
 
 pub(crate) struct SeverityParser {
     from: Field,
@@ -15,7 +15,7 @@ pub(crate) struct SeverityParser {
 const DEFAULT_MAPPING: [(&str, &str); 2] = [("warning", "warn"), ("err", "error")];
 
 impl SeverityParser {
-    pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, String> {
+    pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, SettingError> {
         let from = Settings::required("parse_from", settings.field("parse_from", false)?)?;
         let preset = settings.text("preset")?.unwrap_or("default");
         let mut names = HashMap::new();
@@ -38,15 +38,17 @@ impl SeverityParser {
         }
         if let Some(mapping) = settings.inside("mapping")? {
             for (name, values) in mapping.entries() {
-                let severity = Severity::named(&name.to_ascii_lowercase())
-                    .ok_or_else(|| format!("'mapping' has the unknown severity {name:?}"))?;
+                let severity = Severity::named(&name.to_ascii_lowercase()).ok_or_else(|| {
+                    SettingError::invalid(format!("'mapping' has the unknown severity {name:?}"))
+                })?;
                 let values = match values {
                     Value::Array(values) => values.as_slice(),
                     value => std::slice::from_ref(value),
                 };
                 for value in values {
-                    let meant = meant(value)
-                        .ok_or_else(|| format!("{value} cannot be parsed as a severity"))?;
+                    let meant = meant(value).ok_or_else(|| {
+                        SettingError::invalid(format!("{value} cannot be parsed as a severity"))
+                    })?;
                     names.extend(meant.into_iter().map(|text| (text, severity)));
                 }
             }
@@ -58,12 +60,15 @@ impl SeverityParser {
         })
     }
 
-    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), String> {
-        let value = self.from.get(entry).ok_or_else(|| missing(&self.from))?;
+    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), EntryError> {
+        let value = self
+            .from
+            .get(entry)
+            .ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
         let text = match value {
             Value::String(text) => text.clone(),
             value => whole(value)
-                .ok_or_else(|| format!("{value} cannot be a severity"))?
+                .ok_or_else(|| EntryError::invalid(format!("{value} cannot be a severity")))?
                 .to_string(),
         };
         let severity = self.names.get(&text.to_lowercase()).copied();
@@ -74,11 +79,6 @@ impl SeverityParser {
         };
         Ok(())
     }
-}
-
-/// The error for a missing `parse_from` field.
-pub(crate) fn missing(field: &Field) -> String {
-    format!("the entry has no field {field} to parse")
 }
 
 /// Converts an integral number.

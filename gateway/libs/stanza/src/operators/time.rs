@@ -3,8 +3,7 @@
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
 
-use super::severity::missing;
-use crate::{Entry, Field, Value, settings::Settings};
+use crate::{Entry, EntryError, Field, SettingError, Value, settings::Settings};
 
 pub(crate) struct TimeParser {
     from: Field,
@@ -18,25 +17,27 @@ enum Layout {
 }
 
 impl TimeParser {
-    pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, String> {
+    pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, SettingError> {
         let from = Settings::required("parse_from", settings.field("parse_from", false)?)?;
         let kind = settings.text("layout_type")?.unwrap_or("strptime");
         let layout = settings.text("layout")?.filter(|layout| !layout.is_empty());
         let layout = Settings::required("layout", layout)?;
         let location = settings.text("location")?.unwrap_or_default();
-        let written = |format, is_utc: bool| -> Result<Layout, String> {
+        let written = |format, is_utc: bool| -> Result<Layout, SettingError> {
             let zone = match location {
                 "" if is_utc => TimeZone::UTC,
                 "" | "Local" => TimeZone::system(),
-                name => TimeZone::get(name)
-                    .map_err(|_| format!("invalid 'location': failed to load location {name}"))?,
+                name => TimeZone::get(name).map_err(|_| {
+                    SettingError::invalid(format!(
+                        "invalid 'location': failed to load location {name}"
+                    ))
+                })?,
             };
             Ok(Layout::Written(format, zone))
         };
         let layout = match kind {
             "strptime" => {
-                let format = TimeFormat::new(layout)
-                    .map_err(|why| format!("invalid strptime layout: {why}"))?;
+                let format = TimeFormat::new(layout)?;
                 written(format, layout.ends_with('Z') && !layout.ends_with("%Z"))?
             }
             "gotime" => written(TimeFormat::from_go_layout(layout), layout.ends_with('Z'))?,
@@ -49,31 +50,38 @@ impl TimeParser {
                 "s.us" => Layout::Epoch(1_000_000_000, Some(1000)),
                 "s.ns" => Layout::Epoch(1_000_000_000, Some(1)),
                 _ => {
-                    return Err(
+                    return Err(SettingError::invalid(
                         "invalid 'layout' for 'epoch' type: specify 's', 'ms', 'us', 'ns', 's.ms', 's.us', or \
-                         's.ns'"
-                            .to_owned(),
-                    );
+                         's.ns'",
+                    ));
                 }
             },
             other => {
-                return Err(format!(
+                return Err(SettingError::invalid(format!(
                     "unsupported layout_type {other}: valid values are 'strptime', 'gotime', and 'epoch'"
-                ));
+                )));
             }
         };
         Ok(Self { from, layout })
     }
 
-    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), String> {
-        let value = self.from.get(entry).ok_or_else(|| missing(&self.from))?;
+    pub(crate) fn parse(&self, entry: &mut Entry) -> Result<(), EntryError> {
+        let value = self
+            .from
+            .get(entry)
+            .ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
         let time = match &self.layout {
             Layout::Written(format, zone) => match value {
                 Value::String(text) => format.nanoseconds(text, zone)?,
-                other => return Err(format!("{other} cannot be parsed as a time")),
+                other => {
+                    return Err(EntryError::invalid(format!(
+                        "{other} cannot be parsed as a time"
+                    )));
+                }
             },
-            Layout::Epoch(unit, part) => epoch(value, *unit, *part)
-                .ok_or_else(|| format!("invalid value {value} for its layout"))?,
+            Layout::Epoch(unit, part) => epoch(value, *unit, *part).ok_or_else(|| {
+                EntryError::invalid(format!("invalid value {value} for its layout"))
+            })?,
         };
         entry.timestamp = Some(time);
         Ok(())

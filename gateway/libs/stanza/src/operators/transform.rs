@@ -3,18 +3,14 @@
 use ottl::Compile;
 
 use crate::{
-    Entry, Field, Map, Value, expression::Expression, field::Root, pipeline::Change,
-    settings::Settings,
+    Entry, EntryError, Field, Map, SettingError, Value, expression::Expression, field::Root,
+    pipeline::Change, settings::Settings,
 };
 
 /// ANSI control sequences, which set colors and move the cursor.
 const CONTROL_SEQUENCES: &str = r"\x1B\[[\x30-\x3F]*[\x20-\x2F]*[\x40-\x7E]";
 
-fn absent(field: &Field) -> String {
-    format!("field {field} does not exist on the entry")
-}
-
-pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
+pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, SettingError> {
     let field = Settings::required("field", settings.field("field", true)?)?;
     let value = Settings::required("value", settings.value("value"))?;
     let expression = value
@@ -36,7 +32,7 @@ pub(crate) fn add(settings: &Settings<'_>, compile: Compile) -> Result<Change, S
 }
 
 /// Implements `copy`, and `move`, which also removes the source.
-pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, String> {
+pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, SettingError> {
     let from = Settings::required("from", settings.field("from", true)?)?;
     let to = Settings::required("to", settings.field("to", true)?)?;
     Ok(Box::new(move |entry| {
@@ -45,24 +41,31 @@ pub(crate) fn copy(settings: &Settings<'_>, moves: bool) -> Result<Change, Strin
         } else {
             from.get(entry).cloned()
         };
-        to.set(entry, value.ok_or_else(|| absent(&from))?);
+        to.set(
+            entry,
+            value.ok_or_else(|| EntryError::MissingField(from.clone()))?,
+        );
         Ok(())
     }))
 }
 
-pub(crate) fn remove(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn remove(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let field = Settings::required("field", settings.field("field", true)?)?;
     Ok(Box::new(move |entry| {
-        field.take(entry).map(drop).ok_or_else(|| absent(&field))
+        field
+            .take(entry)
+            .map(drop)
+            .ok_or_else(|| EntryError::MissingField(field.clone()))
     }))
 }
 
-pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let fields = settings.texts("fields")?.into_iter();
-    let fields = fields.map(|text| Field::new(text, true).map_err(|why| format!("'fields' {why}")));
+    let fields = fields
+        .map(|text| Field::new(text, true).map_err(|error| SettingError::field("fields", error)));
     let fields: Vec<Field> = fields.collect::<Result<_, _>>()?;
     if fields.is_empty() {
-        return Err("retain: 'fields' is empty".to_owned());
+        return Err(SettingError::invalid("retain: 'fields' is empty"));
     }
     Ok(Box::new(move |entry| {
         let kept: Vec<_> = fields
@@ -86,13 +89,13 @@ pub(crate) fn retain(settings: &Settings<'_>) -> Result<Change, String> {
     }))
 }
 
-pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let field = Settings::required("field", settings.field("field", false)?)?;
     if field.keys.is_empty() {
-        return Err("field cannot be a root".to_owned());
+        return Err(SettingError::invalid("field cannot be a root"));
     }
     Ok(Box::new(move |entry| match field.take(entry) {
-        None => Err(absent(&field)),
+        None => Err(EntryError::MissingField(field.clone())),
         Some(Value::Object(entries)) => {
             for (name, value) in entries {
                 field.sibling(&name).set(entry, value);
@@ -101,12 +104,12 @@ pub(crate) fn flatten(settings: &Settings<'_>) -> Result<Change, String> {
         }
         Some(other) => {
             field.set(entry, other);
-            Err(format!("field {field} is not a map"))
+            Err(EntryError::invalid(format!("field {field} is not a map")))
         }
     }))
 }
 
-pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let field = Settings::required("field", settings.field("field", true)?)?;
     let keys: Vec<String> = settings
         .texts("keys")?
@@ -114,17 +117,23 @@ pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
         .map(str::to_owned)
         .collect();
     if keys.is_empty() {
-        return Err("assign_keys missing required field keys".to_owned());
+        return Err(SettingError::invalid(
+            "assign_keys missing required field keys",
+        ));
     }
     Ok(Box::new(move |entry| {
-        let values = field.get(entry).ok_or_else(|| absent(&field))?.as_array();
-        let values = values.ok_or_else(|| format!("field {field} is not a list"))?;
+        let values = field
+            .get(entry)
+            .ok_or_else(|| EntryError::MissingField(field.clone()))?
+            .as_array();
+        let values =
+            values.ok_or_else(|| EntryError::invalid(format!("field {field} is not a list")))?;
         if values.len() != keys.len() {
-            return Err(format!(
+            return Err(EntryError::invalid(format!(
                 "field {field} contains {} values, and there are {} keys",
                 values.len(),
                 keys.len()
-            ));
+            )));
         }
         let entries = keys.iter().cloned().zip(values.iter().cloned());
         let entries: Map<String, Value> = entries.collect();
@@ -138,20 +147,25 @@ pub(crate) fn assign_keys(settings: &Settings<'_>) -> Result<Change, String> {
 /// Builds an operator that rewrites a string field.
 fn rewrite(
     field: Field,
-    rewrite: impl Fn(&str) -> Result<String, String> + Send + Sync + 'static,
+    rewrite: impl Fn(&str) -> Result<String, EntryError> + Send + Sync + 'static,
 ) -> Change {
     Box::new(move |entry: &mut Entry| {
-        let value = field.get(entry).ok_or_else(|| absent(&field))?;
-        let text = value
-            .as_str()
-            .ok_or_else(|| format!("field {field} is {value}, which is not a string"))?;
+        let value = field
+            .get(entry)
+            .ok_or_else(|| EntryError::MissingField(field.clone()))?;
+        let text = value.as_str().ok_or_else(|| {
+            EntryError::invalid(format!("field {field} is {value}, which is not a string"))
+        })?;
         let text = rewrite(text)?;
         field.set(entry, text.into());
         Ok(())
     })
 }
 
-pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result<Change, String> {
+pub(crate) fn regex_replace(
+    settings: &Settings<'_>,
+    compile: Compile,
+) -> Result<Change, SettingError> {
     let field = Settings::required("field", settings.field("field", false)?)?;
     let replacement = settings
         .text("replace_with")?
@@ -161,9 +175,15 @@ pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result
         (None | Some(""), Some(regex)) if !regex.is_empty() => compile(regex)?,
         (Some("ansi_control_sequences"), None | Some("")) => compile(CONTROL_SEQUENCES)?,
         (Some(name), None | Some("")) if !name.is_empty() => {
-            return Err(format!("regex_name {name} is unknown"));
+            return Err(SettingError::invalid(format!(
+                "regex_name {name} is unknown"
+            )));
         }
-        _ => return Err("either regex or regex_name must be set".to_owned()),
+        _ => {
+            return Err(SettingError::invalid(
+                "either regex or regex_name must be set",
+            ));
+        }
     };
     Ok(rewrite(field, move |text| {
         let expand = |groups: &regex::Captures<'_>| {
@@ -176,10 +196,10 @@ pub(crate) fn regex_replace(settings: &Settings<'_>, compile: Compile) -> Result
 }
 
 /// Unquotes a string like Go's `strconv.Unquote`.
-pub(crate) fn unquote(settings: &Settings<'_>) -> Result<Change, String> {
+pub(crate) fn unquote(settings: &Settings<'_>) -> Result<Change, SettingError> {
     let field = Settings::required("field", settings.field("field", false)?)?;
     Ok(rewrite(field, |text| {
-        let wrong = || format!("{text:?} is not quoted");
+        let wrong = || EntryError::invalid(format!("{text:?} is not quoted"));
         if let Some(inside) = text
             .strip_prefix('`')
             .and_then(|text| text.strip_suffix('`'))

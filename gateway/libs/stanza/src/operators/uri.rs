@@ -1,16 +1,16 @@
 //! Splits a URI into the fields of the Collector's `uri_parser`.
 
-use crate::{Map, Value};
+use crate::{EntryError, Map, Value};
 
 /// # Errors
 /// Fails unless `text` is an absolute URI, a path or a query.
-pub(crate) fn parse(text: &str) -> Result<Value, String> {
+pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
     let mut parts = Map::new();
     if let Some(query) = text.strip_prefix('?') {
         add_query(&mut parts, query)?;
         return Ok(parts.into());
     }
-    let wrong = || format!("parse {text:?}: invalid URI for request");
+    let wrong = || EntryError::invalid(format!("parse {text:?}: invalid URI for request"));
     let (before, query) = text.split_once('?').unwrap_or((text, ""));
     let rest = match before.split_once("://") {
         Some((scheme, rest)) if is_scheme(scheme) => {
@@ -55,7 +55,7 @@ fn is_scheme(text: &str) -> bool {
 }
 
 /// Adds each query parameter with the list of its values.
-fn add_query(parts: &mut Map<String, Value>, query: &str) -> Result<(), String> {
+fn add_query(parts: &mut Map<String, Value>, query: &str) -> Result<(), EntryError> {
     let mut parameters = Map::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -74,7 +74,7 @@ fn add_query(parts: &mut Map<String, Value>, query: &str) -> Result<(), String> 
 }
 
 /// Decodes percent-encoding. In a query, `+` is a space.
-fn decoded(text: &str, is_query: bool) -> Result<String, String> {
+fn decoded(text: &str, is_query: bool) -> Result<String, EntryError> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, behind @ ..] = rest {
@@ -86,7 +86,7 @@ fn decoded(text: &str, is_query: bool) -> Result<String, String> {
                     .and_then(|digits| str::from_utf8(digits).ok());
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
                 rest = behind.get(2..).unwrap_or_default();
-                byte.ok_or_else(|| format!("invalid URL escape in {text:?}"))?
+                byte.ok_or_else(|| EntryError::invalid(format!("invalid URL escape in {text:?}")))?
             }
             b'+' if is_query => b' ',
             byte => *byte,
