@@ -8,6 +8,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{StreamExt, stream};
+use http::StatusCode;
 use percent_encoding::utf8_percent_encode;
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
@@ -303,7 +304,10 @@ impl Consul {
         let path = self.with_consistency(&format!("/v1/kv/{prefix}?recurse"));
         let answer = match self.decode::<Vec<Key>>(&path).await {
             // No key has this prefix.
-            Err(RequestError::Failed(why)) if why.ends_with("404 Not Found") => Ok(Vec::new()),
+            Err(RequestError::Status {
+                status: StatusCode::NOT_FOUND,
+                ..
+            }) => Ok(Vec::new()),
             answer => answer,
         };
         let keys = self.log_failure(&path, answer)?.into_iter();

@@ -9,6 +9,8 @@ use tokio::{
     time::timeout,
 };
 
+use crate::BoxError;
+
 /// Maximum timeout for connecting and for each request. Two of them fit in the default scrape
 /// timeout, so a hung server is reported as down.
 pub(crate) const LIMIT: Duration = Duration::from_secs(4);
@@ -43,7 +45,16 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 pub type Stream = Box<dyn ReadWrite>;
 
 /// A pending connection attempt.
-pub type DialFuture = Pin<Box<dyn Future<Output = Result<Stream, String>> + Send>>;
+pub type DialFuture = Pin<Box<dyn Future<Output = Result<Stream, BoxError>> + Send>>;
+
+/// A connection could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum DialError {
+    #[error("cannot connect to {place}: timed out after {limit:?}")]
+    Timeout { place: String, limit: Duration },
+    #[error(transparent)]
+    Failed(BoxError),
+}
 
 /// Connects to `host:port` or to the path of a Unix socket.
 #[derive(Clone)]
@@ -56,12 +67,13 @@ impl Dialer {
     }
 
     /// Connects with a timeout.
-    pub(crate) async fn dial(&self, place: &str, limit: Duration) -> Result<Stream, String> {
+    pub(crate) async fn dial(&self, place: &str, limit: Duration) -> Result<Stream, DialError> {
         let dialled = timeout(limit, (self.0)(place)).await;
-        dialled.unwrap_or_else(|_| {
-            let why = format!("cannot connect to {place}: timed out after {limit:?}");
-            Err(why)
-        })
+        let dialled = dialled.map_err(|_| DialError::Timeout {
+            place: place.to_owned(),
+            limit,
+        })?;
+        dialled.map_err(DialError::Failed)
     }
 }
 

@@ -80,8 +80,8 @@ impl Kafka {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
-        let metadata = self.metadata().await.map_err(|error| error.to_string())?;
+    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), kafka::Error> {
+        let metadata = self.metadata().await?;
         let topics = metadata.topics.iter();
         let topics = topics.filter(|(name, _)| (self.options.topics)(name));
         let partitions = topics.flat_map(|(topic, partitions)| {

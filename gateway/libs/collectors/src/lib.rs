@@ -42,3 +42,14 @@ pub mod statsd;
 pub mod unix;
 pub mod web;
 mod x509;
+
+pub use sql::error::{ConnectError, QueryError};
+
+/// An error of a function that the caller supplies, such as a dialer, or of a driver.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Joins the messages of several errors with semicolons.
+fn join_errors(errors: &[impl std::error::Error]) -> String {
+    let messages: Vec<_> = errors.iter().map(ToString::to_string).collect();
+    messages.join("; ")
+}

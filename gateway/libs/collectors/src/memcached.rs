@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use crate::{
-    dial::{Dialer, Stream, limited},
+    dial::{DialError, Dialer, Stream, limited},
     log_once::LogOnce,
     page::{Labels, Page},
 };
@@ -136,6 +136,23 @@ warm_max_factor lru_crawler_warm_max_factor gauge Age limit of the warm LRU rela
 /// Commands that have hit and miss counts.
 const COMMANDS: [&str; 6] = ["get", "delete", "incr", "decr", "cas", "touch"];
 
+/// The statistics could not be fetched.
+#[derive(Debug, thiserror::Error)]
+enum StatsError {
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error("connection failed: {0}")]
+    Io(#[from] std::io::Error),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("response is larger than {MAX_RESPONSE_BYTES} bytes")]
+    TooLarge,
+    #[error("the server closed the connection")]
+    Closed,
+    #[error("unexpected response {line:?} to {command}")]
+    Unexpected { line: String, command: String },
+}
+
 /// The memcached collector.
 #[derive(Debug)]
 pub struct Memcached {
@@ -175,7 +192,7 @@ impl Memcached {
         }
     }
 
-    async fn fetch_stats(&self) -> Result<Report, String> {
+    async fn fetch_stats(&self) -> Result<Report, StatsError> {
         let mut kept = self.kept.lock().await;
         if let Some(mut connection) = kept.take() {
             // The server may have closed the connection, so reconnect on an error, but not after a
@@ -207,7 +224,7 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    async fn report(&mut self, limit: Duration) -> Result<Report, String> {
+    async fn report(&mut self, limit: Duration) -> Result<Report, StatsError> {
         let asked = async {
             Ok(Report {
                 server: self.stats("stats").await?,
@@ -217,20 +234,19 @@ impl Connection {
             })
         };
         let asked = timeout(limit, asked).await;
-        asked.unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
+        asked.unwrap_or(Err(StatsError::Timeout(limit)))
     }
 
     /// Sends a `stats` command and reads lines such as `STAT uptime 7` until `END`.
-    async fn stats(&mut self, question: &str) -> Result<Stats, String> {
-        let failed = |error: std::io::Error| format!("connection failed: {error}");
+    async fn stats(&mut self, question: &str) -> Result<Stats, StatsError> {
         let request = format!("{question}\r\n");
-        self.0.write_all(request.as_bytes()).await.map_err(failed)?;
-        self.0.flush().await.map_err(failed)?;
+        self.0.write_all(request.as_bytes()).await?;
+        self.0.flush().await?;
         let mut stats = Stats::new();
         let mut answer = (&mut self.0).take(MAX_RESPONSE_BYTES);
         loop {
             let mut line = Vec::new();
-            answer.read_until(b'\n', &mut line).await.map_err(failed)?;
+            answer.read_until(b'\n', &mut line).await?;
             let line = String::from_utf8_lossy(&line);
             match line.trim_end().split_once(' ') {
                 None if line.starts_with("END") => return Ok(stats),
@@ -239,16 +255,14 @@ impl Connection {
                     stats.insert(name.to_owned(), value.to_owned());
                 }
                 _ if answer.limit() == 0 => {
-                    return Err(format!(
-                        "response is larger than {MAX_RESPONSE_BYTES} bytes"
-                    ));
+                    return Err(StatsError::TooLarge);
                 }
-                _ if line.is_empty() => return Err("the server closed the connection".to_owned()),
+                _ if line.is_empty() => return Err(StatsError::Closed),
                 _ => {
-                    return Err(format!(
-                        "unexpected response {:?} to {question}",
-                        line.trim_end()
-                    ));
+                    return Err(StatsError::Unexpected {
+                        line: line.trim_end().to_owned(),
+                        command: question.to_owned(),
+                    });
                 }
             }
         }

@@ -23,11 +23,17 @@ use tokio::time::Instant;
 
 use crate::files::Paths;
 
-/// node_exporter's `device_error` for a stuck mount.
-const TIMED_OUT: &str = "mountpoint timeout";
-
 /// The statistics of a file system, or the error text.
-pub(crate) type Size = Result<StatVfs, String>;
+pub(crate) type Size = Result<StatVfs, StatError>;
+
+/// The size of a mount is unavailable. The messages are node_exporter's `device_error` values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum StatError {
+    #[error("mountpoint timeout")]
+    Timeout,
+    #[error("{}", go_error_text(*.0))]
+    Os(#[source] Errno),
+}
 
 /// Mount points with a pending call, and when it started.
 #[derive(Clone, Debug, Default)]
@@ -43,17 +49,19 @@ impl Mounts {
         mounts: impl Iterator<Item = Mount>,
         timeout: Duration,
     ) -> Vec<(Mount, Size)> {
-        let late = || Err(TIMED_OUT.to_owned());
         let (stuck, free): (Vec<_>, Vec<_>) =
             mounts.partition(|mount| self.is_stuck(&mount.point, timeout));
-        let mut found: Vec<_> = stuck.into_iter().map(|mount| (mount, late())).collect();
+        let mut found: Vec<_> = stuck
+            .into_iter()
+            .map(|mount| (mount, Err(StatError::Timeout)))
+            .collect();
         let mut left = free.into_iter();
         while !left.as_slice().is_empty() {
             let answers = self.spawn_statvfs(left.as_slice());
             for mount in left.by_ref() {
                 let answer = answers.recv_timeout(timeout);
                 let is_late = answer.is_err();
-                found.push((mount, answer.unwrap_or_else(|_| late())));
+                found.push((mount, answer.unwrap_or(Err(StatError::Timeout))));
                 if is_late {
                     // The thread is stuck, so continue on a new one.
                     break;
@@ -76,7 +84,7 @@ impl Mounts {
                 let answer = statvfs(folder);
                 calls.asked(|asked| asked.remove(&point));
                 // The receiver is gone if this call timed out.
-                if sender.send(answer.map_err(go_error_text)).is_err() {
+                if sender.send(answer.map_err(StatError::Os)).is_err() {
                     return;
                 }
             }

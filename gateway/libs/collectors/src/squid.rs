@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use http::StatusCode;
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use crate::{
@@ -136,7 +137,10 @@ impl Squid {
         let answer = self.web.get(&format!("/squid-internal-mgr/{name}")).await;
         let part = format!("Squid at {} ({name})", self.host);
         let why = answer.as_ref().err().map(|why| match why {
-            RequestError::Failed(why) if why.ends_with("403 Forbidden") => {
+            RequestError::Status {
+                status: StatusCode::FORBIDDEN,
+                ..
+            } => {
                 format!("{why}: grant this host access with `http_access allow manager`")
             }
             why => why.to_string(),

@@ -1,13 +1,15 @@
 //! The HTTP client interface of the collectors. The caller supplies the transport, including TLS,
 //! proxies and authentication.
 
-use std::{fmt, pin::Pin, sync::Arc};
+use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS};
 use serde::de::DeserializeOwned;
+
+use crate::BoxError;
 
 /// The characters to percent-encode in a path. Slashes are kept.
 pub(crate) const PATH: &AsciiSet = &CONTROLS
@@ -20,7 +22,7 @@ pub(crate) const PATH: &AsciiSet = &CONTROLS
     .add(b'?');
 
 /// A pending response, or the message of the error that prevented it.
-pub type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Bytes>, String>> + Send>>;
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Bytes>, BoxError>> + Send>>;
 
 /// An HTTP client for one server. Request URIs consist of a path and query, such as
 /// `/_cluster/health?level=indices`.
@@ -36,14 +38,21 @@ pub(crate) async fn run_concurrently<F: Future>(
 }
 
 /// The reason a request yielded no data.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RequestError {
-    /// The request failed or returned an error status.
-    #[error("{0}")]
-    Failed(String),
-    /// The response could not be decoded.
-    #[error("{0}")]
-    Decode(String),
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    #[error("{path}: {source}")]
+    Invalid { path: String, source: http::Error },
+    #[error(transparent)]
+    Transport(BoxError),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("{path} returned HTTP status {status}")]
+    Status { path: String, status: StatusCode },
+    #[error("failed to decode the response to {path}: {source}")]
+    Decode {
+        path: String,
+        source: serde_json::Error,
+    },
 }
 
 impl HttpTransport {
@@ -53,29 +62,36 @@ impl HttpTransport {
     }
 
     /// Returns the response regardless of its status.
-    pub(crate) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        (self.0)(request).await
+    pub(crate) async fn send(
+        &self,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, RequestError> {
+        (self.0)(request).await.map_err(RequestError::Transport)
     }
 
     /// Returns the body of a 200 response.
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, RequestError> {
         let request = Request::get(path).body(Bytes::new());
-        let request = request.map_err(|error| RequestError::Failed(format!("{path}: {error}")))?;
-        let answer = self.send(request).await.map_err(RequestError::Failed)?;
+        let request = request.map_err(|error| RequestError::Invalid {
+            path: path.to_owned(),
+            source: error,
+        })?;
+        let answer = self.send(request).await?;
         match answer.status() {
             StatusCode::OK => Ok(answer.into_body()),
-            status => {
-                let why = format!("{path} returned HTTP status {status}");
-                Err(RequestError::Failed(why))
-            }
+            status => Err(RequestError::Status {
+                path: path.to_owned(),
+                status,
+            }),
         }
     }
 
     /// Decodes the JSON body of a 200 response.
     pub(crate) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, RequestError> {
         let body = self.get(path).await?;
-        serde_json::from_slice(&body).map_err(|error| {
-            RequestError::Decode(format!("failed to decode the response to {path}: {error}"))
+        serde_json::from_slice(&body).map_err(|error| RequestError::Decode {
+            path: path.to_owned(),
+            source: error,
         })
     }
 }

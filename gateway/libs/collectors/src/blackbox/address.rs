@@ -12,6 +12,7 @@ use super::{
     report::{Gauge, Report, Step},
     settings::Protocol,
 };
+use crate::BoxError;
 
 const LOOKUP_TIME: Gauge = Gauge::new(
     "probe_dns_lookup_time_seconds",
@@ -29,6 +30,15 @@ const IP_HASH: Gauge = Gauge::new(
 /// Checked before DNS.
 const HOSTS: &str = "/etc/hosts";
 
+/// A host name cannot be resolved.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LookupError {
+    #[error("failed to resolve {host:?}: {source}")]
+    Failed { host: String, source: BoxError },
+    #[error("{host} has no {family} address, and ip_protocol_fallback is false")]
+    NoAddress { host: String, family: &'static str },
+}
+
 /// Returns the address to probe, with port 0, and the duration of the lookup.
 ///
 /// # Errors
@@ -37,7 +47,7 @@ pub(super) async fn find(
     host: &str,
     protocol: &Protocol,
     report: &mut Report,
-) -> Result<(SocketAddr, Duration), String> {
+) -> Result<(SocketAddr, Duration), LookupError> {
     for gauge in [&LOOKUP_TIME, &IP_PROTOCOL, &IP_HASH] {
         report.set(gauge, 0.0);
     }
@@ -48,7 +58,10 @@ pub(super) async fn find(
     report.set(&LOOKUP_TIME, took.as_secs_f64());
     let address = choose(&found?, protocol).ok_or_else(|| {
         let wanted = if protocol.prefers_ip4 { "IPv4" } else { "IPv6" };
-        format!("{host} has no {wanted} address, and ip_protocol_fallback is false")
+        LookupError::NoAddress {
+            host: host.to_owned(),
+            family: wanted,
+        }
     })?;
     report.set(&IP_PROTOCOL, if address.is_ipv4() { 4.0 } else { 6.0 });
     report.set(&IP_HASH, hash(address.ip()));
@@ -58,7 +71,7 @@ pub(super) async fn find(
 
 /// Resolves all addresses of a host. `getaddrinfo` is avoided because it cannot be cancelled, and
 /// blocks a thread while name servers are down.
-pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, String> {
+pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, LookupError> {
     if let Some(address) = literal(host) {
         return Ok(vec![address]);
     }
@@ -67,14 +80,17 @@ pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, String> {
     if !known.is_empty() {
         return Ok(known);
     }
-    let failed = |why: String| format!("failed to resolve {host:?}: {why}");
+    let failed = |source: BoxError| LookupError::Failed {
+        host: host.to_owned(),
+        source,
+    };
     let mut builder = TokioResolver::builder(TokioRuntimeProvider::default())
-        .map_err(|error| failed(error.to_string()))?;
+        .map_err(|error| failed(error.into()))?;
     builder.options_mut().cache_size = 0;
     builder.options_mut().ip_strategy = hickory_resolver::config::LookupIpStrategy::Ipv4AndIpv6;
-    let resolver = builder.build().map_err(|error| failed(error.to_string()))?;
+    let resolver = builder.build().map_err(|error| failed(error.into()))?;
     let found = resolver.lookup_ip(host).await;
-    let found = found.map_err(|error| failed(error.to_string()))?;
+    let found = found.map_err(|error| failed(error.into()))?;
     Ok(found.iter().map(|ip| SocketAddr::new(ip, 0)).collect())
 }
 

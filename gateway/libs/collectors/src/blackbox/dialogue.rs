@@ -7,8 +7,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 
 use super::{
     report::{self, Gauge, Report},
-    settings::{Pattern, null_as_default},
-    tls::{TlsSettings, encrypt},
+    settings::{Pattern, SettingsError, null_as_default},
+    tls::{TlsError, TlsSettings, encrypt},
 };
 
 pub(super) const FAILED_BY_REGEX: Gauge = Gauge::new(
@@ -26,6 +26,26 @@ const INFORMATION: Gauge = Gauge::new(
 
 /// Maximum line length, as in blackbox_exporter.
 const LINE_BYTES: u64 = 64 << 10;
+
+/// A step of `query_response` failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DialogueError {
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error("cannot send: {0}")]
+    Send(#[source] io::Error),
+    #[error("cannot read a line: {0}")]
+    ReadLine(#[source] io::Error),
+    #[error(
+        "no line matched {expected:?} before the connection closed; the last line was \
+                 {last:?}"
+    )]
+    NoMatch { expected: Pattern, last: String },
+    #[error("cannot read the expected bytes: {0}")]
+    ReadBytes(#[source] io::Error),
+    #[error("the response does not match expect_bytes")]
+    BytesMismatch,
+}
 
 /// One step. Its parts run in the order expect, send, STARTTLS.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -49,9 +69,11 @@ struct Label {
 
 impl Step {
     /// Rejects conflicting settings.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingsError> {
         if self.expect.is_some() && !self.expect_bytes.is_empty() {
-            Err("expect and expect_bytes are mutually exclusive".to_owned())
+            Err(SettingsError::Constraint(
+                "expect and expect_bytes are mutually exclusive",
+            ))
         } else {
             Ok(())
         }
@@ -74,7 +96,7 @@ pub(super) async fn run_steps(
     tls: &TlsSettings,
     host: &str,
     report: &mut Report,
-) -> Result<(), String> {
+) -> Result<(), DialogueError> {
     let mut stream: Stream = BufReader::new(Box::new(stream));
     if is_secure {
         stream = secure(stream, tls, host, report).await?;
@@ -96,9 +118,9 @@ pub(super) async fn run_steps(
         if !answer.is_empty() {
             answer.push(b'\n');
             let sent = stream.get_mut().write_all(&answer).await;
-            sent.map_err(|error| format!("cannot send: {error}"))?;
+            sent.map_err(DialogueError::Send)?;
             let flushed = stream.get_mut().flush().await;
-            flushed.map_err(|error| format!("cannot send: {error}"))?;
+            flushed.map_err(DialogueError::Send)?;
         }
         if step.starttls {
             stream = secure(stream, tls, host, report).await?;
@@ -112,7 +134,7 @@ async fn secure(
     tls: &TlsSettings,
     host: &str,
     report: &mut Report,
-) -> Result<Stream, String> {
+) -> Result<Stream, DialogueError> {
     let (stream, handshake) = encrypt(stream.into_inner(), tls, host, &[], report).await?;
     handshake.report(report);
     Ok(BufReader::new(Box::new(stream)))
@@ -123,18 +145,18 @@ async fn expect<S: AsyncRead + Unpin>(
     stream: &mut BufReader<S>,
     expected: &Pattern,
     report: &mut Report,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, DialogueError> {
     let mut last = Vec::new();
     loop {
         let line = read_line(stream).await;
-        let line = line.map_err(|error| format!("cannot read a line: {error}"))?;
+        let line = line.map_err(DialogueError::ReadLine)?;
         let Some(line) = line else {
             report.set(&FAILED_BY_REGEX, 1.0);
             let last = String::from_utf8_lossy(&last);
-            return Err(format!(
-                "no line matched {expected:?} before the connection closed; the last line was \
-                 {last:?}"
-            ));
+            return Err(DialogueError::NoMatch {
+                expected: expected.clone(),
+                last: last.into_owned(),
+            });
         };
         if expected.is_match(&line) {
             return Ok(line);
@@ -166,14 +188,14 @@ async fn expect_bytes<S: AsyncRead + Unpin>(
     stream: &mut BufReader<S>,
     expected: &[u8],
     report: &mut Report,
-) -> Result<(), String> {
+) -> Result<(), DialogueError> {
     report.set(&FAILED_BY_BYTES, 0.0);
     let mut found = vec![0; expected.len()];
     let read = stream.read_exact(&mut found).await;
-    read.map_err(|error| format!("cannot read the expected bytes: {error}"))?;
+    read.map_err(DialogueError::ReadBytes)?;
     if found != expected {
         report.set(&FAILED_BY_BYTES, 1.0);
-        return Err("the response does not match expect_bytes".to_owned());
+        return Err(DialogueError::BytesMismatch);
     }
     Ok(())
 }

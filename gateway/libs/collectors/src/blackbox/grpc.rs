@@ -15,7 +15,7 @@ use tonic::{
 use super::{
     address,
     report::{Gauge, Report, Step},
-    settings::{Check, Protocol, null_as_default},
+    settings::{Check, Protocol, SettingsError, null_as_default},
     tcp::{connect, split},
     tls::{Handshake, TlsSettings, encrypt},
 };
@@ -40,6 +40,17 @@ const HEALTHS: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOW
 const SERVING: i32 = 1;
 
 const METHOD: &str = "/grpc.health.v1.Health/Check";
+
+/// A gRPC probe failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GrpcError {
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error("health check failed with {:?}: {}", .0.code(), .0.message())]
+    Check(#[source] Status),
+    #[error("serving status is {0}")]
+    NotServing(&'static str),
+}
 
 /// The `grpc` section of a module.
 #[derive(Clone, Debug, Deserialize)]
@@ -82,13 +93,13 @@ struct HealthResponse {
 }
 
 impl Check for GrpcSettings {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()
     }
 }
 
 impl GrpcSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), GrpcError> {
         report.add(&DURATION, "resolve", 0.0);
         report.set(&SSL, 0.0);
         report.set(&STATUS, 0.0);
@@ -110,13 +121,13 @@ impl GrpcSettings {
         report.set(&STATUS, f64::from(Code::DeadlineExceeded as i32));
         let begun = Instant::now();
         let asked = async {
-            let stream = connect(address, "").await.map_err(Status::unavailable)?;
+            let stream = connect(address, "").await.map_err(unavailable)?;
             report.begin(Step::Answer);
             if !self.tls {
                 return self.check_health(stream, target).await;
             }
             let encrypted = encrypt(stream, &self.tls_config, host, &["h2"], report).await;
-            let (stream, handshake) = encrypted.map_err(Status::unavailable)?;
+            let (stream, handshake) = encrypted.map_err(unavailable)?;
             self.report_tls(&handshake, report);
             self.check_health(stream, target).await
         };
@@ -124,17 +135,14 @@ impl GrpcSettings {
         report.add(&DURATION, "check", begun.elapsed().as_secs_f64());
         let code = answer.as_ref().err().map_or(Code::Ok, Status::code);
         report.set(&STATUS, f64::from(code as i32));
-        let health = answer.map_err(|status| {
-            let name = format!("{code:?}");
-            format!("health check failed with {name}: {}", status.message())
-        })?;
+        let health = answer.map_err(GrpcError::Check)?;
         let name = usize::try_from(health).ok();
         let name = name.and_then(|health| HEALTHS.get(health)).copied();
         let name = name.unwrap_or("UNKNOWN");
         report.set_with(&HEALTH, &[("serving_status", name)], 1.0);
         match health {
             SERVING => Ok(()),
-            _ => Err(format!("serving status is {name}")),
+            _ => Err(GrpcError::NotServing(name)),
         }
     }
 
@@ -165,4 +173,8 @@ impl GrpcSettings {
         let answer: HealthResponse = rpc::call_unary(stream, &origin, METHOD, request).await?;
         Ok(answer.status)
     }
+}
+
+fn unavailable(error: impl std::error::Error) -> Status {
+    Status::unavailable(error.to_string())
 }

@@ -4,6 +4,7 @@
 //! raw socket, which needs `CAP_NET_RAW`.
 
 use std::{
+    io,
     io::{self, IoSlice, IoSliceMut},
     net::SocketAddr,
     os::fd::{AsRawFd, RawFd},
@@ -23,7 +24,7 @@ use tokio::{io::Interest, net::UdpSocket, time::Instant};
 use super::{
     address,
     report::{Gauge, Report, Step},
-    settings::{Check, Protocol},
+    settings::{Check, Protocol, SettingsError},
     tcp::source_address,
 };
 
@@ -44,6 +45,20 @@ const HEAD: usize = 8;
 
 /// Maximum size of an IP packet.
 const PACKET_BYTES: usize = 65_535;
+
+/// An ICMP probe failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IcmpError {
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error("failed to open an ICMP socket: {0}")]
+    Open(#[source] io::Error),
+    #[error("failed to ping {address}: {source}")]
+    Ping {
+        address: std::net::IpAddr,
+        source: io::Error,
+    },
+}
 
 /// The `icmp` section of a module.
 #[derive(Clone, Debug, Deserialize)]
@@ -71,21 +86,20 @@ impl Default for IcmpSettings {
 }
 
 impl Check for IcmpSettings {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingsError> {
         match self.ttl {
-            ..0 => Err("\"ttl\" cannot be negative".to_owned()),
-            256.. => Err("\"ttl\" cannot exceed 255".to_owned()),
-            _ if self.payload_size > PACKET_BYTES - HEAD => Err(format!(
-                "\"payload_size\" cannot exceed {}",
-                PACKET_BYTES - HEAD
-            )),
+            ..0 => Err(SettingsError::Constraint("\"ttl\" cannot be negative")),
+            256.. => Err(SettingsError::Constraint("\"ttl\" cannot exceed 255")),
+            _ if self.payload_size > PACKET_BYTES - HEAD => {
+                Err(SettingsError::PayloadSize(PACKET_BYTES - HEAD))
+            }
             _ => Ok(()),
         }
     }
 }
 
 impl IcmpSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), IcmpError> {
         for phase in ["resolve", "setup", "rtt"] {
             report.add(&DURATION, phase, 0.0);
         }
@@ -93,15 +107,17 @@ impl IcmpSettings {
         let (address, took) = address::find(target, &protocol, report).await?;
         report.add(&DURATION, "resolve", took.as_secs_f64());
         let begun = Instant::now();
-        let socket = Socket::open(address, self)
-            .map_err(|error| format!("failed to open an ICMP socket: {error}"))?;
+        let socket = Socket::open(address, self).map_err(IcmpError::Open)?;
         let request = self.request(&socket);
         report.add(&DURATION, "setup", begun.elapsed().as_secs_f64());
         report.begin(Step::Answer);
         let (took, hops) = socket
             .exchange(&request)
             .await
-            .map_err(|error| format!("failed to ping {}: {error}", address.ip()))?;
+            .map_err(|error| IcmpError::Ping {
+                address: address.ip(),
+                source: error,
+            })?;
         report.add(&DURATION, "rtt", took.as_secs_f64());
         if let Some(hops) = hops {
             report.set(&HOP_LIMIT, f64::from(hops));

@@ -24,6 +24,7 @@ use self::{
     modules::Module,
     report::{Gauge, Report},
 };
+use crate::BoxError;
 
 const SUCCESS: Gauge = Gauge::new("probe_success", "Whether the probe succeeded.");
 const DURATION: Gauge = Gauge::new(
@@ -36,6 +37,31 @@ pub const DEFAULT_MODULE: &str = "http_2xx";
 
 /// Scrape timeout to assume if the scraper does not send one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A probe request is invalid. The messages are blackbox_exporter's.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidRequestError {
+    #[error("Unknown module {0:?}")]
+    UnknownModule(String),
+    #[error("Unknown prober {0:?}")]
+    UnknownProber(String),
+    #[error("Target parameter is missing")]
+    NoTarget,
+    #[error(
+        "host header defined both in module configuration ({given}) and with \
+                         URL-parameter 'hostname' ({hostname})"
+    )]
+    HostConflict { given: String, hostname: String },
+}
+
+/// The reason a probe reported `probe_success 0`.
+#[derive(Debug, thiserror::Error)]
+pub enum ProbeError {
+    #[error("timed out after {limit:?} {step}")]
+    Timeout { limit: Duration, step: String },
+    #[error(transparent)]
+    Failed(BoxError),
+}
 
 /// The parameters of one probe.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,15 +87,15 @@ impl Modules {
         request: Request<'_>,
         offset: Duration,
         page: &mut Exposition,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<ProbeError>, InvalidRequestError> {
         let name = match request.module {
             "" => DEFAULT_MODULE,
             name => name,
         };
         let module = self.get(name);
-        let module = module.ok_or_else(|| format!("Unknown module {name:?}"))?;
+        let module = module.ok_or_else(|| InvalidRequestError::UnknownModule(name.to_owned()))?;
         if request.target.is_empty() {
-            return Err("Target parameter is missing".to_owned());
+            return Err(InvalidRequestError::NoTarget);
         }
         let module = module.with_hostname(request.hostname)?;
         let time = time(request.patience, module.timeout, offset);
@@ -80,8 +106,11 @@ impl Modules {
             Box::pin(module.probe(request.target, &mut report));
         let probed = timeout(time, probing).await;
         let probed = match probed {
-            Ok(probed) => probed?,
-            Err(_) => Err(format!("timed out after {time:?} {}", report.step())),
+            Ok(probed) => probed?.map_err(ProbeError::Failed),
+            Err(_) => Err(ProbeError::Timeout {
+                limit: time,
+                step: report.step().to_string(),
+            }),
         };
         report.set(&DURATION, begun.elapsed().as_secs_f64());
         report.set(&SUCCESS, f64::from(u8::from(probed.is_ok())));
@@ -92,7 +121,7 @@ impl Modules {
 
 impl Module {
     /// Applies the `hostname` parameter to a copy of the module.
-    fn with_hostname(&self, hostname: &str) -> Result<Self, String> {
+    fn with_hostname(&self, hostname: &str) -> Result<Self, InvalidRequestError> {
         let mut module = self.clone();
         if hostname.is_empty() {
             return Ok(module);
@@ -103,10 +132,10 @@ impl Module {
                 let is_host = |name: &String| name.eq_ignore_ascii_case("host");
                 let given = headers.iter().find(|(name, _)| is_host(name));
                 if let Some((_, given)) = given.filter(|(_, given)| *given != hostname) {
-                    return Err(format!(
-                        "host header defined both in module configuration ({given}) and with \
-                         URL-parameter 'hostname' ({hostname})"
-                    ));
+                    return Err(InvalidRequestError::HostConflict {
+                        given: given.to_owned(),
+                        hostname: hostname.to_owned(),
+                    });
                 }
                 headers.retain(|name, _| !is_host(name));
                 headers.insert("Host".to_owned(), hostname.to_owned());
@@ -119,15 +148,19 @@ impl Module {
         Ok(module)
     }
 
-    async fn probe(&self, target: &str, report: &mut Report) -> Result<Result<(), String>, String> {
+    async fn probe(
+        &self,
+        target: &str,
+        report: &mut Report,
+    ) -> Result<Result<(), BoxError>, InvalidRequestError> {
         Ok(match &*self.prober {
-            "http" => self.http.probe(target, report).await,
-            "tcp" => self.tcp.probe(target, report).await,
-            "icmp" => self.icmp.probe(target, report).await,
-            "dns" => self.dns.probe(target, report).await,
-            "grpc" => self.grpc.probe(target, report).await,
-            "unix" => self.unix.probe(target, report).await,
-            prober => return Err(format!("Unknown prober {prober:?}")),
+            "http" => self.http.probe(target, report).await.map_err(Into::into),
+            "tcp" => self.tcp.probe(target, report).await.map_err(Into::into),
+            "icmp" => self.icmp.probe(target, report).await.map_err(Into::into),
+            "dns" => self.dns.probe(target, report).await.map_err(Into::into),
+            "grpc" => self.grpc.probe(target, report).await.map_err(Into::into),
+            "unix" => self.unix.probe(target, report).await.map_err(Into::into),
+            prober => return Err(InvalidRequestError::UnknownProber(prober.to_owned())),
         })
     }
 }

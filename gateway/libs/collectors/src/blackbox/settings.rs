@@ -1,14 +1,41 @@
 //! Deserializers and value types for module settings.
 
-use std::{fmt, time::Duration};
+use std::{fmt, io, time::Duration};
 
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Deserializer, de::Error};
 use syntax::{ByteSize, Secret, parse_duration};
 
+use crate::BoxError;
+
 /// Size limit for a compiled regular expression, which nested repetitions can make arbitrarily
 /// large.
 const COMPILED_BYTES: usize = 16 << 20;
+
+/// A regular expression is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("\"Could not compile regular expression\" regexp={pattern:?}: {}", source.to_string().lines().last().unwrap_or_default())]
+pub(crate) struct PatternError {
+    pattern: String,
+    source: BoxError,
+}
+
+/// A file that a module refers to cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read {file}: {source}")]
+pub(crate) struct FileError {
+    file: String,
+    source: io::Error,
+}
+
+impl FileError {
+    pub(super) fn new(file: &str, source: io::Error) -> Self {
+        Self {
+            file: file.to_owned(),
+            source,
+        }
+    }
+}
 
 /// An unanchored regular expression in Go's syntax.
 #[derive(Clone)]
@@ -16,18 +43,17 @@ pub(super) struct Pattern(Regex);
 
 impl Pattern {
     /// Compiles a regular expression.
-    pub(super) fn new(source: &str) -> Result<Self, String> {
-        let translated = syntax::pattern::translate(source);
-        let translated = translated.map_err(|error| error.to_string());
-        let compiled = translated.and_then(|translated| {
-            let mut builder = RegexBuilder::new(&translated);
-            let compiled = builder.size_limit(COMPILED_BYTES).build();
-            compiled.map_err(|error| error.to_string())
-        });
-        compiled.map(Self).map_err(|why| {
-            let why = why.lines().last().unwrap_or_default().to_owned();
-            format!("\"Could not compile regular expression\" regexp={source:?}: {why}")
-        })
+    pub(super) fn new(source: &str) -> Result<Self, PatternError> {
+        let invalid = |error: BoxError| PatternError {
+            pattern: source.to_owned(),
+            source: error,
+        };
+        let translated =
+            syntax::pattern::translate(source).map_err(|error| invalid(error.into()))?;
+        let compiled = RegexBuilder::new(&translated)
+            .size_limit(COMPILED_BYTES)
+            .build();
+        compiled.map(Self).map_err(|error| invalid(error.into()))
     }
 
     pub(super) fn regex(&self) -> &Regex {
@@ -75,10 +101,34 @@ pub(super) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D:
         .map_err(|why| D::Error::custom(format!("size {why}")))
 }
 
+/// The settings of a prober are invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SettingsError {
+    /// A setting is missing, out of range or excluded by another one.
+    #[error("{0}")]
+    Constraint(&'static str),
+    #[error("at most one of {0} and {0}_file can be set")]
+    InlineAndFile(&'static str),
+    #[error("unknown TLS version: {0}")]
+    TlsVersion(String),
+    #[error("\"payload_size\" cannot exceed {0}")]
+    PayloadSize(usize),
+    #[error("query class '{0}' is not valid")]
+    QueryClass(String),
+    #[error("query type '{0}' is not valid")]
+    QueryType(String),
+    #[error("invalid configuration \"{name}: {value}\", \"compression: {compression}\"")]
+    AcceptEncoding {
+        name: String,
+        value: String,
+        compression: String,
+    },
+}
+
 /// Settings that need validation after parsing.
 pub(super) trait Check {
     /// Rejects conflicting settings, with the messages of blackbox_exporter.
-    fn check(&self) -> Result<(), String>;
+    fn check(&self) -> Result<(), SettingsError>;
 }
 
 /// Deserializes and validates a prober's section. An empty section gives the defaults.
@@ -108,12 +158,12 @@ pub(super) fn secret<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Secre
 ///
 /// # Errors
 /// Fails if the file cannot be read.
-pub(super) fn secret_or_file(secret: &Secret, file: &str) -> Result<Secret, String> {
+pub(super) fn secret_or_file(secret: &Secret, file: &str) -> Result<Secret, FileError> {
     if file.is_empty() {
         return Ok(secret.clone());
     }
     let text = std::fs::read_to_string(file);
-    let text = text.map_err(|error| format!("cannot read {file}: {error}"))?;
+    let text = text.map_err(|source| FileError::new(file, source))?;
     Ok(Secret::new(text.trim()))
 }
 

@@ -1,17 +1,51 @@
 //! The TCP and Unix socket probers.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+};
 
 use serde::Deserialize;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
 use super::{
     address,
-    dialogue::{FAILED_BY_REGEX, Step, run_steps},
+    dialogue::{DialogueError, FAILED_BY_REGEX, Step, run_steps},
     report::Report,
-    settings::{Check, Protocol, null_as_default},
+    settings::{Check, Protocol, SettingsError, null_as_default},
     tls::TlsSettings,
 };
+
+/// A TCP or Unix socket probe failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TcpError {
+    #[error("invalid target {0:?}: expected host:port, such as example.com:22")]
+    Target(String),
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error(transparent)]
+    Socket(#[from] SocketError),
+    #[error("cannot connect to {path}: {source}")]
+    UnixConnect { path: String, source: io::Error },
+    #[error(transparent)]
+    Dialogue(#[from] DialogueError),
+}
+
+/// A TCP connection cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SocketError {
+    #[error("cannot open a socket: {0}")]
+    Open(#[source] io::Error),
+    #[error("source_ip_address {0:?} is not a valid IP address")]
+    InvalidSource(String),
+    #[error("cannot use source_ip_address {address}: {source}")]
+    Bind { address: IpAddr, source: io::Error },
+    #[error("cannot connect to {address}: {source}")]
+    Connect {
+        address: SocketAddr,
+        source: io::Error,
+    },
+}
 
 /// The `tcp` section of a module.
 #[derive(Clone, Debug, Deserialize)]
@@ -52,66 +86,73 @@ impl Default for TcpSettings {
 }
 
 impl Check for TcpSettings {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()?;
         self.query_response.iter().try_for_each(Step::check)
     }
 }
 
 impl TcpSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), TcpError> {
         report.set(&FAILED_BY_REGEX, 0.0);
-        let (host, port) = split(target).ok_or_else(|| {
-            format!("invalid target {target:?}: expected host:port, such as example.com:22")
-        })?;
+        let (host, port) = split(target).ok_or_else(|| TcpError::Target(target.to_owned()))?;
         let protocol = Protocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
         let (mut address, _) = address::find(host, &protocol, report).await?;
         address.set_port(port);
         let stream = connect(address, &self.source_ip_address).await?;
         let (steps, tls) = (&self.query_response, &self.tls_config);
-        run_steps(stream, self.tls, steps, tls, host, report).await
+        Ok(run_steps(stream, self.tls, steps, tls, host, report).await?)
     }
 }
 
 impl Check for UnixSettings {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()?;
         self.query_response.iter().try_for_each(Step::check)
     }
 }
 
 impl UnixSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), TcpError> {
         report.set(&FAILED_BY_REGEX, 0.0);
         let stream = UnixStream::connect(target).await;
-        let stream = stream.map_err(|error| format!("cannot connect to {target}: {error}"))?;
+        let stream = stream.map_err(|error| TcpError::UnixConnect {
+            path: target.to_owned(),
+            source: error,
+        })?;
         let (steps, tls) = (&self.query_response, &self.tls_config);
-        run_steps(stream, self.tls, steps, tls, "", report).await
+        Ok(run_steps(stream, self.tls, steps, tls, "", report).await?)
     }
 }
 
 /// Connects to `address`, from the source IP address if one is set.
-pub(super) async fn connect(address: SocketAddr, source: &str) -> Result<TcpStream, String> {
+pub(super) async fn connect(address: SocketAddr, source: &str) -> Result<TcpStream, SocketError> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
         SocketAddr::V6(_) => TcpSocket::new_v6(),
     };
-    let socket = socket.map_err(|error| format!("cannot open a socket: {error}"))?;
+    let socket = socket.map_err(SocketError::Open)?;
     if let Some(source) = source_address(source)? {
         let bound = socket.bind(SocketAddr::new(source, 0));
-        bound.map_err(|error| format!("cannot use source_ip_address {source}: {error}"))?;
+        bound.map_err(|error| SocketError::Bind {
+            address: source,
+            source: error,
+        })?;
     }
     let stream = socket.connect(address).await;
-    stream.map_err(|error| format!("cannot connect to {address}: {error}"))
+    stream.map_err(|error| SocketError::Connect {
+        address,
+        source: error,
+    })
 }
 
-pub(super) fn source_address(text: &str) -> Result<Option<IpAddr>, String> {
+pub(super) fn source_address(text: &str) -> Result<Option<IpAddr>, SocketError> {
     match text {
         "" => Ok(None),
         text => text
             .parse()
             .map(Some)
-            .map_err(|_| format!("source_ip_address {text:?} is not a valid IP address")),
+            .map_err(|_| SocketError::InvalidSource(text.to_owned())),
     }
 }
 

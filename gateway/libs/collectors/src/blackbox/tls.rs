@@ -5,7 +5,7 @@
 
 use std::{
     fmt::Debug,
-    fs,
+    fs, io,
     sync::{Arc, LazyLock, Mutex, PoisonError},
 };
 
@@ -34,7 +34,7 @@ use webpki::EndEntityCert;
 use super::{
     certificate,
     report::{Report, Step},
-    settings::secret,
+    settings::{FileError, SettingsError, secret},
 };
 use crate::x509;
 
@@ -47,6 +47,31 @@ static SYSTEM_ROOTS: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
 
 /// The oldest supported TLS version.
 const OLDEST: &str = "TLS12";
+
+/// The TLS settings cannot be used, or the handshake failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TlsError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("{0} contains no PEM certificate")]
+    NoCertificate(String),
+    #[error("cannot read the certificates in {origin}: {source}")]
+    Certificates { origin: String, source: PemError },
+    #[error("ca_file contains no valid CA certificate")]
+    NoAuthority,
+    #[error("invalid client key: {0}")]
+    ClientKey(#[source] PemError),
+    #[error("invalid client certificate or key: {0}")]
+    ClientIdentity(#[source] rustls::Error),
+    #[error("{0} is not supported: the oldest supported version is {OLDEST}")]
+    VersionTooOld(String),
+    #[error(transparent)]
+    Versions(rustls::Error),
+    #[error("invalid TLS server name {0:?}")]
+    ServerName(String),
+    #[error("TLS handshake: {0}")]
+    Handshake(#[source] io::Error),
+}
 
 /// The `tls_config` section of a module.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -67,7 +92,7 @@ pub(super) struct TlsSettings {
 
 impl TlsSettings {
     /// Rejects conflicting settings.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingsError> {
         let pairs = [
             ("ca", !self.ca.is_empty(), !self.ca_file.is_empty()),
             ("cert", !self.cert.is_empty(), !self.cert_file.is_empty()),
@@ -78,17 +103,25 @@ impl TlsSettings {
             ),
         ];
         if let Some((name, ..)) = pairs.iter().find(|(_, text, file)| *text && *file) {
-            return Err(format!("at most one of {name} and {name}_file can be set"));
+            return Err(SettingsError::InlineAndFile(name));
         }
         let has = |index: usize| pairs[index].1 || pairs[index].2;
         match (has(1), has(2)) {
-            (true, false) => return Err("a client certificate needs key or key_file".to_owned()),
-            (false, true) => return Err("a client key needs cert or cert_file".to_owned()),
+            (true, false) => {
+                return Err(SettingsError::Constraint(
+                    "a client certificate needs key or key_file",
+                ));
+            }
+            (false, true) => {
+                return Err(SettingsError::Constraint(
+                    "a client key needs cert or cert_file",
+                ));
+            }
             _ => {}
         }
         for version in [&self.min_version, &self.max_version] {
             if !matches!(&**version, "" | "TLS10" | "TLS11" | "TLS12" | "TLS13") {
-                return Err(format!("unknown TLS version: {version}"));
+                return Err(SettingsError::TlsVersion(version.clone()));
             }
         }
         Ok(())
@@ -104,13 +137,13 @@ impl TlsSettings {
         within.map(|(_, version)| version).collect()
     }
 
-    fn authorities(&self) -> Result<Arc<Authorities>, String> {
+    fn authorities(&self) -> Result<Arc<Authorities>, TlsError> {
         if self.ca.is_empty() && self.ca_file.is_empty() {
             return Ok(SYSTEM_ROOTS.clone());
         }
         let found = Authorities::of(certificates(&self.ca, &self.ca_file)?);
         if found.store.is_empty() {
-            Err("ca_file contains no valid CA certificate".to_owned())
+            Err(TlsError::NoAuthority)
         } else {
             Ok(Arc::new(found))
         }
@@ -120,17 +153,15 @@ impl TlsSettings {
         &self,
         watcher: Arc<RecordingVerifier>,
         protocols: &[&str],
-    ) -> Result<ClientConfig, String> {
+    ) -> Result<ClientConfig, TlsError> {
         let builder = ClientConfig::builder_with_provider(watcher.provider.clone());
         let versions = self.versions();
         if versions.is_empty() {
             let newest = &self.max_version;
-            return Err(format!(
-                "{newest} is not supported: the oldest supported version is {OLDEST}"
-            ));
+            return Err(TlsError::VersionTooOld(newest.to_owned()));
         }
         let builder = builder.with_protocol_versions(&versions);
-        let builder = builder.map_err(|error| error.to_string())?;
+        let builder = builder.map_err(TlsError::Versions)?;
         let builder = builder
             .dangerous()
             .with_custom_certificate_verifier(watcher);
@@ -139,10 +170,9 @@ impl TlsSettings {
         } else {
             let chain = certificates(&self.cert, &self.cert_file)?;
             let key = read(self.key.expose(), &self.key_file)?;
-            let key = PrivateKeyDer::from_pem_slice(&key)
-                .map_err(|error| format!("invalid client key: {error}"))?;
-            let identity = x509::client_identity(chain, key, &PROVIDER)
-                .map_err(|error| format!("invalid client certificate or key: {error}"))?;
+            let key = PrivateKeyDer::from_pem_slice(&key).map_err(TlsError::ClientKey)?;
+            let identity =
+                x509::client_identity(chain, key, &PROVIDER).map_err(TlsError::ClientIdentity)?;
             builder.with_client_cert_resolver(identity)
         };
         config.alpn_protocols = protocols.iter().map(|name| (*name).into()).collect();
@@ -161,14 +191,14 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     host: &str,
     protocols: &[&str],
     report: &mut Report,
-) -> Result<(TlsStream<S>, Handshake), String> {
+) -> Result<(TlsStream<S>, Handshake), TlsError> {
     let name = match &*settings.server_name {
         "" => host,
         name => name,
     };
     let name = name.trim_start_matches('[').trim_end_matches(']');
-    let name = ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("invalid TLS server name {name:?}"))?;
+    let name =
+        ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))?;
     let watcher = Arc::new(RecordingVerifier {
         provider: PROVIDER.clone(),
         authorities: settings.authorities()?,
@@ -196,7 +226,7 @@ pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
         }
         Err(error) => {
             handshake.report_rejected(report);
-            Err(format!("TLS handshake: {error}"))
+            Err(TlsError::Handshake(error))
         }
     }
 }
@@ -437,14 +467,14 @@ impl ServerCertVerifier for RecordingVerifier {
 }
 
 /// Returns `text`, or the contents of `file` if it is empty.
-fn read(text: &str, file: &str) -> Result<Vec<u8>, String> {
+fn read(text: &str, file: &str) -> Result<Vec<u8>, TlsError> {
     match text {
-        "" => fs::read(file).map_err(|error| format!("cannot read {file}: {error}")),
+        "" => Ok(fs::read(file).map_err(|source| FileError::new(file, source))?),
         text => Ok(text.into()),
     }
 }
 
-fn certificates(text: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(text: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let pem = read(text, file)?;
     let found: Result<Vec<_>, PemError> = CertificateDer::pem_slice_iter(&pem).collect();
     let from = if text.is_empty() {
@@ -454,7 +484,10 @@ fn certificates(text: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, 
     };
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(format!("{from} contains no PEM certificate")),
-        Err(error) => Err(format!("cannot read the certificates in {from}: {error}")),
+        Ok(_) => Err(TlsError::NoCertificate(from.to_owned())),
+        Err(error) => Err(TlsError::Certificates {
+            origin: from.to_owned(),
+            source: error,
+        }),
     }
 }

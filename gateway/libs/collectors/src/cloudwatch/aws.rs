@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::web::ResponseFuture;
+use crate::{BoxError, web::ResponseFuture};
 
 /// Maximum number of attempts for a throttled request.
 const TRIES: u32 = 4;
@@ -111,13 +111,35 @@ pub(super) const METRICS: &str = "yace_cloudwatch_getmetricdata_metrics_requeste
 /// Requests to the tagging API.
 pub(super) const RESOURCES: &str = "yace_cloudwatch_resourcegrouptaggingapi_requests_total";
 
+/// A request to an AWS API failed, or found nothing to query.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AwsError {
+    #[error(transparent)]
+    Transport(BoxError),
+    #[error("{status}: {message}")]
+    Status { status: StatusCode, message: String },
+    #[error(transparent)]
+    Decode(serde_json::Error),
+    #[error("no attempt was made")]
+    NoAttempt,
+    #[error("{name}: {source}")]
+    Call {
+        name: &'static str,
+        source: Box<Self>,
+    },
+    #[error("GetCallerIdentity: the response contains no account")]
+    NoAccount,
+    #[error("found no tagged resources that match the job")]
+    NoResources,
+}
+
 impl RegionClient {
     async fn send_request(
         &self,
         api: Api,
         target: Option<&'static str>,
         body: Bytes,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, AwsError> {
         let mut pause = PAUSE;
         for attempt in 1.. {
             let answer = (self.aws.0)(AwsRequest {
@@ -127,7 +149,7 @@ impl RegionClient {
                 target,
                 body: body.clone(),
             });
-            let answer = answer.await?;
+            let answer = answer.await.map_err(AwsError::Transport)?;
             if answer.status() == StatusCode::OK {
                 return Ok(answer.into_body());
             }
@@ -140,15 +162,15 @@ impl RegionClient {
                 let said = serde_json::from_str(&why).unwrap_or(Value::Null);
                 let said = said["message"].as_str().or(said["Message"].as_str());
                 let said = said.map_or(why.trim(), |said| said);
-                return Err(format!(
-                    "{status}: {}",
-                    said.chars().take(300).collect::<String>()
-                ));
+                return Err(AwsError::Status {
+                    status,
+                    message: said.chars().take(300).collect::<String>(),
+                });
             }
             sleep(pause).await;
             pause *= 2;
         }
-        Err("no attempt was made".to_owned())
+        Err(AwsError::NoAttempt)
     }
 
     /// Fetches all pages and concatenates their `list` fields. `token` names the pagination field.
@@ -160,7 +182,7 @@ impl RegionClient {
         (api, target, name): (Api, &'static str, &'static str),
         mut question: Value,
         (list, token): (&str, &str),
-    ) -> Result<Vec<Value>, String> {
+    ) -> Result<Vec<Value>, AwsError> {
         let mut all = Vec::new();
         for _ in 0..PAGES {
             match api {
@@ -170,12 +192,14 @@ impl RegionClient {
             let answer = self
                 .send_request(api, Some(target), question.to_string().into())
                 .await;
-            let answer = answer.and_then(|answer| {
-                serde_json::from_slice(&answer).map_err(|error| error.to_string())
-            });
+            let answer =
+                answer.and_then(|answer| serde_json::from_slice(&answer).map_err(AwsError::Decode));
             let mut answer: Value = answer.map_err(|why| {
                 self.counts.add(ERRORS, name, 1.0);
-                format!("{name}: {why}")
+                AwsError::Call {
+                    name,
+                    source: Box::new(why),
+                }
             })?;
             if let Some(Value::Array(found)) = answer.get_mut(list).map(Value::take) {
                 all.extend(found);
@@ -194,7 +218,7 @@ impl RegionClient {
         namespace: &str,
         metric: &str,
         is_recent: bool,
-    ) -> Result<Vec<Value>, String> {
+    ) -> Result<Vec<Value>, AwsError> {
         let mut question = json!({"Namespace": namespace, "MetricName": metric});
         if is_recent {
             question["RecentlyActive"] = "PT3H".into();
@@ -208,7 +232,7 @@ impl RegionClient {
     }
 
     /// Calls `GetMetricData`, which returns the newest values first.
-    pub(super) async fn data(&self, question: Value) -> Result<Vec<Value>, String> {
+    pub(super) async fn data(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
             Api::CloudWatch,
             "GraniteServiceVersion20100801.GetMetricData",
@@ -219,7 +243,7 @@ impl RegionClient {
     }
 
     /// Calls `GetMetricStatistics`.
-    pub(super) async fn statistics(&self, question: Value) -> Result<Vec<Value>, String> {
+    pub(super) async fn statistics(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
             Api::CloudWatch,
             "GraniteServiceVersion20100801.GetMetricStatistics",
@@ -230,7 +254,7 @@ impl RegionClient {
     }
 
     /// Calls `GetResources`, which returns resources with their tags.
-    pub(super) async fn resources(&self, question: Value) -> Result<Vec<Value>, String> {
+    pub(super) async fn resources(&self, question: Value) -> Result<Vec<Value>, AwsError> {
         let what = (
             Api::Tagging,
             "ResourceGroupsTaggingAPI_20170126.GetResources",
@@ -245,18 +269,19 @@ impl RegionClient {
     }
 
     /// Returns the account ID of the credentials.
-    pub(super) async fn account(&self) -> Result<String, String> {
+    pub(super) async fn account(&self) -> Result<String, AwsError> {
         let form = "Action=GetCallerIdentity&Version=2011-06-15";
         let answer = self.send_request(Api::Sts, None, Bytes::from_static(form.as_bytes()));
-        let answer = answer
-            .await
-            .map_err(|why| format!("GetCallerIdentity: {why}"))?;
+        let answer = answer.await.map_err(|why| AwsError::Call {
+            name: "GetCallerIdentity",
+            source: Box::new(why),
+        })?;
         let answer = String::from_utf8_lossy(&answer);
         let account = answer
             .split_once("<Account>")
             .and_then(|(_, rest)| rest.split_once("</Account>"));
         account
             .map(|(account, _)| account.trim().to_owned())
-            .ok_or_else(|| "GetCallerIdentity: the response contains no account".to_owned())
+            .ok_or(AwsError::NoAccount)
     }
 }

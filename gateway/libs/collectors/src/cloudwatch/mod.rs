@@ -163,10 +163,9 @@ impl CloudWatch {
                 role: role.clone(),
                 counts: self.counts.clone(),
             };
-            let account = place.account().await;
-            let found = match &account {
-                Ok(_) => self.run_job(job, &place).await,
-                Err(why) => Err(why.clone()),
+            let (account, found) = match place.account().await {
+                Ok(account) => (account, self.run_job(job, &place).await),
+                Err(error) => (String::new(), Err(error)),
             };
             let who = match &*role.arn {
                 "" => String::new(),
@@ -177,7 +176,7 @@ impl CloudWatch {
                 job.kind.namespace()
             );
             self.said.failed(&part, found.as_ref().err());
-            let account = account.unwrap_or_default();
+
             (job, region, account, found.unwrap_or_default())
         });
         let looks: Vec<_> = run_concurrently(AT_ONCE, looks.collect()).await;
@@ -281,7 +280,7 @@ impl CloudWatch {
         &self,
         job: &'a Job,
         place: &RegionClient,
-    ) -> Result<JobResults<'a>, String> {
+    ) -> Result<JobResults<'a>, aws::AwsError> {
         match &job.kind {
             Kind::Static {
                 name,
@@ -380,7 +379,7 @@ async fn list<'a>(
     metric: &'a Metric,
     wanted: &[String],
     is_recent: bool,
-) -> Result<(&'a Metric, Vec<Dimensions>), String> {
+) -> Result<(&'a Metric, Vec<Dimensions>), aws::AwsError> {
     let found = place.list(namespace, &metric.name, is_recent).await?;
     let dimensions = found.iter().map(|found| {
         let dimensions = found["Dimensions"].as_array().into_iter().flatten();
@@ -434,7 +433,7 @@ fn of_json(dimensions: &[(String, String)]) -> Value {
 }
 
 /// Fetches the values of `series`, batching those with the same period and delay.
-async fn fill(place: &RegionClient, series: &mut [Series<'_>]) -> Result<(), String> {
+async fn fill(place: &RegionClient, series: &mut [Series<'_>]) -> Result<(), aws::AwsError> {
     let mut groups: BTreeMap<(Duration, Duration), Vec<usize>> = BTreeMap::new();
     for (index, series) in series.iter().enumerate() {
         let key = (series.metric.period, series.metric.delay);
@@ -495,7 +494,7 @@ async fn statistics<'a>(
     metric: &'a Metric,
     (name, namespace): (&str, &'a str),
     dimensions: &BTreeMap<String, String>,
-) -> Result<Vec<Series<'a>>, String> {
+) -> Result<Vec<Series<'a>>, aws::AwsError> {
     let dimensions: Dimensions = dimensions.clone().into_iter().collect();
     let (begin, end) = window(metric, metric.length);
     let is_share = |name: &&String| name.starts_with('p');

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::{aws::RegionClient, services::Service};
+use super::{
+    aws::{AwsError, RegionClient},
+    services::Service,
+};
 
 /// The maximum page size that AWS allows.
 const PER_PAGE: usize = 100;
@@ -37,7 +40,7 @@ impl Resources {
         place: &RegionClient,
         service: &Service,
         search_tags: &[(String, Regex)],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, AwsError> {
         if service.resources.is_empty() {
             return Ok(Self::default());
         }
@@ -66,7 +69,7 @@ impl Resources {
         };
         let all: Vec<Resource> = found.filter(is_wanted).collect();
         if all.is_empty() {
-            return Err("found no tagged resources that match the job".to_owned());
+            return Err(AwsError::NoResources);
         }
         Ok(Self::new(all, service))
     }

@@ -16,6 +16,17 @@ const NAMESPACE: &str = "containerd-namespace";
 /// Label that is `sandbox` on the container that owns a pod's network namespace.
 const KIND: &str = "io.cri-containerd.kind";
 
+/// Listing the containers of containerd failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ContainerdError {
+    #[error("failed to connect: {0}")]
+    Connect(#[source] std::io::Error),
+    #[error("invalid namespace {0:?}")]
+    Namespace(String),
+    #[error("request failed: {}", .0.message())]
+    Request(#[source] tonic::Status),
+}
+
 #[derive(Clone, PartialEq, prost::Message)]
 struct ListRequest {}
 
@@ -53,17 +64,16 @@ impl ContainerdContainer {
 pub async fn containers(
     socket: &Path,
     namespace: &str,
-) -> Result<Vec<ContainerdContainer>, String> {
+) -> Result<Vec<ContainerdContainer>, ContainerdError> {
     let stream = UnixStream::connect(socket).await;
-    let stream = stream.map_err(|error| format!("failed to connect: {error}"))?;
+    let stream = stream.map_err(ContainerdError::Connect)?;
     let mut question = Request::new(ListRequest {});
     let namespace: AsciiMetadataValue = namespace
         .parse()
-        .map_err(|_| format!("invalid namespace {namespace:?}"))?;
+        .map_err(|_| ContainerdError::Namespace(namespace.to_owned()))?;
     question.metadata_mut().insert(NAMESPACE, namespace);
     let answer = rpc::call_unary(stream, "http://containerd", METHOD, question).await;
-    let answer: ListResponse =
-        answer.map_err(|status| format!("request failed: {}", status.message()))?;
+    let answer: ListResponse = answer.map_err(ContainerdError::Request)?;
     Ok(answer.containers)
 }
 

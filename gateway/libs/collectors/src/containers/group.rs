@@ -16,6 +16,11 @@ const UNLIMITED: f64 = 9.2e18;
 /// Initial read size, which is enough for most cgroup files.
 const FILE_BYTES: usize = 8192;
 
+/// No cgroup hierarchy is mounted at the expected path.
+#[derive(Debug, thiserror::Error)]
+#[error("no cgroup hierarchy is mounted at {}", .0.display())]
+pub struct NoHierarchyError(PathBuf);
+
 /// The mounted cgroup hierarchy.
 #[derive(Clone, Debug)]
 pub(super) struct Hierarchy {
@@ -48,7 +53,7 @@ impl Activity {
 
 impl Hierarchy {
     /// Detects the cgroup version mounted at `root`.
-    pub(super) fn at(root: &Path) -> Result<Self, String> {
+    pub(super) fn at(root: &Path) -> Result<Self, NoHierarchyError> {
         let is_unified = root.join("cgroup.controllers").exists();
         let top = if is_unified {
             root.to_owned()
@@ -56,10 +61,7 @@ impl Hierarchy {
             root.join("memory")
         };
         if !top.is_dir() {
-            return Err(format!(
-                "no cgroup hierarchy is mounted at {}",
-                root.display()
-            ));
+            return Err(NoHierarchyError(root.to_owned()));
         }
         Ok(Self {
             root: root.to_owned(),

@@ -32,6 +32,7 @@ use crate::{
     mounts::Mounts,
     page::Page,
 };
+pub use group::NoHierarchyError;
 use protos::prometheus::exposition::Exposition;
 
 /// Maximum depth of the cgroup tree, far more than any system uses.
@@ -173,7 +174,7 @@ impl Containers {
         &self,
         known: &HashMap<String, Container>,
         exposition: &mut Exposition,
-    ) -> Result<(), String> {
+    ) -> Result<(), NoHierarchyError> {
         let root = self.options.paths.sys.join("fs/cgroup");
         let hierarchy = group::Hierarchy::at(&root)?;
         let devices = devices(&self.options.paths);

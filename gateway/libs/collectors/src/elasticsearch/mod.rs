@@ -161,10 +161,7 @@ impl Elasticsearch {
         }
         let limit = self.options.timeout;
         let answer = timeout(limit, part).await;
-        Some(answer.unwrap_or_else(|_| {
-            let why = format!("no response within {limit:?}");
-            Err(RequestError::Failed(why))
-        }))
+        Some(answer.unwrap_or(Err(RequestError::Timeout(limit))))
     }
 
     async fn indices(&self) -> Result<(Indices, Aliases), RequestError> {
@@ -219,7 +216,7 @@ impl Elasticsearch {
             let mut all = self.past.lock().unwrap_or_else(PoisonError::into_inner);
             let past = all.entry(part).or_default();
             past.asked += 1.0;
-            if let Err(RequestError::Decode(_)) = answer {
+            if let Err(RequestError::Decode { .. }) = answer {
                 past.unreadable += 1.0;
             }
             *past

@@ -19,10 +19,22 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::ApiError;
 use crate::web::HttpTransport;
 
 /// How long a token is reused. It expires after an hour.
 const KEPT: Duration = Duration::from_secs(50 * 60);
+
+/// The private key of an App is invalid. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub enum AppKeyError {
+    #[error("contains no PEM private key")]
+    NotPem,
+    #[error("contains an invalid key: {0}")]
+    Invalid(#[source] rustls::Error),
+    #[error("is not an RSA key, as issued by GitHub")]
+    NotRsa,
+}
 
 /// An installation of a GitHub App.
 pub struct App {
@@ -43,16 +55,15 @@ impl App {
     ///
     /// # Errors
     /// Fails unless the key is an RSA private key.
-    pub fn new(id: i64, installation: i64, key: &[u8]) -> Result<Self, String> {
+    pub fn new(id: i64, installation: i64, key: &[u8]) -> Result<Self, AppKeyError> {
         let key = PrivateKeyDer::from_pem_slice(key);
-        let key = key.map_err(|_| "contains no PEM private key".to_owned())?;
-        let key = any_supported_type(&key)
-            .map_err(|error| format!("contains an invalid key: {error}"))?;
+        let key = key.map_err(|_| AppKeyError::NotPem)?;
+        let key = any_supported_type(&key).map_err(AppKeyError::Invalid)?;
         if key
             .choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256])
             .is_none()
         {
-            return Err("is not an RSA key, as issued by GitHub".to_owned());
+            return Err(AppKeyError::NotRsa);
         }
         Ok(Self {
             id,
@@ -63,7 +74,7 @@ impl App {
     }
 
     /// Returns the `Authorization` header, fetching a new token if needed.
-    pub(super) async fn token(&self, web: &HttpTransport) -> Result<HeaderValue, String> {
+    pub(super) async fn token(&self, web: &HttpTransport) -> Result<HeaderValue, ApiError> {
         if let Some(token) = self.present() {
             return Ok(token);
         }
@@ -71,19 +82,14 @@ impl App {
         let request = Request::post(&path)
             .header(header::AUTHORIZATION, format!("Bearer {}", self.signed()?))
             .body(Bytes::new());
-        let request = request.map_err(|error| error.to_string())?;
+        let request = request?;
         let answer = web.send(request).await?;
         if answer.status() != StatusCode::CREATED {
-            let why = "check the App's ID, key and installation ID";
-            return Err(format!(
-                "failed to get an installation token: HTTP status {}; {why}",
-                answer.status()
-            ));
+            return Err(ApiError::TokenStatus(answer.status()));
         }
         let given: TokenResponse = super::read(&path, answer.body())?;
         let token = HeaderValue::from_str(&format!("token {}", given.token));
-        let mut token = token
-            .map_err(|_| "the installation token is not a valid HTTP header value".to_owned())?;
+        let mut token = token.map_err(|_| ApiError::InvalidToken)?;
         token.set_sensitive(true);
         let mut kept = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         *kept = Some((token.clone(), Instant::now()));
@@ -103,7 +109,7 @@ impl App {
     }
 
     /// Creates a JSON Web Token that identifies the App.
-    fn signed(&self) -> Result<String, String> {
+    fn signed(&self) -> Result<String, ApiError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
         let header = json!({"alg": "RS256", "typ": "JWT"});
@@ -114,9 +120,7 @@ impl App {
         let text = format!("{header}.{claims}");
         let signer = self.key.choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256]);
         let signature = signer.map(|signer| signer.sign(text.as_bytes()));
-        let signature = signature
-            .and_then(Result::ok)
-            .ok_or_else(|| "failed to sign with the App's private key".to_owned())?;
+        let signature = signature.and_then(Result::ok).ok_or(ApiError::Signing)?;
         Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 }

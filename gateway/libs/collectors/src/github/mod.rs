@@ -22,8 +22,9 @@ use serde::{Deserialize, de::DeserializeOwned};
 use crate::{
     log_once::LogOnce,
     page::Page,
-    web::{HttpTransport, run_concurrently},
+    web::{HttpTransport, RequestError, run_concurrently},
 };
+pub use app::AppKeyError;
 
 /// The maximum page size that GitHub allows.
 const PER_PAGE: usize = 100;
@@ -33,6 +34,34 @@ const PAGES: usize = 100;
 
 /// Maximum number of concurrent requests, which GitHub asks clients to keep low.
 const AT_ONCE: usize = 10;
+
+/// A request to the GitHub API failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("{path} returned HTTP status {status}{hint}")]
+    Status {
+        path: String,
+        status: StatusCode,
+        hint: &'static str,
+    },
+    #[error("invalid response from {path}: {source}")]
+    Decode {
+        path: String,
+        source: serde_json::Error,
+    },
+    #[error(transparent)]
+    TokenRequest(#[from] http::Error),
+    #[error(
+        "failed to get an installation token: HTTP status {0}; check the App's ID, key and installation ID"
+    )]
+    TokenStatus(StatusCode),
+    #[error("the installation token is not a valid HTTP header value")]
+    InvalidToken,
+    #[error("failed to sign with the App's private key")]
+    Signing,
+}
 
 /// Selects the repositories to collect.
 #[derive(Debug, Default)]
@@ -135,7 +164,7 @@ impl GitHub {
     ///
     /// # Errors
     /// Fails if the API is unreachable or App authentication fails.
-    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
+    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), ApiError> {
         let token = match &self.options.app {
             Some(app) => Some(app.token(&self.web).await?),
             None => None,
@@ -188,7 +217,7 @@ impl GitHub {
         &self,
         name: &str,
         token: Option<&HeaderValue>,
-    ) -> Result<RepositoryData, String> {
+    ) -> Result<RepositoryData, ApiError> {
         let path = format!("/repos/{name}");
         let answer = self.get(&path, token).await?;
         let repository: Repository = read(&path, &answer.body)?;
@@ -209,7 +238,7 @@ impl GitHub {
         &self,
         path: &str,
         token: Option<&HeaderValue>,
-    ) -> Result<Vec<T>, String> {
+    ) -> Result<Vec<T>, ApiError> {
         let mut all = Vec::new();
         for page in 1..=PAGES {
             let path = format!("{path}?per_page={PER_PAGE}&page={page}");
@@ -223,7 +252,11 @@ impl GitHub {
     }
 
     /// Sends a conditional request, and returns the new or the cached response.
-    async fn get(&self, path: &str, token: Option<&HeaderValue>) -> Result<CachedResponse, String> {
+    async fn get(
+        &self,
+        path: &str,
+        token: Option<&HeaderValue>,
+    ) -> Result<CachedResponse, ApiError> {
         let kept = {
             let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.get(path).cloned()
@@ -249,10 +282,11 @@ impl GitHub {
                 };
                 Ok(found)
             }
-            (status, _) => Err(format!(
-                "{path} returned HTTP status {status}{}",
-                answer.hint()
-            )),
+            (status, _) => Err(ApiError::Status {
+                path: path.to_owned(),
+                status,
+                hint: answer.hint(),
+            }),
         }
     }
 
@@ -261,7 +295,7 @@ impl GitHub {
         path: &str,
         token: Option<&HeaderValue>,
         tag: Option<&HeaderValue>,
-    ) -> Result<ApiResponse, String> {
+    ) -> Result<ApiResponse, ApiError> {
         let mut request = Request::get(path);
         if let Some(token) = token {
             request = request.header(header::AUTHORIZATION, token);
@@ -270,7 +304,10 @@ impl GitHub {
             request = request.header(header::IF_NONE_MATCH, tag);
         }
         let request = request.body(Bytes::new());
-        let request = request.map_err(|error| format!("{path}: {error}"))?;
+        let request = request.map_err(|source| RequestError::Invalid {
+            path: path.to_owned(),
+            source,
+        })?;
         let (head, body) = self.web.send(request).await?.into_parts();
         Ok(ApiResponse {
             status: head.status,
@@ -384,7 +421,10 @@ fn number(headers: &HeaderMap, name: &str) -> Option<f64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
-fn read<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, String> {
+fn read<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, ApiError> {
     let read = serde_json::from_slice(body);
-    read.map_err(|error| format!("invalid response from {path}: {error}"))
+    read.map_err(|error| ApiError::Decode {
+        path: path.to_owned(),
+        source: error,
+    })
 }

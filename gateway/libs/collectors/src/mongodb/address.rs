@@ -3,11 +3,23 @@
 use hickory_resolver::{TokioResolver, proto::rr::RData};
 use syntax::Secret;
 
-use super::auth::Account;
+use super::{auth::Account, error::MongoError};
 use crate::dial::decoded;
 
 /// The default port.
 const PORT: u16 = 27017;
+
+/// A MongoDB URI is invalid. The message follows the name of the argument, and never
+/// quotes the value, which can contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    #[error("must begin with mongodb:// or mongodb+srv://")]
+    Scheme,
+    #[error("has no host")]
+    NoHost,
+    #[error("may have only one host after mongodb+srv://")]
+    SeveralSrvHosts,
+}
 
 /// A parsed connection string.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,11 +53,11 @@ impl Address {
     ///
     /// # Errors
     /// A message meant to follow the argument's name. It never quotes the string.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, AddressError> {
         let (rest, is_service) = match text.split_once("://") {
             Some(("mongodb", rest)) => (rest, false),
             Some(("mongodb+srv", rest)) => (rest, true),
-            _ => return Err("must begin with mongodb:// or mongodb+srv://".to_owned()),
+            _ => return Err(AddressError::Scheme),
         };
         let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
         // Passwords may contain unescaped slashes.
@@ -60,10 +72,10 @@ impl Address {
             .map(|host| place(host, is_service))
             .collect();
         if hosts.is_empty() {
-            return Err("has no host".to_owned());
+            return Err(AddressError::NoHost);
         }
         if is_service && hosts.len() > 1 {
-            return Err("may have only one host after mongodb+srv://".to_owned());
+            return Err(AddressError::SeveralSrvHosts);
         }
         let account = account.map(|account| {
             let (name, password) = account.split_once(':').unwrap_or((account, ""));
@@ -148,16 +160,18 @@ impl Address {
     ///
     /// # Errors
     /// If the lookup fails or finds no servers.
-    pub(super) async fn servers(&self) -> Result<(Vec<String>, Option<Account>), String> {
+    pub(super) async fn servers(&self) -> Result<(Vec<String>, Option<Account>), MongoError> {
         let mut account = self.account.clone();
         let (true, [host]) = (self.is_service, &self.hosts[..]) else {
             return Ok((self.hosts.clone(), account));
         };
         let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-        let resolver =
-            resolver.map_err(|error| format!("failed to create a DNS resolver: {error}"))?;
+        let resolver = resolver.map_err(|error| MongoError::Resolver(error.into()))?;
         let found = resolver.srv_lookup(format!("_mongodb._tcp.{host}.")).await;
-        let found = found.map_err(|error| format!("SRV lookup for {host} failed: {error}"))?;
+        let found = found.map_err(|error| MongoError::SrvLookup {
+            host: host.to_owned(),
+            source: error.into(),
+        })?;
         let servers = found
             .answers()
             .iter()
@@ -167,8 +181,7 @@ impl Address {
             });
         let servers: Vec<String> = servers.collect();
         if servers.is_empty() {
-            let why = format!("SRV lookup for {host} returned no servers in the same domain");
-            return Err(why);
+            return Err(MongoError::SrvEmpty(host.to_owned()));
         }
         // The TXT record holds options, of which only `authSource` is relevant.
         if let (Some(account), false) = (&mut account, self.has_source)

@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 
 use super::{
     bson::{Document, Value},
+    error::MongoError,
     wire::Connection,
 };
 
@@ -34,7 +35,7 @@ impl Account {
         &self,
         offered: &[&str],
         connection: &mut Connection,
-    ) -> Result<(), String> {
+    ) -> Result<(), MongoError> {
         let strongest = if offered.contains(&"SCRAM-SHA-256") {
             "SCRAM-SHA-256"
         } else {
@@ -43,9 +44,8 @@ impl Account {
         let (name, password) = (&*self.name, self.password.expose());
         match self.mechanism.as_deref().unwrap_or(strongest) {
             "SCRAM-SHA-256" => {
-                let password = stringprep::saslprep(password).map_err(|_| {
-                    "the password contains characters that SCRAM does not allow".to_owned()
-                })?;
+                let password =
+                    stringprep::saslprep(password).map_err(|_| MongoError::ScramPassword)?;
                 let proof = Proof::<Sha256>::new(name, password.as_bytes());
                 self.scram("SCRAM-SHA-256", proof, connection).await
             }
@@ -69,10 +69,7 @@ impl Account {
                 }
                 connection.run(&self.source, command).await.map(drop)
             }
-            other => Err(format!(
-                "unsupported authMechanism {other}: use SCRAM-SHA-256, SCRAM-SHA-1, \
-                 MONGODB-X509 or PLAIN"
-            )),
+            other => Err(MongoError::UnsupportedMechanism(other.to_owned())),
         }
     }
 
@@ -81,7 +78,7 @@ impl Account {
         mechanism: &str,
         payload: Vec<u8>,
         connection: &mut Connection,
-    ) -> Result<Document, String> {
+    ) -> Result<Document, MongoError> {
         let command = Document::default()
             .with("saslStart", 1)
             .with("mechanism", mechanism)
@@ -99,7 +96,7 @@ impl Account {
         mechanism: &str,
         proof: Proof<D>,
         connection: &mut Connection,
-    ) -> Result<(), String> {
+    ) -> Result<(), MongoError> {
         let first = proof.first().into_bytes();
         let mut answer = self.start(mechanism, first, connection).await?;
         let (last, signature) = proof.last(&payload(&answer))?;
@@ -115,7 +112,7 @@ impl Account {
             let told = payload(&answer);
             // The server must prove that it knows the password too.
             if !told.is_empty() && told != format!("v={signature}") {
-                return Err("invalid SCRAM server signature".to_owned());
+                return Err(MongoError::ScramSignature);
             }
             if answer.get("done") == Some(&Value::Bool(true)) {
                 return Ok(());
@@ -133,10 +130,10 @@ fn payload(answer: &Document) -> String {
     }
 }
 
-fn finished(answer: &Document) -> Result<(), String> {
+fn finished(answer: &Document) -> Result<(), MongoError> {
     match answer.get("done") {
         Some(Value::Bool(true)) => Ok(()),
-        _ => Err("the server did not complete authentication".to_owned()),
+        _ => Err(MongoError::AuthenticationIncomplete),
     }
 }
 
@@ -164,19 +161,20 @@ impl<D: Digest> Proof<D> {
     }
 
     /// Returns the client's final message and the expected server signature.
-    fn last(&self, challenge: &str) -> Result<(String, String), String> {
-        let wrong = || "invalid SCRAM challenge".to_owned();
+    fn last(&self, challenge: &str) -> Result<(String, String), MongoError> {
         let part = |name: &str| {
             let mut parts = challenge.split(',');
             parts
                 .find_map(|part| part.strip_prefix(name))
-                .ok_or_else(wrong)
+                .ok_or(MongoError::ScramChallenge)
         };
         let (nonce, salt, rounds) = (part("r=")?, part("s=")?, part("i=")?);
-        let salt = STANDARD.decode(salt).map_err(|_| wrong())?;
-        let rounds: u32 = rounds.parse().map_err(|_| wrong())?;
+        let salt = STANDARD
+            .decode(salt)
+            .map_err(|_| MongoError::ScramChallenge)?;
+        let rounds: u32 = rounds.parse().map_err(|_| MongoError::ScramChallenge)?;
         if !nonce.starts_with(&self.nonce) || rounds > ROUNDS_MAX {
-            return Err(wrong());
+            return Err(MongoError::ScramChallenge);
         }
         let salted = salted::<D>(&self.password, &salt, rounds);
         let client = hmac::<D>(&salted, b"Client Key");

@@ -2,13 +2,13 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{Scrape, bson::Document, bson::Value};
+use super::{Scrape, bson::Document, bson::Value, error::MongoError};
 
 /// Seconds without a heartbeat after which an agent counts as lost.
 const SILENCE: f64 = 30.0;
 
 /// Writes the backup configuration, and the status of backups and agents.
-pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let config = find(look, "pbmConfig").await?;
     let is_there = f64::from(u8::from(!config.is_empty()));
     let help = "Whether backups are configured.";
@@ -85,7 +85,7 @@ pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), String> {
     Ok(())
 }
 
-async fn find(look: &mut Scrape<'_, '_>, collection: &str) -> Result<Vec<Document>, String> {
+async fn find(look: &mut Scrape<'_, '_>, collection: &str) -> Result<Vec<Document>, MongoError> {
     let find = Document::default().with("find", collection);
     look.server.all("admin", find).await
 }

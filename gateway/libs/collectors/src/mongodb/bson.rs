@@ -1,5 +1,7 @@
 //! Encodes and decodes BSON documents.
 
+use super::error::MongoError;
+
 /// Maximum nesting depth, the same as the server's.
 const DEPTH: usize = 100;
 
@@ -138,11 +140,11 @@ impl Document {
     ///
     /// # Errors
     /// If the input is not valid BSON.
-    pub(super) fn decode(text: &[u8]) -> Result<Self, String> {
+    pub(super) fn decode(text: &[u8]) -> Result<Self, MongoError> {
         let mut reader = Reader(text);
         let document = reader.document(DEPTH);
         let document = document.filter(|_| reader.0.is_empty());
-        document.ok_or_else(|| "invalid BSON in the response".to_owned())
+        document.ok_or(MongoError::Bson)
     }
 }
 

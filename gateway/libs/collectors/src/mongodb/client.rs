@@ -5,6 +5,7 @@ use tokio::time::{Instant, timeout};
 use super::{
     address::Address,
     bson::{Document, Value},
+    error::MongoError,
     wire::Connection,
 };
 use crate::dial::{Dialer, LIMIT};
@@ -50,13 +51,13 @@ impl Server {
         dialer: &Dialer,
         is_direct: bool,
         end: Instant,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, MongoError> {
         let (places, account) = address.servers().await?;
         let address = Address {
             account,
             ..address.clone()
         };
-        let (mut other, mut why) = (None, String::new());
+        let (mut other, mut why) = (None, MongoError::NoServers);
         for place in &places {
             let server = match Self::reach(&address, dialer, place, end).await {
                 Ok(server) if is_direct || server.is_first() => return Ok(server),
@@ -84,7 +85,7 @@ impl Server {
         dialer: &Dialer,
         place: &str,
         end: Instant,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, MongoError> {
         let reached = async {
             let stream = dialer.dial(place, LIMIT).await?;
             let mut connection = Connection::new(stream);
@@ -107,13 +108,10 @@ impl Server {
             })
         };
         let reached = timeout(LIMIT, reached).await;
-        let reached = reached.unwrap_or_else(|_| Err(format!("timed out after {LIMIT:?}")));
-        reached.map_err(|why: String| {
-            if why.contains(place) {
-                why
-            } else {
-                format!("{place}: {why}")
-            }
+        let reached = reached.unwrap_or(Err(MongoError::Timeout));
+        reached.map_err(|source| MongoError::Server {
+            address: place.to_owned(),
+            source: Box::new(source),
         })
     }
 
@@ -154,7 +152,7 @@ impl Server {
         &mut self,
         database: &str,
         command: Document,
-    ) -> Result<Document, String> {
+    ) -> Result<Document, MongoError> {
         let command = command.with("maxTimeMS", self.left()?);
         self.connection.run(database, command).await
     }
@@ -167,7 +165,7 @@ impl Server {
         &mut self,
         database: &str,
         command: Document,
-    ) -> Result<Vec<Document>, String> {
+    ) -> Result<Vec<Document>, MongoError> {
         let command = command.with("maxTimeMS", self.left()?);
         self.connection.all(database, command).await
     }
@@ -180,7 +178,7 @@ impl Server {
         &mut self,
         (database, collection): (&str, &str),
         steps: Vec<Value>,
-    ) -> Result<Vec<Document>, String> {
+    ) -> Result<Vec<Document>, MongoError> {
         let command = Document::default()
             .with("aggregate", collection)
             .with("pipeline", steps)
@@ -196,7 +194,7 @@ impl Server {
         &mut self,
         place: (&str, &str),
         filter: Document,
-    ) -> Result<f64, String> {
+    ) -> Result<f64, MongoError> {
         let one = Document::default().with("$sum", 1);
         let group = Document::default().with("_id", Value::Other).with("n", one);
         let steps = vec![step("$match", filter), step("$group", group)];
@@ -205,10 +203,10 @@ impl Server {
     }
 
     /// Returns the milliseconds until the deadline.
-    fn left(&self) -> Result<i32, String> {
+    fn left(&self) -> Result<i32, MongoError> {
         let left = self.end.saturating_duration_since(Instant::now());
         match i32::try_from(left.as_millis()) {
-            Ok(0) => Err("the scrape deadline has passed".to_owned()),
+            Ok(0) => Err(MongoError::Deadline),
             left => Ok(left.unwrap_or(i32::MAX)),
         }
     }
@@ -220,7 +218,7 @@ pub(super) fn step(name: &str, what: impl Into<Value>) -> Value {
 }
 
 /// Runs the `hello` command under its old name, which every server version supports.
-async fn hello(address: &Address, connection: &mut Connection) -> Result<Document, String> {
+async fn hello(address: &Address, connection: &mut Connection) -> Result<Document, MongoError> {
     let name = |name: &str| Document::default().with("name", name);
     let driver = name("corten").with("version", env!("CARGO_PKG_VERSION"));
     let system = Document::default().with("type", std::env::consts::OS);

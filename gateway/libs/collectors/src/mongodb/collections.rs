@@ -7,6 +7,7 @@ use super::{
     bson::{Document, Value},
     client::step,
     command,
+    error::MongoError,
 };
 
 /// System databases, whose collections are skipped.
@@ -16,7 +17,7 @@ const OWN: [&str; 3] = ["admin", "config", "local"];
 const PROFILED: Duration = Duration::from_secs(30);
 
 /// Lists the databases that the user can access.
-async fn names(look: &mut Scrape<'_, '_>) -> Result<Vec<String>, String> {
+async fn names(look: &mut Scrape<'_, '_>) -> Result<Vec<String>, MongoError> {
     let command = command("listDatabases")
         .with("nameOnly", true)
         .with("authorizedDatabases", true);
@@ -26,7 +27,7 @@ async fn names(look: &mut Scrape<'_, '_>) -> Result<Vec<String>, String> {
 }
 
 /// Lists all collections with their databases. Views are skipped because they have no size.
-async fn all(look: &mut Scrape<'_, '_>) -> Result<Vec<(String, String)>, String> {
+async fn all(look: &mut Scrape<'_, '_>) -> Result<Vec<(String, String)>, MongoError> {
     let mut all = Vec::new();
     for database in names(look).await? {
         if OWN.contains(&&*database) {
@@ -47,7 +48,7 @@ async fn all(look: &mut Scrape<'_, '_>) -> Result<Vec<(String, String)>, String>
 }
 
 /// Writes database sizes.
-pub(super) async fn databases(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn databases(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let mut failed = None;
     for database in names(look).await? {
         let mut command = command("dbStats").with("scale", 1);
@@ -59,14 +60,19 @@ pub(super) async fn databases(look: &mut Scrape<'_, '_>) -> Result<(), String> {
                 let labels = look.labels_with(&[("database", &database)]);
                 look.samples.document("dbstats", &stats, &labels);
             }
-            Err(why) => failed = Some(format!("{database}: {why}")),
+            Err(why) => {
+                failed = Some(MongoError::Namespace {
+                    name: database,
+                    source: Box::new(why),
+                })
+            }
         }
     }
     failed.map_or(Ok(()), Err)
 }
 
 /// Writes the size and latency of each collection.
-pub(super) async fn sizes(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn sizes(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let latency = Document::default().with("histograms", false);
     let what = Document::default()
         .with("latencyStats", latency)
@@ -87,7 +93,7 @@ pub(super) async fn sizes(look: &mut Scrape<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes index usage.
-pub(super) async fn indexes(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn indexes(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let steps = vec![step("$indexStats", Document::default())];
     each(look, &steps, |look, labels, found| {
         let uses = Document::default().with("ops", found.number(&["accesses", "ops"]));
@@ -108,7 +114,7 @@ async fn each(
     look: &mut Scrape<'_, '_>,
     steps: &[Value],
     show: impl Fn(&mut Scrape<'_, '_>, [(&'static str, &str); 2], &Document),
-) -> Result<(), String> {
+) -> Result<(), MongoError> {
     let mut failed = None;
     for (database, collection) in all(look).await? {
         let place = (&*database, &*collection);
@@ -119,14 +125,19 @@ async fn each(
                     show(look, labels, found);
                 }
             }
-            Err(why) => failed = Some(format!("{database}.{collection}: {why}")),
+            Err(why) => {
+                failed = Some(MongoError::Namespace {
+                    name: format!("{database}.{collection}"),
+                    source: Box::new(why),
+                })
+            }
         }
     }
     failed.map_or(Ok(()), Err)
 }
 
 /// Writes the time spent on each collection.
-pub(super) async fn top(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn top(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let answer = look.server.run("admin", command("top")).await?;
     let totals = answer.get("totals").and_then(Value::document);
     for (place, used) in totals.into_iter().flat_map(Document::iter) {
@@ -142,7 +153,7 @@ pub(super) async fn top(look: &mut Scrape<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes the number of profiled slow operations in each database.
-pub(super) async fn profile(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn profile(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.unwrap_or_default().saturating_sub(PROFILED);
     let since = Value::Date(i64::try_from(since.as_millis()).unwrap_or_default());

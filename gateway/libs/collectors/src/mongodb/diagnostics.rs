@@ -6,7 +6,9 @@ use super::{
     Scrape,
     bson::{Document, Value},
     client::Role,
-    command, replicas,
+    command,
+    error::MongoError,
+    replicas,
     samples::Sample,
     shards,
 };
@@ -71,7 +73,7 @@ const SUMS: [(&str, &str, [&[&str]; 2]); 2] = [
 
 /// Writes all server statistics. Falls back to `serverStatus` if diagnostic data is disabled or not
 /// permitted.
-pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let role = look.server.role();
     let told = match look.server.run("admin", command("getDiagnosticData")).await {
         Ok(mut answer) => Ok(data(&mut answer)),
@@ -215,7 +217,7 @@ async fn version(look: &mut Scrape<'_, '_>) {
 }
 
 /// Writes the feature compatibility version.
-pub(super) async fn compatibility(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn compatibility(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let command = command("getParameter").with("featureCompatibilityVersion", 1);
     let answer = look.server.run("admin", command).await?;
     let version = answer.text(&["featureCompatibilityVersion", "version"]);
@@ -229,7 +231,7 @@ pub(super) async fn compatibility(look: &mut Scrape<'_, '_>) -> Result<(), Strin
 }
 
 /// Writes long-running operations.
-pub(super) async fn operations(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn operations(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let slow = look.options.slow_operations.unwrap_or_default();
     let slow = i64::try_from(slow.as_micros()).unwrap_or(i64::MAX);
     let is = |name: &str, value: Value| Document::default().with(name, value);

@@ -10,6 +10,7 @@ mod bson;
 mod client;
 mod collections;
 mod diagnostics;
+mod error;
 mod legacy;
 mod names;
 mod replicas;
@@ -29,7 +30,9 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
+use self::error::MongoError;
 use crate::{dial::Dialer, log_once::LogOnce, page::Page};
+pub use address::AddressError;
 use bson::Document;
 use client::{Role, Server};
 use samples::{Labels, Samples};
@@ -144,7 +147,7 @@ impl MongoDb {
     }
 
     /// Reuses the previous connection if its server is still suitable, or selects another.
-    async fn server(&self, kept: Option<Server>, end: Instant) -> Result<Server, String> {
+    async fn server(&self, kept: Option<Server>, end: Instant) -> Result<Server, MongoError> {
         let is_direct = self.options.is_direct;
         if let Some(server) = kept
             && let Some(server) = server.again(&self.address, is_direct, end).await
@@ -167,7 +170,7 @@ impl Scrape<'_, '_> {
             ($wanted:expr, $name:literal, $collect:expr) => {
                 if $wanted {
                     let begun = Instant::now();
-                    let result: Result<(), String> = $collect(self).await;
+                    let result: Result<(), MongoError> = $collect(self).await;
                     said.failed(
                         &format!("MongoDB at {place} ({})", $name),
                         result.err().as_ref(),

@@ -5,6 +5,7 @@ use super::{
     bson::{Document, Value},
     client::{Role, Server},
     command,
+    error::MongoError,
     samples::Labels,
 };
 
@@ -66,12 +67,12 @@ fn id(value: Option<&Value>) -> Option<String> {
 }
 
 /// Whether an error only means that the server is not in a replica set.
-fn is_alone(why: &str) -> bool {
-    why.ends_with("(NoReplicationEnabled)") || why.ends_with("(NotYetInitialized)")
+fn is_alone(error: &MongoError) -> bool {
+    matches!(error, MongoError::Command { code_name, .. } if code_name == "NoReplicationEnabled" || code_name == "NotYetInitialized")
 }
 
 /// Writes the status of the replica set members.
-pub(super) async fn status(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn status(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     match look.server.run("admin", command("replSetGetStatus")).await {
         Ok(status) => {
             let labels = look.labels.clone();
@@ -84,7 +85,7 @@ pub(super) async fn status(look: &mut Scrape<'_, '_>) -> Result<(), String> {
 }
 
 /// Writes the replica set configuration.
-pub(super) async fn config(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn config(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     match look.server.run("admin", command("replSetGetConfig")).await {
         Ok(answer) => {
             let labels = look.labels.clone();

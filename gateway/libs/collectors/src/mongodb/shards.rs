@@ -7,6 +7,7 @@ use super::{
     bson::{Document, Value},
     client::step,
     command,
+    error::MongoError,
 };
 
 /// Time window for counting changelog events.
@@ -19,7 +20,7 @@ fn count_by(key: impl Into<Value>) -> Value {
 }
 
 /// Writes the chunk distribution.
-pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), String> {
+pub(super) async fn all(look: &mut Scrape<'_, '_>) -> Result<(), MongoError> {
     let chunks = ("config", "chunks");
     let all = look.server.count(chunks, Document::default()).await?;
     let help = "Number of chunks in the cluster.";

@@ -4,7 +4,10 @@ use std::fmt;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::bson::{Document, Value};
+use super::{
+    bson::{Document, Value},
+    error::MongoError,
+};
 use crate::dial::Stream;
 
 /// The largest message that a server sends.
@@ -46,7 +49,7 @@ impl Connection {
         &mut self,
         database: &str,
         command: Document,
-    ) -> Result<Document, String> {
+    ) -> Result<Document, MongoError> {
         // Secondaries reject reads without a read preference.
         let preference = Document::default().with("mode", "primaryPreferred");
         let command = command
@@ -55,18 +58,18 @@ impl Connection {
         let body = command.encode();
         self.sent = self.sent.wrapping_add(1);
         let mut request = Vec::with_capacity(HEAD + body.len());
-        let length = i32::try_from(HEAD + body.len()).map_err(|error| error.to_string())?;
+        let length = i32::try_from(HEAD + body.len()).map_err(MongoError::RequestTooLarge)?;
         for number in [length, self.sent, 0, MESSAGE, 0] {
             request.extend(number.to_le_bytes());
         }
         request.push(0);
         request.extend(body);
-        let broke = |error: std::io::Error| format!("connection failed: {error}");
-        self.stream.write_all(&request).await.map_err(broke)?;
-        self.stream.flush().await.map_err(broke)?;
+
+        self.stream.write_all(&request).await?;
+        self.stream.flush().await?;
 
         let mut head = [0; HEAD];
-        self.stream.read_exact(&mut head).await.map_err(broke)?;
+        self.stream.read_exact(&mut head).await?;
         let number = |from: usize| {
             let bytes = head[from..].first_chunk().copied().unwrap_or_default();
             i32::from_le_bytes(bytes)
@@ -76,14 +79,17 @@ impl Connection {
             || head[HEAD - 1] != 0
             || !(HEAD..=MAX_RESPONSE_BYTES).contains(&length)
         {
-            return Err("the server does not use the MongoDB wire protocol".to_owned());
+            return Err(MongoError::Protocol);
         }
         let mut body = vec![0; length - HEAD];
-        self.stream.read_exact(&mut body).await.map_err(broke)?;
+        self.stream.read_exact(&mut body).await?;
         let answer = Document::decode(&body)?;
         match answer.number(&["ok"]) {
             1.0 => Ok(answer),
-            _ => Err(refusal(&answer)),
+            _ => Err(MongoError::Command {
+                code_name: answer.text(&["codeName"]).to_owned(),
+                message: answer.text(&["errmsg"]).to_owned(),
+            }),
         }
     }
 
@@ -95,7 +101,7 @@ impl Connection {
         &mut self,
         database: &str,
         command: Document,
-    ) -> Result<Vec<Document>, String> {
+    ) -> Result<Vec<Document>, MongoError> {
         let mut answer = self.run(database, command).await?;
         let mut all = Vec::new();
         loop {
@@ -116,14 +122,5 @@ impl Connection {
                 .with("collection", collection);
             answer = self.run(database, more).await?;
         }
-    }
-}
-
-/// Formats the error in a command response.
-fn refusal(answer: &Document) -> String {
-    let (name, why) = (answer.text(&["codeName"]), answer.text(&["errmsg"]));
-    match name {
-        "" => why.to_owned(),
-        name => format!("{why} ({name})"),
     }
 }

@@ -15,8 +15,9 @@ use super::{
     tokens::Answer,
 };
 use crate::{
-    dial::{Dialer, LIMIT, Stream},
-    sql::{self, PING, Query, QueryError, Rows},
+    BoxError,
+    dial::{DialError, Dialer, LIMIT, Stream},
+    sql::{self, ConnectError, PING, Query, QueryError, Rows},
 };
 
 /// The port of the SQL Server Browser, which resolves instance names to ports.
@@ -28,6 +29,44 @@ const REDIRECTS_MAX: usize = 3;
 /// Pre-login encryption values.
 const ENCRYPTED: u8 = 1;
 const NOT_ENCRYPTED: u8 = 2;
+
+/// A login or an exchange with the server failed.
+#[derive(Debug, thiserror::Error)]
+enum TdsError {
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error("connection failed: {0}")]
+    Io(#[from] std::io::Error),
+    #[error(
+        "failed to resolve the port of instance {instance} on {host}: {source}; set the port \
+             in the connection string"
+    )]
+    Browser {
+        instance: String,
+        host: String,
+        source: BoxError,
+    },
+    #[error("invalid pre-login response")]
+    PreLogin,
+    #[error("the server requires encryption, but encrypt=disable is set")]
+    EncryptionRequired,
+    #[error("the server does not support encryption, but encrypt=true is set")]
+    EncryptionUnsupported,
+    #[error("TLS is not configured")]
+    NoTls,
+    #[error("invalid TLS server name {0:?}")]
+    ServerName(String),
+    #[error("TLS handshake failed: {0}")]
+    Handshake(#[source] std::io::Error),
+    #[error("{0}")]
+    Rejected(String),
+    #[error("the server did not acknowledge the login")]
+    NotAcknowledged,
+    #[error("too many login redirects")]
+    TooManyRedirects,
+    #[error("failed to decode the response")]
+    Decode,
+}
 
 /// Connection settings.
 #[derive(Clone)]
@@ -54,9 +93,11 @@ pub(super) struct Connection {
 impl sql::Connection for Connection {
     type Source = Login;
 
-    async fn open(login: &Login, deadline: Instant) -> Result<Self, String> {
+    async fn open(login: &Login, deadline: Instant) -> Result<Self, ConnectError> {
         let opened = timeout_at(deadline, Self::log_in(login)).await;
-        opened.unwrap_or_else(|_| Err("login timed out".to_owned()))
+        opened
+            .map_err(|_| ConnectError::LoginTimeout)?
+            .map_err(ConnectError::failed)
     }
 
     async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
@@ -68,7 +109,7 @@ impl sql::Connection for Connection {
         }
         let answer = timeout_at(deadline, self.ask(&query.sql)).await;
         let answer = answer.map_err(|_| QueryError::Timeout)?;
-        let answer = answer.map_err(QueryError::Connection)?;
+        let answer = answer.map_err(|error| QueryError::Connection(error.to_string()))?;
         answer
             .error
             .map_or(Ok(answer.rows), |why| Err(QueryError::Rejected(why)))
@@ -76,7 +117,7 @@ impl sql::Connection for Connection {
 }
 
 impl Connection {
-    async fn log_in(login: &Login) -> Result<Self, String> {
+    async fn log_in(login: &Login) -> Result<Self, TdsError> {
         let source = &login.source;
         let mut place = (source.host.clone(), port(source).await?);
         for _ in 0..REDIRECTS_MAX {
@@ -96,10 +137,10 @@ impl Connection {
                 }
             }
         }
-        Err("too many login redirects".to_owned())
+        Err(TdsError::TooManyRedirects)
     }
 
-    async fn ask(&mut self, sql: &str) -> Result<Answer, String> {
+    async fn ask(&mut self, sql: &str) -> Result<Answer, TdsError> {
         // The header of a batch outside a transaction.
         let mut batch = Vec::from([22, 0, 0, 0, 18, 0, 0, 0, 2, 0]);
         batch.extend([0; 8]);
@@ -114,28 +155,26 @@ fn wide(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-async fn exchange(stream: &mut Stream, kind: Kind, message: &[u8]) -> Result<Answer, String> {
-    let broke = |error| format!("connection failed: {error}");
-    packets::send(stream, kind, message).await.map_err(broke)?;
-    let answer = packets::receive(stream).await.map_err(broke)?;
-    Answer::read(&answer).ok_or_else(|| "failed to decode the response".to_owned())
+async fn exchange(stream: &mut Stream, kind: Kind, message: &[u8]) -> Result<Answer, TdsError> {
+    packets::send(stream, kind, message).await?;
+    let answer = packets::receive(stream).await?;
+    Answer::read(&answer).ok_or(TdsError::Decode)
 }
 
 /// Returns the configured port, or resolves the instance name to one.
-async fn port(source: &Source) -> Result<u16, String> {
+async fn port(source: &Source) -> Result<u16, TdsError> {
     match source.port {
         Some(port) => Ok(port),
         None => ask_browser((&source.host, BROWSER), &source.instance).await,
     }
 }
 
-async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, String> {
+async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, TdsError> {
     let (host, _) = place;
-    let failed = |why: String| {
-        format!(
-            "failed to resolve the port of instance {instance} on {host}: {why}; set the port \
-             in the connection string"
-        )
+    let failed = |source: BoxError| TdsError::Browser {
+        instance: instance.to_owned(),
+        host: host.to_owned(),
+        source,
     };
     let asked = async {
         let socket = UdpSocket::bind(("0.0.0.0", 0)).await?;
@@ -147,16 +186,16 @@ async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, String> 
         std::io::Result::Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
     };
     let answer = timeout_at(Instant::now() + LIMIT, asked).await;
-    let answer = answer.map_err(|_| failed("timed out".to_owned()))?;
-    let answer = answer.map_err(|error| failed(error.to_string()))?;
+    let answer = answer.map_err(|_| failed("timed out".into()))?;
+    let answer = answer.map_err(|error| failed(error.into()))?;
     // Names and values, such as `...;tcp;49172;;`.
     let mut words = answer.split(';').skip_while(|word| *word != "tcp").skip(1);
     let port = words.next().and_then(|port| port.parse().ok());
-    port.ok_or_else(|| failed("the instance has no TCP port".to_owned()))
+    port.ok_or_else(|| failed("the instance has no TCP port".into()))
 }
 
 /// Negotiates encryption and logs in.
-async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Answer), String> {
+async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Answer), TdsError> {
     let source = &login.source;
     let mut stream = match source.encryption {
         Encryption::Strict => encrypted(login, host, stream).await?,
@@ -166,25 +205,21 @@ async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Ans
         Encryption::Never | Encryption::Strict => NOT_ENCRYPTED,
         Encryption::Preferred | Encryption::Required => ENCRYPTED,
     };
-    let broke = |error| format!("connection failed: {error}");
+
     // Two options, each with an offset and a length: the version, which is ignored, and encryption.
     let greeting = [
         0, 0, 11, 0, 6, 1, 0, 17, 0, 1, 0xff, 16, 0, 0, 0, 0, 0, wanted,
     ];
-    packets::send(&mut stream, Kind::Greeting, &greeting)
-        .await
-        .map_err(broke)?;
-    let answer = packets::receive(&mut stream).await.map_err(broke)?;
-    let can = encryption(&answer).ok_or_else(|| "invalid pre-login response".to_owned())?;
+    packets::send(&mut stream, Kind::Greeting, &greeting).await?;
+    let answer = packets::receive(&mut stream).await?;
+    let can = encryption(&answer).ok_or(TdsError::PreLogin)?;
     match (source.encryption, can) {
         (Encryption::Strict, _) | (Encryption::Never | Encryption::Preferred, NOT_ENCRYPTED) => {}
         (Encryption::Never, _) => {
-            return Err("the server requires encryption, but encrypt=disable is set".to_owned());
+            return Err(TdsError::EncryptionRequired);
         }
         (Encryption::Required, NOT_ENCRYPTED) => {
-            return Err(
-                "the server does not support encryption, but encrypt=true is set".to_owned(),
-            );
+            return Err(TdsError::EncryptionUnsupported);
         }
         _ => {
             let mut wrapped = connect(login, host, Wrapped::new(stream)).await?;
@@ -194,8 +229,8 @@ async fn greet(login: &Login, host: &str, stream: Stream) -> Result<(Stream, Ans
     }
     let answer = exchange(&mut stream, Kind::Login, &form(source, host)).await?;
     match (answer.error, answer.is_logged_in) {
-        (Some(why), _) => Err(why),
-        (None, false) => Err("the server did not acknowledge the login".to_owned()),
+        (Some(message), _) => Err(TdsError::Rejected(message)),
+        (None, false) => Err(TdsError::NotAcknowledged),
         (None, true) => Ok((
             stream,
             Answer {
@@ -216,7 +251,7 @@ fn encryption(greeting: &[u8]) -> Option<u8> {
     greeting.get(usize::from(place?)).copied()
 }
 
-async fn encrypted(login: &Login, host: &str, stream: Stream) -> Result<Stream, String> {
+async fn encrypted(login: &Login, host: &str, stream: Stream) -> Result<Stream, TdsError> {
     Ok(Box::new(connect(login, host, stream).await?))
 }
 
@@ -224,17 +259,17 @@ async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     login: &Login,
     host: &str,
     stream: S,
-) -> Result<tokio_rustls::client::TlsStream<S>, String> {
+) -> Result<tokio_rustls::client::TlsStream<S>, TdsError> {
     let config = login.tls.clone();
-    let config = config.ok_or_else(|| "TLS is not configured".to_owned())?;
+    let config = config.ok_or(TdsError::NoTls)?;
     let name = match &*login.source.server_name {
         "" => host,
         name => name,
     };
-    let name = ServerName::try_from(name.to_owned())
-        .map_err(|_| format!("invalid TLS server name {name:?}"))?;
+    let name =
+        ServerName::try_from(name.to_owned()).map_err(|_| TdsError::ServerName(name.to_owned()))?;
     let connected = TlsConnector::from(config).connect(name, stream).await;
-    connected.map_err(|error| format!("TLS handshake failed: {error}"))
+    connected.map_err(TdsError::Handshake)
 }
 
 /// Builds the LOGIN7 message.

@@ -22,12 +22,21 @@ use protos::prometheus::exposition::Exposition;
 use rustls::ClientConfig;
 use tokio::time::Instant;
 
+pub use self::{queries::QueriesError, source::SourceError};
 use crate::{
     dial::Dialer,
     page::Page,
-    sql::{LogOnce, PlannedQuery, QueryResult, Server},
+    sql::{ConnectError, LogOnce, PlannedQuery, QueryResult, Server},
 };
 use connection::{Connection, Login};
+
+/// A scrape failed because the server is unreachable or rejected the login.
+#[derive(Debug, thiserror::Error)]
+#[error("{server}: {source}")]
+pub struct ScrapeError {
+    server: String,
+    source: ConnectError,
+}
 
 /// Options of the SQL Server collector.
 pub struct Options {
@@ -80,7 +89,7 @@ impl SqlServer {
     ///
     /// # Errors
     /// Fails if connecting or logging in fails.
-    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
+    pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), ScrapeError> {
         let begun = Instant::now();
         let plan = |_: &Connection| {
             let queries = self.queries.0.iter().enumerate();
@@ -106,14 +115,22 @@ impl SqlServer {
         let server = &self.server;
         let why = looked.as_ref().err();
         self.said.failed(&format!("{server:?}"), why);
-        let ((), answers) = looked.map_err(|why| format!("{server:?}: {why}"))?;
+        let ((), answers) = looked.map_err(|source| ScrapeError {
+            server: format!("{server:?}"),
+            source,
+        })?;
         for QueryResult {
             part, name, result, ..
         } in answers
         {
-            let written = result.and_then(|rows| self.queries.0[part].write(&rows, exposition));
-            self.said
-                .failed(&format!("{server:?} ({name})"), written.err().as_ref());
+            let name = format!("{server:?} ({name})");
+            match result {
+                Ok(rows) => {
+                    let written = self.queries.0[part].write(&rows, exposition);
+                    self.said.failed(&name, written.as_ref().err());
+                }
+                Err(error) => self.said.failed(&name, Some(&error)),
+            }
         }
         Ok(())
     }

@@ -11,6 +11,27 @@ use crate::sql::{Query, Rows, number};
 /// The default queries.
 const STANDARD: &str = include_str!("standard.yml");
 
+/// The result of a query lacks a column that a metric refers to.
+#[derive(Debug, thiserror::Error)]
+#[error("the result has no column {0}")]
+pub(super) struct MissingColumnError(String);
+
+/// A query configuration is invalid. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub enum QueriesError {
+    // The snippet is omitted because the configuration can be a secret.
+    #[error("is invalid: {}", .0.without_snippet())]
+    Yaml(#[source] Box<serde_saphyr::Error>),
+    #[error("has no metrics")]
+    NoMetrics,
+    #[error("has a min_interval that {0}")]
+    MinInterval(String),
+    #[error("has a metric {name:?} {reason}")]
+    Metric { name: String, reason: &'static str },
+    #[error("has a metric {name:?} with the undefined query_ref {query_ref:?}")]
+    UndefinedQuery { name: String, query_ref: String },
+}
+
 /// Queries, each with its metrics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Queries(pub(super) Vec<Named>);
@@ -86,33 +107,37 @@ impl Queries {
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, QueriesError> {
         let collector: Collector = serde_saphyr::from_str(text).map_err(|error| {
             // Omit the snippet, because the text may be a secret.
-            format!("is invalid: {}", error.without_snippet())
+            QueriesError::Yaml(Box::new(error))
         })?;
         if collector.metrics.is_empty() {
-            return Err("has no metrics".to_owned());
+            return Err(QueriesError::NoMetrics);
         }
         let interval = match collector.min_interval.as_deref() {
             None | Some("") => Duration::ZERO,
             Some(text) => {
-                parse_duration(text).map_err(|why| format!("has a min_interval that {why}"))?
+                parse_duration(text).map_err(|why| QueriesError::MinInterval(why.to_string()))?
             }
         };
         let mut found: Vec<Named> = Vec::new();
         for metric in collector.metrics {
-            metric
-                .check()
-                .map_err(|why| format!("has a metric {:?} {why}", metric.name))?;
+            metric.check().map_err(|why| QueriesError::Metric {
+                name: metric.name.clone(),
+                reason: why,
+            })?;
             let (name, sql) = match &*metric.query_ref {
                 "" => (&metric.name, &metric.query),
                 wanted => {
                     let mut queries = collector.queries.iter();
                     let query = queries.find(|query| query.query_name == wanted);
                     let query = query.ok_or_else(|| {
-                        let name = &metric.name;
-                        format!("has a metric {name:?} with the undefined query_ref {wanted:?}")
+                        let name = &*metric.name;
+                        QueriesError::UndefinedQuery {
+                            name: name.to_owned(),
+                            query_ref: wanted.to_owned(),
+                        }
                     })?;
                     (&query.query_name, &query.query)
                 }
@@ -145,13 +170,17 @@ impl Named {
     ///
     /// # Errors
     /// Fails if a column is missing.
-    pub(super) fn write(&self, rows: &Rows, page: &mut Exposition) -> Result<(), String> {
+    pub(super) fn write(
+        &self,
+        rows: &Rows,
+        page: &mut Exposition,
+    ) -> Result<(), MissingColumnError> {
         for metric in &self.metrics {
             let columns = metric.key_labels.iter().chain(&metric.values);
             let time = Some(&metric.timestamp_value).filter(|name| !name.is_empty());
             for column in columns.chain(time) {
                 if !rows.columns.contains(column) {
-                    return Err(format!("the result has no column {column}"));
+                    return Err(MissingColumnError(column.clone()));
                 }
             }
             for row in &rows.rows {

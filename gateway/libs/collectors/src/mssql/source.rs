@@ -12,6 +12,33 @@ use crate::dial::decoded;
 /// The port of the default instance.
 const PORT: u16 = 1433;
 
+/// A connection string is invalid. The message follows the name of the argument, and never
+/// quotes the value, which can contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    #[error("must begin with sqlserver://")]
+    Scheme,
+    #[error("has no host")]
+    NoHost,
+    #[error("has an invalid port")]
+    Port,
+    #[error(
+        "has an invalid encrypt value: expected true, false, disable or \
+                             strict"
+    )]
+    Encrypt,
+    #[error(
+        "sets authenticator, but only SQL Server authentication is supported, not \
+                     Windows authentication"
+    )]
+    Authenticator,
+    #[error(
+        "sets fedauth, but only SQL Server authentication is supported, not \
+                     Microsoft Entra"
+    )]
+    Fedauth,
+}
+
 /// A server's address and credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Source {
@@ -52,17 +79,17 @@ impl Source {
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, SourceError> {
         let rest = text
             .strip_prefix("sqlserver://")
-            .ok_or("must begin with sqlserver://")?;
+            .ok_or(SourceError::Scheme)?;
         let (rest, parameters) = rest.split_once('?').unwrap_or((rest, ""));
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (place, instance) = place.split_once('/').unwrap_or((place, ""));
         let (host, port) = match place.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => {
-                let port = port.parse().map_err(|_| "has an invalid port")?;
+                let port = port.parse().map_err(|_| SourceError::Port)?;
                 (host, Some(port))
             }
             _ => (place, None),
@@ -87,7 +114,7 @@ impl Source {
             source.set(&plain(name).to_lowercase(), plain(value))?;
         }
         if source.host.is_empty() {
-            return Err("has no host".to_owned());
+            return Err(SourceError::NoHost);
         }
         if source.port.is_none() && source.instance.is_empty() {
             source.port = Some(PORT);
@@ -104,14 +131,14 @@ impl Source {
     }
 
     /// Applies a parameter. Like the Go driver, this ignores unknown ones.
-    fn set(&mut self, name: &str, value: String) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: String) -> Result<(), SourceError> {
         match name {
             "database" => self.database = value,
             "user id" => self.user = value,
             "password" => self.password = Secret::new(value),
             "port" => {
                 let port = value.parse();
-                self.port = Some(port.map_err(|_| "has an invalid port")?);
+                self.port = Some(port.map_err(|_| SourceError::Port)?);
             }
             "app name" => self.application = value,
             "applicationintent" => self.is_read_only = value.eq_ignore_ascii_case("readonly"),
@@ -122,9 +149,7 @@ impl Source {
                     "true" | "1" | "t" | "mandatory" | "yes" => Encryption::Required,
                     "strict" => Encryption::Strict,
                     _ => {
-                        let why = "has an invalid encrypt value: expected true, false, disable or \
-                             strict";
-                        return Err(why.to_owned());
+                        return Err(SourceError::Encrypt);
                     }
                 };
                 self.trusts_all &= self.encryption == Encryption::Preferred;
@@ -135,14 +160,10 @@ impl Source {
             "certificate" => self.certificate_file = value,
             "hostnameincertificate" => self.server_name = value,
             "authenticator" if !value.is_empty() => {
-                let why = "sets authenticator, but only SQL Server authentication is supported, not \
-                     Windows authentication";
-                return Err(why.to_owned());
+                return Err(SourceError::Authenticator);
             }
             "fedauth" if !value.is_empty() => {
-                let why = "sets fedauth, but only SQL Server authentication is supported, not \
-                     Microsoft Entra";
-                return Err(why.to_owned());
+                return Err(SourceError::Fedauth);
             }
             _ => {}
         }

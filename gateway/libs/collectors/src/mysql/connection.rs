@@ -4,7 +4,7 @@ use mysql_async::{Conn, DriverError, Error, Row, ServerError, Value, prelude::Qu
 use tokio::time::{Instant, timeout_at};
 
 use super::source::{Encryption, Source};
-use crate::sql::{self, Query, QueryError, Rows, Version};
+use crate::sql::{self, ConnectError, Query, QueryError, Rows, Version};
 
 /// Added to MariaDB's major version, because its versions are unrelated to MySQL's.
 pub(crate) const MARIADB: u32 = 100;
@@ -32,9 +32,11 @@ pub(crate) struct Connection {
 impl sql::Connection for Connection {
     type Source = Login;
 
-    async fn open(login: &Login, deadline: Instant) -> Result<Self, String> {
+    async fn open(login: &Login, deadline: Instant) -> Result<Self, ConnectError> {
         let opened = timeout_at(deadline, Self::log_in(login)).await;
-        opened.unwrap_or_else(|_| Err("timed out while connecting".to_owned()))
+        opened
+            .map_err(|_| ConnectError::Timeout)?
+            .map_err(ConnectError::failed)
     }
 
     async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
@@ -50,7 +52,7 @@ impl sql::Connection for Connection {
 }
 
 impl Connection {
-    async fn log_in(login: &Login) -> Result<Self, String> {
+    async fn log_in(login: &Login) -> Result<Self, LoginError> {
         let encryption = login.source.encryption;
         let mut connection = Conn::new(login.source.options(encryption != Encryption::Never)).await;
         if let Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) = connection
@@ -58,9 +60,9 @@ impl Connection {
         {
             connection = Conn::new(login.source.options(false)).await;
         }
-        let mut connection = connection.map_err(|error| describe_error(&error))?;
+        let mut connection = connection.map_err(LoginError)?;
         let banner = rows(&mut connection, "SELECT @@version").await;
-        let banner = banner.map_err(|error| describe_error(&error))?;
+        let banner = banner.map_err(LoginError)?;
         let version = version(
             banner
                 .rows
@@ -129,6 +131,11 @@ async fn rows(connection: &mut Conn, sql: &str) -> Result<Rows, Error> {
             .collect(),
     })
 }
+
+/// The driver failed to log in.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", describe_error(.0))]
+struct LoginError(#[source] Error);
 
 fn describe_error(error: &Error) -> String {
     match error {

@@ -30,6 +30,7 @@ use crate::{
     page::Page,
     sql::{LogOnce, PlannedQuery, Query, QueryResult, Rows, Server, Table, Version, quoted},
 };
+pub use source::SourceError;
 
 /// Timeout for a whole collection, just below the default scrape timeout of ten seconds.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(9);

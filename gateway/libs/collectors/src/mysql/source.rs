@@ -34,6 +34,23 @@ const DRIVER_OPTIONS: [&str; 22] = [
     "writeTimeout",
 ];
 
+/// A data source name is invalid. The message follows the name of the argument, and never
+/// quotes the value, which can contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    #[error("has no slash before the database: write user:password@tcp(host:3306)/")]
+    NoSlash,
+    #[error("has an invalid address: expected tcp(host:3306) or unix(/path/to/socket)")]
+    Address,
+    #[error(
+        "has an invalid tls value: expected true, false, skip-verify or \
+                         preferred"
+    )]
+    Tls,
+    #[error("has a percent-encoded sequence that is not valid UTF-8")]
+    Encoding,
+}
+
 /// A server's address and credentials.
 #[derive(Clone, Default, PartialEq)]
 pub struct Source {
@@ -78,14 +95,12 @@ impl Source {
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
-    pub fn parse(name: &str) -> Result<Self, String> {
+    pub fn parse(name: &str) -> Result<Self, SourceError> {
         if name.is_empty() {
             return Ok(Self::default());
         }
         // Passwords and socket paths can contain slashes.
-        let (before, behind) = name
-            .rsplit_once('/')
-            .ok_or("has no slash before the database: write user:password@tcp(host:3306)/")?;
+        let (before, behind) = name.rsplit_once('/').ok_or(SourceError::NoSlash)?;
         let (login, place) = before.rsplit_once('@').unwrap_or(("", before));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (database, parameters) = behind.split_once('?').unwrap_or((behind, ""));
@@ -104,7 +119,7 @@ impl Source {
         Ok(source)
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: &str) -> Result<(), SourceError> {
         match name {
             "tls" => {
                 self.encryption = match value.to_lowercase().as_str() {
@@ -113,11 +128,7 @@ impl Source {
                     "skip-verify" => Encryption::Unverified,
                     "preferred" => Encryption::Preferred,
                     _ => {
-                        return Err(
-                            "has an invalid tls value: expected true, false, skip-verify or \
-                         preferred"
-                                .to_owned(),
-                        );
+                        return Err(SourceError::Tls);
                     }
                 };
             }
@@ -184,11 +195,12 @@ impl Source {
 
 impl Endpoint {
     /// Parses `tcp(host:port)` or `unix(path)`. Omitted parts get their defaults.
-    fn parse(text: &str) -> Result<Self, String> {
-        const INVALID_DSN: &str =
-            "has an invalid address: expected tcp(host:3306) or unix(/path/to/socket)";
+    fn parse(text: &str) -> Result<Self, SourceError> {
         let (protocol, address) = match text.split_once('(') {
-            Some((protocol, rest)) => (protocol, rest.strip_suffix(')').ok_or(INVALID_DSN)?),
+            Some((protocol, rest)) => (
+                protocol,
+                rest.strip_suffix(')').ok_or(SourceError::Address)?,
+            ),
             None => (text, ""),
         };
         match protocol {
@@ -202,7 +214,7 @@ impl Endpoint {
                     .rsplit_once(':')
                     .filter(|(_, port)| !port.contains(']'))
                 {
-                    Some((host, port)) => (host, port.parse().map_err(|_| INVALID_DSN)?),
+                    Some((host, port)) => (host, port.parse().map_err(|_| SourceError::Address)?),
                     None => (address, 3306),
                 };
                 let host = host
@@ -211,7 +223,7 @@ impl Endpoint {
                     .to_owned();
                 Ok(Self::Tcp { host, port })
             }
-            _ => Err(INVALID_DSN.to_owned()),
+            _ => Err(SourceError::Address),
         }
     }
 }
@@ -234,11 +246,11 @@ impl fmt::Debug for Source {
     }
 }
 
-fn decoded(text: &str) -> Result<String, String> {
+fn decoded(text: &str) -> Result<String, SourceError> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(|text| text.into_owned())
-        .map_err(|_| "has a percent-encoded sequence that is not valid UTF-8".to_owned())
+        .map_err(|_| SourceError::Encoding)
 }
 
 #[cfg(test)]

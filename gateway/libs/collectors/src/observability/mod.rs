@@ -2,6 +2,7 @@
 //! lines for Loki. Field names match Alloy's `database_observability.*` components, so the same
 //! consumers work.
 
+mod error;
 #[cfg(feature = "postgres")]
 mod fingerprint;
 #[cfg(feature = "mysql")]
@@ -37,6 +38,7 @@ use crate::{
     page::Page,
     sql::{self, Pool},
 };
+pub use error::ObserveError;
 
 /// Minimum interval between repeats of large, rarely changing data such as schemas and plans.
 const REPEAT: Duration = Duration::from_secs(30 * 60);
@@ -116,7 +118,7 @@ pub trait Observer: Debug + Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the query fails.
-    fn identify(&self) -> impl Future<Output = Result<Identity, String>> + Send;
+    fn identify(&self) -> impl Future<Output = Result<Identity, ObserveError>> + Send;
 
     /// Runs the collectors periodically until the receiver is dropped.
     fn run(&self, identity: &Identity, teller: EventSender) -> impl Future<Output = ()> + Send;
@@ -168,7 +170,10 @@ trait Collector: Send {
     ///
     /// # Errors
     /// Fails if any part could not be collected.
-    fn collect(&mut self, teller: &EventSender) -> impl Future<Output = Result<(), String>> + Send;
+    fn collect(
+        &mut self,
+        teller: &EventSender,
+    ) -> impl Future<Output = Result<(), ObserveError>> + Send;
 }
 
 /// Runs a collector immediately and then at its interval, until the receiver is dropped.
@@ -182,7 +187,11 @@ fn run_periodically<'c, C: Collector + 'c>(
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             timer.tick().await;
-            let error = collector.collect(&teller).await.err();
+            let error = collector
+                .collect(&teller)
+                .await
+                .err()
+                .map(|error| error.to_string());
             let collector = C::NAME;
             let told = teller.0.send(ObserverEvent::Looked { collector, error });
             if told.await.is_err() {
@@ -238,7 +247,7 @@ impl<C: sql::Connection> Collector for Ping<'_, C> {
         PING_INTERVAL
     }
 
-    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
         let answer = self.server.lease().await.map(drop);
         match &answer {
             Ok(()) => self.presence.misses.store(0, Ordering::Relaxed),
@@ -246,7 +255,7 @@ impl<C: sql::Connection> Collector for Ping<'_, C> {
                 self.presence.misses.fetch_add(1, Ordering::Relaxed);
             }
         }
-        answer
+        Ok(answer?)
     }
 }
 
@@ -271,7 +280,7 @@ impl Throttle {
 }
 
 /// The result of a health check: whether it passed, and the observed value.
-type CheckResult = Result<(bool, String), String>;
+type CheckResult = Result<(bool, String), ObserveError>;
 
 /// Sends the results of health checks.
 ///
@@ -280,7 +289,7 @@ type CheckResult = Result<(bool, String), String>;
 async fn send_checks<const N: usize>(
     checks: [(&'static str, CheckResult); N],
     teller: &EventSender,
-) -> Result<(), String> {
+) -> Result<(), ObserveError> {
     let (mut lines, mut failed) = (Vec::new(), Vec::new());
     for (check, result) in checks {
         match result {
@@ -293,14 +302,14 @@ async fn send_checks<const N: usize>(
                     .pair("value", value)
                     .finish(),
             }),
-            Err(why) => failed.push(format!("{check}: {why}")),
+            Err(why) => failed.push(ObserveError::within(check, why)),
         }
     }
     teller.send_lines(lines).await;
     if failed.is_empty() {
         Ok(())
     } else {
-        Err(failed.join("; "))
+        Err(ObserveError::Several(failed))
     }
 }
 

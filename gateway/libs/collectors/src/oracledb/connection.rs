@@ -17,7 +17,7 @@ use tokio::{
 use super::Source;
 use crate::{
     dial::install_tls_provider,
-    sql::{self, PING, Query, QueryError, Rows},
+    sql::{self, ConnectError, PING, Query, QueryError, Rows},
 };
 
 /// Number of threads per database from which logins are rate-limited, because the driver cannot
@@ -109,8 +109,8 @@ impl fmt::Debug for Dialer {
 impl sql::Connection for Connection {
     type Source = Dialer;
 
-    async fn open(dialer: &Dialer, deadline: Instant) -> Result<Self, String> {
-        dialer.admit()?;
+    async fn open(dialer: &Dialer, deadline: Instant) -> Result<Self, ConnectError> {
+        dialer.admit().map_err(ConnectError::failed)?;
         let (calls, inbox) = mpsc::channel();
         let (opened, is_open) = oneshot::channel();
         let (source, pause) = (dialer.source.clone(), dialer.pause.clone());
@@ -139,16 +139,16 @@ impl sql::Connection for Connection {
         let thread = thread::Builder::new().name("oracledb".to_owned());
         thread
             .spawn(session)
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+            .map_err(|error| ConnectError::failed(format!("cannot start a thread: {error}")))?;
         match timeout_at(deadline, is_open).await {
-            Ok(Ok(opened)) => opened.map(|()| Self(calls)),
+            Ok(Ok(opened)) => opened.map(|()| Self(calls)).map_err(ConnectError::failed),
             // The driver panics on protocol features that it does not support.
             Ok(Err(_)) => {
                 let why = "the driver failed to log in: it needs Oracle 12 or later, a password that \
                      was set on such a version, and TLS instead of Native Network Encryption";
-                Err(why.to_owned())
+                Err(ConnectError::failed(why))
             }
-            Err(_) => Err("login timed out".to_owned()),
+            Err(_) => Err(ConnectError::LoginTimeout),
         }
     }
 
@@ -171,7 +171,9 @@ impl sql::Connection for Connection {
 
 fn log_in(source: &Source) -> Result<oracledb::Connection, NoSession> {
     install_tls_provider();
-    let config = source.config().map_err(NoSession::Failed)?;
+    let config = source
+        .config()
+        .map_err(|error| NoSession::Failed(error.to_string()))?;
     let config = config.set_transport_connect_timeout(Some(CONNECT_TIMEOUT));
     oracledb::connect(config).map_err(|error| match error.kind() {
         ErrorKind::DbError(said) if DENIED.contains(&said.code()) => NoSession::Denied(line(said)),

@@ -9,7 +9,7 @@ use std::{
 
 use syntax::SourceFile;
 
-use super::metric::{self, Metric};
+use super::metric::{self, FileError, Metric};
 use crate::log_once::LogOnce;
 
 type Metrics = Vec<Arc<Metric>>;
@@ -70,7 +70,7 @@ impl File {
     async fn metrics(&self) -> Option<Metrics> {
         let read = tokio::fs::read(&self.path).await;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let taken = read.map_err(|error| error.to_string()).and_then(|bytes| {
+        let taken = read.map_err(FileError::Read).and_then(|bytes| {
             if last.as_ref().is_none_or(|(known, _)| *known != bytes) {
                 let metrics = parse(&self.path, &bytes)?;
                 *last = Some((bytes, metrics));
@@ -83,7 +83,7 @@ impl File {
     }
 }
 
-fn parse(path: &Path, bytes: &[u8]) -> Result<Metrics, String> {
+fn parse(path: &Path, bytes: &[u8]) -> Result<Metrics, FileError> {
     let file = SourceFile::from_bytes("", bytes);
     let text = file.text().trim_start_matches('\u{feff}');
     if path.to_string_lossy().to_lowercase().ends_with("toml") {

@@ -13,8 +13,36 @@ use syntax::parse_duration;
 
 use crate::{
     page::{Labels, Page, number_label},
-    sql::{LogOnce, Rows, number},
+    sql::{LogOnce, QueryError, Rows, number},
 };
+
+/// A file of custom metrics cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileError {
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error("line {line}: {message}")]
+    Toml { line: usize, message: String },
+    #[error("{} (a file whose name does not end in toml is read as YAML)", .0.to_string().lines().next().unwrap_or_default())]
+    Yaml(#[source] Box<serde_saphyr::Error>),
+    #[error("the file has no {0} list")]
+    NoList(String),
+    #[error("metric number {number}: {reason}")]
+    Metric { number: usize, reason: String },
+}
+
+/// A query failed, or its result yields no metrics.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ResultError {
+    #[error(transparent)]
+    Query(#[from] QueryError),
+    #[error("the label {0} conflicts with a label of the database")]
+    LabelConflict(String),
+    #[error("the query returned no rows; set ignorezeroresult if that is expected")]
+    NoRows,
+    #[error("no column in metricsdesc has a numeric value; the result has the columns {0}")]
+    NoNumbers(String),
+}
 
 /// A query and its metrics.
 #[derive(Debug)]
@@ -64,38 +92,40 @@ struct Entry {
 }
 
 /// Parses the `[[metric]]` tables of a TOML file.
-pub(super) fn from_toml(text: &str) -> Result<Vec<Arc<Metric>>, String> {
+pub(super) fn from_toml(text: &str) -> Result<Vec<Arc<Metric>>, FileError> {
     let file = toml::from_str(text).map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.unwrap_or_default().matches('\n').count() + 1;
-        format!("line {line}: {}", error.message())
+        FileError::Toml {
+            line,
+            message: error.message().to_owned(),
+        }
     })?;
     read(file, "metric")
 }
 
 /// Parses the `metrics` list of a YAML file.
-pub(super) fn from_yaml(text: &str) -> Result<Vec<Arc<Metric>>, String> {
-    let file = serde_saphyr::from_str(text).map_err(|error| {
-        let error = error.to_string();
-        let line = error.lines().next().unwrap_or_default();
-        format!("{line} (a file whose name does not end in toml is read as YAML)")
-    })?;
+pub(super) fn from_yaml(text: &str) -> Result<Vec<Arc<Metric>>, FileError> {
+    let file = serde_saphyr::from_str(text).map_err(|error| FileError::Yaml(Box::new(error)))?;
     read(file, "metrics")
 }
 
-fn read(file: Value, list: &str) -> Result<Vec<Arc<Metric>>, String> {
+fn read(file: Value, list: &str) -> Result<Vec<Arc<Metric>>, FileError> {
     let entries = match small_keys(file) {
         Value::Null => Vec::new(),
         Value::Object(file) if file.is_empty() => Vec::new(),
         mut file => match file.get_mut(list).map(Value::take) {
             Some(Value::Array(entries)) => entries,
-            _ => return Err(format!("the file has no {list} list")),
+            _ => return Err(FileError::NoList(list.to_owned())),
         },
     };
     let metric = |(at, entry): (usize, Value)| {
         let entry = serde_json::from_value(entry).map_err(|error| error.to_string());
         let metric = entry.and_then(Metric::new).map(Arc::new);
-        metric.map_err(|why| format!("metric number {}: {why}", at + 1))
+        metric.map_err(|why| FileError::Metric {
+            number: at + 1,
+            reason: why,
+        })
     };
     let metrics = entries.into_iter().enumerate().map(metric);
     let metrics: Vec<_> = metrics.collect::<Result<_, _>>()?;
@@ -191,12 +221,10 @@ impl Metric {
         common: Labels,
         written: &mut SeenSeries,
         page: &mut Page,
-    ) -> Result<(), String> {
+    ) -> Result<(), ResultError> {
         let is_taken = |label: &&String| common.iter().any(|(name, _)| name == label);
         if let Some(label) = self.labels.iter().find(is_taken) {
-            return Err(format!(
-                "the label {label} conflicts with a label of the database"
-            ));
+            return Err(ResultError::LabelConflict(label.to_owned()));
         }
         let is_there = |name: &str| {
             let mut columns = rows.columns.iter();
@@ -237,13 +265,8 @@ impl Metric {
         }
         match (has_samples || self.may_be_empty, &*rows.rows) {
             (true, _) => Ok(()),
-            (false, []) => Err(
-                "the query returned no rows; set ignorezeroresult if that is expected".to_owned(),
-            ),
-            (false, _) => Err(format!(
-                "no column in metricsdesc has a numeric value; the result has the columns {}",
-                rows.columns.join(", ")
-            )),
+            (false, []) => Err(ResultError::NoRows),
+            (false, _) => Err(ResultError::NoNumbers(rows.columns.join(", "))),
         }
     }
 

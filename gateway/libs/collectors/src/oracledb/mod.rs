@@ -22,9 +22,10 @@ use futures::future::join_all;
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
+pub use self::{source::SourceError, tnsnames::AliasError};
 use crate::{
     page::Page,
-    sql::{LogOnce, PlannedQuery, Query, QueryResult, Server},
+    sql::{ConnectError, LogOnce, PlannedQuery, Query, QueryResult, Server},
 };
 use connection::{Connection, Dialer};
 use files::Files;
@@ -79,7 +80,7 @@ struct Counts {
 }
 
 /// The query results of a database, or its login error.
-type DatabaseResults = Result<Vec<QueryResult<Arc<Metric>>>, String>;
+type DatabaseResults = Result<Vec<QueryResult<Arc<Metric>>>, ConnectError>;
 
 impl Oracle {
     /// Creates the collector.
@@ -185,7 +186,9 @@ impl Oracle {
             part, name, result, ..
         } in answers
         {
-            let shown = result.and_then(|rows| part.write(&rows, &labels, &mut written, page));
+            let shown = result
+                .map_err(metric::ResultError::Query)
+                .and_then(|rows| part.write(&rows, &labels, &mut written, page));
             self.said
                 .failed(&format!("{database}, {name}"), shown.as_ref().err());
             if shown.is_err() {

@@ -10,7 +10,7 @@ use oracledb::Config;
 use regex::Regex;
 use syntax::Secret;
 
-use super::tnsnames;
+use super::tnsnames::{self, AliasError};
 use crate::dial::decoded;
 
 const SCHEME: &str = "oracle://";
@@ -30,6 +30,55 @@ static WALLET_FOLDER: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?i)\(\s*(?:my_wallet_directory|wallet_location)\s*=\s*"?([^()"]*[^()"\s])"#)
         .expect("valid regular expression")
 });
+
+/// A connection string is invalid. The message follows the name of the argument, and never
+/// quotes the value, which can contain a password.
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    #[error(
+        "has credentials without {SCHEME} before them: write \
+                 {SCHEME}user:password@host:1521/service, or set username and password"
+    )]
+    CredentialsWithoutScheme,
+    #[error("must not begin with {SCHEME} if username or password is set")]
+    CredentialsTwice,
+    #[error(
+        "needs a user and a password: operating system, Kerberos and wallet password \
+                 authentication are not supported"
+    )]
+    NoCredentials,
+    #[error("has an invalid role: expected sysdba, sysoper, sysasm or sysdg")]
+    Role,
+    #[error("has an ssl that is neither true nor false")]
+    Ssl,
+    #[error("has an invalid protocol: expected tcp:// or tcps://")]
+    Protocol,
+    #[error("has no host")]
+    NoHost,
+    #[error("has an invalid port")]
+    Port,
+    #[error("has no service: write host:1521/service")]
+    NoService,
+    #[error("has several services: write one,two:1521/service, or use a database block for each")]
+    SeveralServices,
+    #[error("has a parenthesis, a quote, a space or = in a host or service name")]
+    SpecialCharacter,
+    #[error(
+        "has ssl or sid after a descriptor or alias: put PROTOCOL=TCPS or SID in the \
+                 descriptor"
+    )]
+    OptionAfterDescriptor,
+    #[error("is an invalid descriptor: check that its parentheses match")]
+    Descriptor,
+    #[error("write host:1521/service, or set TNS_ADMIN to the directory of tnsnames.ora")]
+    NoAdminDirectory,
+    #[error(transparent)]
+    Alias(#[from] AliasError),
+    #[error("its entry in tnsnames.ora {0}")]
+    AliasEntry(#[source] Box<Self>),
+    #[error("{0}")]
+    Driver(String),
+}
 
 /// Credentials to use if the connection string has none.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +109,7 @@ impl Source {
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
-    pub fn parse(text: &str, login: Login) -> Result<Self, String> {
+    pub fn parse(text: &str, login: Login) -> Result<Self, SourceError> {
         let (user, password, rest) = split_login(text.trim(), login)?;
         let is_descriptor = rest.starts_with('(');
         let (rest, options) = if is_descriptor {
@@ -70,19 +119,14 @@ impl Source {
             rest.split_once('?').unwrap_or((rest, ""))
         };
         if rest.contains('@') && !is_descriptor {
-            return Err(format!(
-                "has credentials without {SCHEME} before them: write \
-                 {SCHEME}user:password@host:1521/service, or set username and password"
-            ));
+            return Err(SourceError::CredentialsWithoutScheme);
         }
         let (user, role) = match user.to_ascii_lowercase().rfind(" as ") {
             Some(at) => (user[..at].trim().to_owned(), role(user[at + 4..].trim())?),
             None => (user, oracledb::AUTH_MODE_DEFAULT),
         };
         if user.is_empty() || password.is_empty() {
-            let why = "needs a user and a password: operating system, Kerberos and wallet password \
-                 authentication are not supported";
-            return Err(why.to_owned());
+            return Err(SourceError::NoCredentials);
         }
         let hosts = match rest.split_once("//") {
             Some((_, hosts)) if !is_descriptor => hosts,
@@ -116,11 +160,9 @@ impl Source {
         if !is_descriptor && (rest.is_empty() || is_easy(rest) || sid.is_some()) {
             source.address = descriptor(rest, is_encrypted, sid.as_deref())?;
         } else if is_encrypted || sid.is_some() {
-            let why = "has ssl or sid after a descriptor or alias: put PROTOCOL=TCPS or SID in the \
-                 descriptor";
-            return Err(why.to_owned());
+            return Err(SourceError::OptionAfterDescriptor);
         } else if is_descriptor && Config::default().set_connect_string(rest).is_err() {
-            return Err("is an invalid descriptor: check that its parentheses match".to_owned());
+            return Err(SourceError::Descriptor);
         }
         if !source.address.starts_with('(') && look_up(&source.address).is_err() {
             // An unknown alias may be a misplaced password.
@@ -140,7 +182,7 @@ impl Source {
     }
 
     /// Builds the driver's configuration, which may read `tnsnames.ora`.
-    pub(super) fn config(&self) -> Result<Config, String> {
+    pub(super) fn config(&self) -> Result<Config, SourceError> {
         let address = if self.address.starts_with('(') {
             self.address.clone()
         } else {
@@ -148,7 +190,7 @@ impl Source {
         };
         let mut config = Config::default()
             .set_connect_string(&address)
-            .map_err(|error| error.to_string())?
+            .map_err(|error| SourceError::Driver(error.to_string()))?
             .set_credentials(&self.user, self.password.expose())
             .set_auth_mode(self.role)
             .set_wallet_password(self.wallet_password.expose());
@@ -175,14 +217,12 @@ impl fmt::Debug for Source {
 
 /// Splits off the username and password. They can contain unescaped characters that a URL forbids,
 /// as in `c##monitor`.
-fn split_login<'t>(text: &'t str, login: Login) -> Result<(String, String, &'t str), String> {
+fn split_login<'t>(text: &'t str, login: Login) -> Result<(String, String, &'t str), SourceError> {
     let Some(rest) = text.strip_prefix(SCHEME) else {
         return Ok((login.user.to_owned(), login.password.to_owned(), text));
     };
     if !login.user.is_empty() || !login.password.is_empty() {
-        return Err(format!(
-            "must not begin with {SCHEME} if username or password is set"
-        ));
+        return Err(SourceError::CredentialsTwice);
     }
     let end = WALLET_OPTION
         .find(rest)
@@ -208,36 +248,36 @@ fn admin_folder() -> Option<PathBuf> {
 }
 
 /// Resolves an alias to a descriptor.
-fn look_up(name: &str) -> Result<String, String> {
-    let folder = admin_folder()
-        .ok_or("write host:1521/service, or set TNS_ADMIN to the directory of tnsnames.ora")?;
+fn look_up(name: &str) -> Result<String, SourceError> {
+    let folder = admin_folder().ok_or(SourceError::NoAdminDirectory)?;
     match tnsnames::find(&folder, name)? {
         found if found.starts_with('(') => Ok(found),
-        found => descriptor(&found, false, None)
-            .map_err(|why| format!("its entry in tnsnames.ora {why}")),
+        found => {
+            descriptor(&found, false, None).map_err(|why| SourceError::AliasEntry(Box::new(why)))
+        }
     }
 }
 
-fn is_on(word: &str) -> Result<bool, &'static str> {
+fn is_on(word: &str) -> Result<bool, SourceError> {
     match &*word.to_lowercase() {
         "true" | "enable" | "yes" | "on" | "1" => Ok(true),
         "false" | "disable" | "no" | "off" | "0" => Ok(false),
-        _ => Err("has an ssl that is neither true nor false"),
+        _ => Err(SourceError::Ssl),
     }
 }
 
-fn role(name: &str) -> Result<u8, &'static str> {
+fn role(name: &str) -> Result<u8, SourceError> {
     match &*name.to_lowercase() {
         "sysdba" => Ok(oracledb::AUTH_MODE_SYSDBA),
         "sysoper" => Ok(oracledb::AUTH_MODE_SYSOPER),
         "sysasm" => Ok(oracledb::AUTH_MODE_SYSASM),
         "sysdg" => Ok(oracledb::AUTH_MODE_SYSDGD),
-        _ => Err("has an invalid role: expected sysdba, sysoper, sysasm or sysdg"),
+        _ => Err(SourceError::Role),
     }
 }
 
 /// The descriptor for `[protocol://]host[:port][,host[:port]]/service[:server][/instance]`.
-fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<String, &'static str> {
+fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<String, SourceError> {
     let (protocol, rest) = match text.split_once("//") {
         Some((protocol, rest)) => (protocol.trim_end_matches(':'), rest),
         None => ("", text),
@@ -245,32 +285,30 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
     let protocol = match (&*protocol.to_lowercase(), is_encrypted) {
         ("tcps", _) | ("" | "tcp", true) => "tcps",
         ("" | "tcp", false) => "tcp",
-        _ => return Err("has an invalid protocol: expected tcp:// or tcps://"),
+        _ => return Err(SourceError::Protocol),
     };
     let (hosts, rest) = rest.split_once('/').unwrap_or((rest, ""));
     let (service, instance) = rest.split_once('/').unwrap_or((rest, ""));
     let (service, server) = service.split_once(':').unwrap_or((service, ""));
     if service.is_empty() && sid.is_none() {
-        return Err("has no service: write host:1521/service");
+        return Err(SourceError::NoService);
     }
     if rest.contains(',') {
-        return Err(
-            "has several services: write one,two:1521/service, or use a database block for each",
-        );
+        return Err(SourceError::SeveralServices);
     }
     // A host without a port uses the port of the next host that has one.
     let (mut addresses, mut port) = (String::new(), PORT);
     for host in hosts.rsplit([',', ';']) {
         let host = match host.rsplit_once(':') {
             Some((host, number)) if !number.ends_with(']') => {
-                port = number.parse().map_err(|_| "has an invalid port")?;
+                port = number.parse().map_err(|_| SourceError::Port)?;
                 host
             }
             _ => host,
         };
         let host = plain(host.trim_matches(['[', ']']))?;
         if host.is_empty() {
-            return Err("has no host");
+            return Err(SourceError::NoHost);
         }
         addresses = format!("(ADDRESS=(PROTOCOL={protocol})(HOST={host})(PORT={port})){addresses}");
     }
@@ -291,9 +329,9 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
 }
 
 /// Rejects characters that would change the structure of a descriptor.
-fn plain(name: &str) -> Result<&str, &'static str> {
+fn plain(name: &str) -> Result<&str, SourceError> {
     match name.contains(['(', ')', '=', '"', ' ']) {
-        true => Err("has a parenthesis, a quote, a space or = in a host or service name"),
+        true => Err(SourceError::SpecialCharacter),
         false => Ok(name),
     }
 }

@@ -1,6 +1,9 @@
 //! Parses `tnsnames.ora`. The driver's own parser loses the character after each comment.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use syntax::SourceFile;
 
@@ -9,28 +12,48 @@ const FILE: &str = "tnsnames.ora";
 /// Maximum depth of `IFILE` includes, as in Oracle's clients.
 const DEPTH_MAX: usize = 4;
 
+/// An alias cannot be looked up in `tnsnames.ora`.
+#[derive(Debug, thiserror::Error)]
+pub enum AliasError {
+    #[error("{}: {source}", file.display())]
+    Read {
+        file: PathBuf,
+        source: std::io::Error,
+    },
+    #[error("{}: IFILE includes are nested too deeply", .0.display())]
+    TooDeep(PathBuf),
+    #[error("{}: a parenthesis of {entry} is not closed", file.display())]
+    Unclosed { file: PathBuf, entry: String },
+    #[error("{} does not have this alias", .0.display())]
+    Unknown(PathBuf),
+}
+
 /// Resolves an alias to a descriptor or an Easy Connect string, using the file in `folder`.
-pub(super) fn find(folder: &Path, name: &str) -> Result<String, String> {
+pub(super) fn find(folder: &Path, name: &str) -> Result<String, AliasError> {
     let file = folder.join(FILE);
     let found = find_in(&file, name, 0)?;
-    found.ok_or_else(|| format!("{} does not have this alias", file.display()))
+    found.ok_or(AliasError::Unknown(file))
 }
 
 /// If an alias is defined more than once, the last definition wins.
-fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, String> {
-    let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
+fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, AliasError> {
     if depth > DEPTH_MAX {
-        return Err(failed(&"IFILE includes are nested too deeply"));
+        return Err(AliasError::TooDeep(file.to_owned()));
     }
-    let bytes = fs::read(file).map_err(|error| failed(&error))?;
+    let bytes = fs::read(file).map_err(|source| AliasError::Read {
+        file: file.to_owned(),
+        source,
+    })?;
     let source = SourceFile::from_bytes("", &bytes);
     let lines = source.text().trim_start_matches('\u{feff}').lines();
     let text = lines.map(without_comment).collect::<Vec<_>>().join("\n");
     let (mut rest, mut found) = (&*text, None);
     while let Some((names, after)) = rest.split_once('=') {
         let value;
-        (value, rest) = split_value(after.trim_start())
-            .ok_or_else(|| failed(&format!("a parenthesis of {} is not closed", names.trim())))?;
+        (value, rest) = split_value(after.trim_start()).ok_or_else(|| AliasError::Unclosed {
+            file: file.to_owned(),
+            entry: names.trim().to_owned(),
+        })?;
         // Tolerate an extra closing parenthesis after the previous entry.
         let is_called = |name: &str| {
             let mut names = names.split(',').map(|one| one.trim_matches(is_filler));

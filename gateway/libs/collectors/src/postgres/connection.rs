@@ -10,10 +10,28 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{source::Source, tls};
-use crate::sql::{self, Query, QueryError, Rows, Version};
+use crate::sql::{self, ConnectError, Query, QueryError, Rows, Version};
 
 /// Timeout for a cancel request.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Logging in failed.
+#[derive(Debug, thiserror::Error)]
+enum LoginError {
+    #[error(transparent)]
+    Source(#[from] super::SourceError),
+    #[error(transparent)]
+    Tls(#[from] tls::TlsError),
+    #[error("{}", describe_error(.0))]
+    Driver(#[source] Error),
+    /// Both the attempt with TLS and the one without it failed.
+    #[error("{}; without TLS: {}", describe_error(.first), describe_error(.second))]
+    Fallback {
+        first: Error,
+        #[source]
+        second: Error,
+    },
+}
 
 /// A connection. Dropping a query in progress cancels it on the server.
 pub(crate) struct Connection {
@@ -27,9 +45,11 @@ pub(crate) struct Connection {
 impl sql::Connection for Connection {
     type Source = Source;
 
-    async fn open(source: &Source, deadline: Instant) -> Result<Self, String> {
+    async fn open(source: &Source, deadline: Instant) -> Result<Self, ConnectError> {
         let opened = timeout_at(deadline, Self::log_in(source)).await;
-        opened.unwrap_or_else(|_| Err("timed out while connecting".to_owned()))
+        opened
+            .map_err(|_| ConnectError::Timeout)?
+            .map_err(ConnectError::failed)
     }
 
     async fn query(&mut self, query: &Query, deadline: Instant) -> Result<Rows, QueryError> {
@@ -59,7 +79,7 @@ impl sql::Connection for Connection {
 }
 
 impl Connection {
-    async fn log_in(source: &Source) -> Result<Self, String> {
+    async fn log_in(source: &Source) -> Result<Self, LoginError> {
         let source = source.completed();
         let mut config = source.config(&|path| std::fs::read_to_string(path).ok())?;
         let tls = tls::connector(&source.tls())?;
@@ -68,15 +88,9 @@ impl Connection {
                 if config.get_ssl_mode() == SslMode::Prefer && may_be_tls_failure(&first) =>
             {
                 let plain = config.ssl_mode(SslMode::Disable).connect(tls.clone()).await;
-                plain.map_err(|second| {
-                    format!(
-                        "{}; without TLS: {}",
-                        describe_error(&first),
-                        describe_error(&second)
-                    )
-                })?
+                plain.map_err(|second| LoginError::Fallback { first, second })?
             }
-            result => result.map_err(|error| describe_error(&error))?,
+            result => result.map_err(LoginError::Driver)?,
         };
         // The task ends when the client is dropped. Its errors surface in queries.
         tokio::spawn(connection);
@@ -89,7 +103,7 @@ impl Connection {
         let rows = new
             .rows("SELECT version()")
             .await
-            .map_err(|error| describe_error(&error))?;
+            .map_err(LoginError::Driver)?;
         new.banner = rows
             .rows
             .into_iter()

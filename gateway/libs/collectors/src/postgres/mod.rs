@@ -39,6 +39,7 @@ use crate::{
     page::Page,
     sql::{self, LogOnce, Version},
 };
+pub use source::SourceError;
 
 type Server = sql::Server<Connection>;
 type QueryResult = sql::QueryResult<Part>;
@@ -136,7 +137,7 @@ pub struct Postgres {
 #[derive(Clone, Debug)]
 struct File {
     hash: String,
-    queries: Result<Arc<[CustomQuery]>, String>,
+    queries: Result<Arc<[CustomQuery]>, Arc<queries::QueriesError>>,
 }
 
 impl Default for File {
@@ -296,14 +297,14 @@ impl Postgres {
                     .map(|byte| format!("{byte:02x}"))
                     .collect();
                 if hash != file.hash {
-                    let queries = queries::parse(&text).map(Arc::from);
+                    let queries = queries::parse(&text).map(Arc::from).map_err(Arc::new);
                     *file = File { hash, queries };
                 }
             }
             Err(error) => {
                 *file = File {
                     hash: String::new(),
-                    queries: Err(format!("cannot be read: {error}")),
+                    queries: Err(Arc::new(queries::QueriesError::Read(error))),
                 }
             }
         }

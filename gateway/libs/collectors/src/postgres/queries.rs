@@ -10,6 +10,29 @@ use serde::Deserialize;
 
 use crate::sql::{self, Rows, Version, number};
 
+/// The custom queries file cannot be used. The message follows the file's name.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum QueriesError {
+    #[error("cannot be read: {0}")]
+    Read(#[source] std::io::Error),
+    #[error("is invalid: {0}")]
+    Yaml(#[source] Box<serde_saphyr::Error>),
+    #[error(
+        "has the unknown usage {usage:?} of {name}.{column}: expected LABEL, \
+                         COUNTER, GAUGE, HISTOGRAM, DURATION or DISCARD"
+    )]
+    Usage {
+        usage: String,
+        name: String,
+        column: String,
+    },
+    #[error(
+        "has an invalid runonserver of {0}: expected a range such as \">=10.0.0 \
+                     <15.0.0\""
+    )]
+    Versions(String),
+}
+
 /// A custom query. Its name is the prefix of its metric names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct CustomQuery {
@@ -69,30 +92,24 @@ struct Described {
 ///
 /// # Errors
 /// Fails on invalid YAML, an unknown usage or an invalid version range.
-pub(super) fn parse(text: &str) -> Result<Vec<CustomQuery>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<CustomQuery>, QueriesError> {
     let entries: BTreeMap<String, Entry> =
-        serde_saphyr::from_str(text).map_err(|error| format!("is invalid: {error}"))?;
+        serde_saphyr::from_str(text).map_err(|error| QueriesError::Yaml(Box::new(error)))?;
     entries
         .into_iter()
         .map(|(name, entry)| {
             let mut columns = BTreeMap::new();
             for (column, described) in entry.metrics.into_iter().flatten() {
-                let usage = Usage::named(&described.usage).ok_or_else(|| {
-                    format!(
-                        "has the unknown usage {:?} of {name}.{column}: expected LABEL, \
-                         COUNTER, GAUGE, HISTOGRAM, DURATION or DISCARD",
-                        described.usage
-                    )
+                let usage = Usage::named(&described.usage).ok_or_else(|| QueriesError::Usage {
+                    usage: described.usage.clone(),
+                    name: name.clone(),
+                    column: column.clone(),
                 })?;
                 let help = described.description.unwrap_or_default();
                 columns.insert(column, Column { usage, help });
             }
-            let versions = versions(&entry.runonserver).ok_or_else(|| {
-                format!(
-                    "has an invalid runonserver of {name}: expected a range such as \">=10.0.0 \
-                     <15.0.0\""
-                )
-            })?;
+            let versions =
+                versions(&entry.runonserver).ok_or_else(|| QueriesError::Versions(name.clone()))?;
             Ok(CustomQuery {
                 name,
                 sql: entry.query,

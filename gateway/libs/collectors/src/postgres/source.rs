@@ -10,6 +10,40 @@ use tokio_postgres::{
     config::{LoadBalanceHosts, SslMode, SslNegotiation, TargetSessionAttrs},
 };
 
+/// A data source name is invalid. The message follows the name of the argument, and never
+/// quotes the value, which can contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    #[error(
+        "is neither a URL such as postgresql://user@host:5432/database nor pairs \
+                         such as host=db \
+                         dbname=app; a value with spaces needs single quotes"
+    )]
+    Syntax,
+    #[error("has a single quote that is not closed")]
+    UnclosedQuote,
+    #[error("has a percent-encoded sequence that is not valid UTF-8")]
+    Encoding,
+    #[error("has an invalid port")]
+    Port,
+    #[error("has a hostaddr that is not an IP address")]
+    HostAddr,
+    #[error("has a connect_timeout that is not a number of seconds")]
+    ConnectTimeout,
+    #[error(
+        "has an invalid sslmode: expected disable, allow, prefer, require, \
+                     verify-ca or verify-full"
+    )]
+    SslMode,
+    #[error("has an invalid sslnegotiation: expected postgres or direct")]
+    SslNegotiation,
+    #[error(
+        "has invalid target_session_attrs: expected any, read-write, read-only, \
+                     primary, standby or prefer-standby"
+    )]
+    TargetSessionAttrs,
+}
+
 /// A server's address and credentials.
 #[derive(Clone, PartialEq)]
 pub struct Source {
@@ -66,7 +100,7 @@ impl Source {
     ///
     /// # Errors
     /// Returns a message that continues after the argument's name.
-    pub fn parse(name: &str) -> Result<Self, String> {
+    pub fn parse(name: &str) -> Result<Self, SourceError> {
         let url = ["postgresql://", "postgres://"]
             .iter()
             .find_map(|scheme| name.strip_prefix(scheme));
@@ -143,7 +177,10 @@ impl Source {
     }
 
     /// Builds the driver's configuration. `read` reads a file.
-    pub(super) fn config(&self, read: &dyn Fn(&Path) -> Option<String>) -> Result<Config, String> {
+    pub(super) fn config(
+        &self,
+        read: &dyn Fn(&Path) -> Option<String>,
+    ) -> Result<Config, SourceError> {
         let mut config = Config::new();
         let hosts = self.get("host").unwrap_or("localhost");
         let mut is_local = true;
@@ -160,7 +197,7 @@ impl Source {
                 "" => Ok(5432),
                 port => port.parse(),
             };
-            config.port(port.map_err(|_| "has an invalid port")?);
+            config.port(port.map_err(|_| SourceError::Port)?);
         }
         for address in self
             .get("hostaddr")
@@ -168,7 +205,7 @@ impl Source {
             .flat_map(|all| all.split(','))
         {
             let address = address.parse();
-            config.hostaddr(address.map_err(|_| "has a hostaddr that is not an IP address")?);
+            config.hostaddr(address.map_err(|_| SourceError::HostAddr)?);
         }
         if let Some(database) = self.get("dbname") {
             config.dbname(database);
@@ -185,9 +222,7 @@ impl Source {
         let application = names.iter().find_map(|name| self.get(name));
         config.application_name(application.unwrap_or("corten"));
         if let Some(seconds) = self.get("connect_timeout") {
-            let seconds: i64 = seconds
-                .parse()
-                .map_err(|_| "has a connect_timeout that is not a number of seconds")?;
+            let seconds: i64 = seconds.parse().map_err(|_| SourceError::ConnectTimeout)?;
             if let Some(seconds) = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0) {
                 config.connect_timeout(Duration::from_secs(seconds));
             }
@@ -201,19 +236,14 @@ impl Source {
             "allow" | "prefer" => SslMode::Prefer,
             "require" | "verify-ca" | "verify-full" => SslMode::Require,
             _ => {
-                return Err(
-                    "has an invalid sslmode: expected disable, allow, prefer, require, \
-                     verify-ca or verify-full"
-                        .to_owned(),
-                );
+                return Err(SourceError::SslMode);
             }
         });
         config.ssl_negotiation(match self.get("sslnegotiation") {
             None | Some("postgres") => SslNegotiation::Postgres,
             Some("direct") => SslNegotiation::Direct,
             Some(_) => {
-                let why = "has an invalid sslnegotiation: expected postgres or direct";
-                return Err(why.to_owned());
+                return Err(SourceError::SslNegotiation);
             }
         });
         config.target_session_attrs(match self.get("target_session_attrs") {
@@ -221,9 +251,7 @@ impl Source {
             Some("read-write" | "primary") => TargetSessionAttrs::ReadWrite,
             Some("read-only" | "standby") => TargetSessionAttrs::ReadOnly,
             Some(_) => {
-                let why = "has invalid target_session_attrs: expected any, read-write, read-only, \
-                     primary, standby or prefer-standby";
-                return Err(why.to_owned());
+                return Err(SourceError::TargetSessionAttrs);
             }
         });
         if self.get("load_balance_hosts") == Some("random") {
@@ -297,12 +325,12 @@ pub(super) struct Tls<'a> {
 }
 
 /// Parses the part of a URL after its scheme. Empty values are omitted.
-fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
+fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, SourceError> {
     let text = |part: &str| {
         let decoded = percent_decode_str(part).decode_utf8();
         decoded
             .map(|text| text.into_owned())
-            .map_err(|_| "has a percent-encoded sequence that is not valid UTF-8".to_owned())
+            .map_err(|_| SourceError::Encoding)
     };
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
@@ -338,17 +366,14 @@ fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
 }
 
 /// Parses pairs such as `host=db password='it\'s'`.
-fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, String> {
-    const INVALID_DSN: &str = "is neither a URL such as postgresql://user@host:5432/database nor pairs \
-                         such as host=db \
-                         dbname=app; a value with spaces needs single quotes";
+fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, SourceError> {
     let mut settings = BTreeMap::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let (name, behind) = rest.split_once('=').ok_or(INVALID_DSN)?;
+        let (name, behind) = rest.split_once('=').ok_or(SourceError::Syntax)?;
         let name = name.trim_end();
         if name.is_empty() || name.contains(char::is_whitespace) {
-            return Err(INVALID_DSN.to_owned());
+            return Err(SourceError::Syntax);
         }
         let behind = behind.trim_start();
         let (is_quoted, behind) = match behind.strip_prefix('\'') {
@@ -368,7 +393,7 @@ fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, String> {
             }
         }
         if is_open {
-            return Err("has a single quote that is not closed".to_owned());
+            return Err(SourceError::UnclosedQuote);
         }
         settings.insert(name.to_owned(), value);
         rest = letters.as_str().trim_start();

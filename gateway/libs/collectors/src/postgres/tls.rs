@@ -11,7 +11,10 @@ use rustls::{
         verify_server_name,
     },
     crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature_with_raw_key},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{
+        CertificateDer, PrivateKeyDer, ServerName, UnixTime,
+        pem::{self, PemObject},
+    },
     server::ParsedCertificate,
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -19,12 +22,38 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::source::Tls;
 use crate::x509;
 
+/// The TLS settings of a data source cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TlsError {
+    #[error(transparent)]
+    Versions(#[from] Error),
+    #[error("cannot read the {setting} {path}: {source}")]
+    Read {
+        setting: String,
+        path: String,
+        source: std::io::Error,
+    },
+    #[error("sslrootcert is not valid PEM: {0}")]
+    RootPem(#[source] pem::Error),
+    #[error("sslrootcert has an invalid certificate: {0}")]
+    RootCertificate(#[source] Error),
+    #[error("sslrootcert has no CA certificate: {0}")]
+    NoRoot(#[source] rustls::client::VerifierBuilderError),
+    #[error("sslcert needs an sslkey")]
+    NoKey,
+    #[error("sslcert is not valid PEM: {0}")]
+    CertificatePem(#[source] pem::Error),
+    #[error("sslkey is not valid PEM: {0}")]
+    KeyPem(#[source] pem::Error),
+    #[error("sslcert and sslkey are not a valid key pair: {0}")]
+    KeyPair(#[source] Error),
+}
+
 /// Builds the TLS connector. This reads the certificate files.
-pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
+pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, TlsError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
+        .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier {
             trusted: trusted(tls, &provider)?,
@@ -34,8 +63,7 @@ pub(super) fn connector(tls: &Tls<'_>) -> Result<MakeRustlsConnect, String> {
     let config = match identity(tls)? {
         None => builder.with_no_client_auth(),
         Some((certificates, key)) => builder.with_client_cert_resolver(
-            x509::client_identity(certificates, key, &provider)
-                .map_err(|error| format!("sslcert and sslkey are not a valid key pair: {error}"))?,
+            x509::client_identity(certificates, key, &provider).map_err(TlsError::KeyPair)?,
         ),
     };
     Ok(MakeRustlsConnect::new(config))
@@ -52,17 +80,16 @@ struct Trusted {
 
 /// Loads the trusted CAs, or returns `None` if the mode needs no verification. As in libpq, a root
 /// certificate that exists is used in every mode.
-fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trusted>, String> {
+fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trusted>, TlsError> {
     let mut roots = RootCertStore::empty();
     let mut named = Vec::new();
     match pem(tls, "sslrootcert", tls.authorities, "root.crt")? {
         Some(text) => {
             for certificate in CertificateDer::pem_slice_iter(&text) {
-                let certificate = certificate
-                    .map_err(|error| format!("sslrootcert is not valid PEM: {error}"))?;
+                let certificate = certificate.map_err(TlsError::RootPem)?;
                 roots
                     .add(certificate.clone())
-                    .map_err(|error| format!("sslrootcert has an invalid certificate: {error}"))?;
+                    .map_err(TlsError::RootCertificate)?;
                 named.push(certificate);
             }
         }
@@ -73,24 +100,21 @@ fn trusted(tls: &Tls<'_>, provider: &Arc<CryptoProvider>) -> Result<Option<Trust
         None => return Ok(None),
     }
     let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-    let webpki = webpki
-        .build()
-        .map_err(|error| format!("sslrootcert has no CA certificate: {error}"))?;
+    let webpki = webpki.build().map_err(TlsError::NoRoot)?;
     Ok(Some(Trusted { webpki, named }))
 }
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn identity(tls: &Tls<'_>) -> Result<Option<Identity>, String> {
+fn identity(tls: &Tls<'_>) -> Result<Option<Identity>, TlsError> {
     let Some(certificates) = pem(tls, "sslcert", tls.certificate, "postgresql.crt")? else {
         return Ok(None);
     };
-    let key = pem(tls, "sslkey", tls.key, "postgresql.key")?.ok_or("sslcert needs an sslkey")?;
+    let key = pem(tls, "sslkey", tls.key, "postgresql.key")?.ok_or(TlsError::NoKey)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&certificates).collect();
     Ok(Some((
-        certificates.map_err(|error| format!("sslcert is not valid PEM: {error}"))?,
-        PrivateKeyDer::from_pem_slice(&key)
-            .map_err(|error| format!("sslkey is not valid PEM: {error}"))?,
+        certificates.map_err(TlsError::CertificatePem)?,
+        PrivateKeyDer::from_pem_slice(&key).map_err(TlsError::KeyPem)?,
     )))
 }
 
@@ -100,7 +124,7 @@ fn pem(
     name: &str,
     given: Option<&str>,
     usual: &str,
-) -> Result<Option<Vec<u8>>, String> {
+) -> Result<Option<Vec<u8>>, TlsError> {
     let path = match given {
         Some("system") => return Ok(None),
         Some(text) if tls.is_inline => return Ok(Some(text.as_bytes().to_vec())),
@@ -111,8 +135,11 @@ fn pem(
         }
     };
     let read = std::fs::read(&path);
-    read.map(Some)
-        .map_err(|error| format!("cannot read the {name} {}: {error}", path.display()))
+    read.map(Some).map_err(|error| TlsError::Read {
+        setting: name.to_owned(),
+        path: path.display().to_string(),
+        source: error,
+    })
 }
 
 /// Verifies the server as far as `sslmode` requires.

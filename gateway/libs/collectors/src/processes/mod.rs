@@ -22,6 +22,11 @@ use self::{
 };
 use crate::{files::count, page::Page};
 
+/// A scan cannot start because the previous one has not finished.
+#[derive(Debug, thiserror::Error)]
+#[error("the previous process scan is still blocked in the kernel")]
+pub struct ScanBlockedError;
+
 /// Options of the process collector.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -81,12 +86,12 @@ impl Processes {
     ///
     /// # Errors
     /// Fails if the previous scan is still blocked, because this one would block too.
-    pub fn collect(&self, exposition: &mut Exposition) -> Result<(), String> {
+    pub fn collect(&self, exposition: &mut Exposition) -> Result<(), ScanBlockedError> {
         let mut state = match self.state.try_lock() {
             Ok(state) => state,
             Err(std::sync::TryLockError::Poisoned(state)) => PoisonError::into_inner(state),
             Err(std::sync::TryLockError::WouldBlock) => {
-                return Err("the previous process scan is still blocked in the kernel".to_owned());
+                return Err(ScanBlockedError);
             }
         };
         let State {

@@ -7,6 +7,34 @@ use percent_encoding::percent_decode_str;
 /// The default port.
 const PORT: &str = "6379";
 
+/// A password file cannot be used. The parser's error is omitted, because it can quote a password.
+#[derive(Debug, thiserror::Error)]
+pub enum PasswordError {
+    #[error("cannot read passwords from {path}: {source}")]
+    Read {
+        path: String,
+        source: std::io::Error,
+    },
+    #[error("{0} is not a JSON object that maps addresses to passwords")]
+    NotMap(String),
+}
+
+/// A Redis address is invalid. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub enum AddressError {
+    #[error("must name a server, such as localhost:6379")]
+    Empty,
+    #[error(
+        "has the unsupported scheme {0:?}: expected redis, rediss, valkey, \
+                     valkeys, tcp or unix"
+    )]
+    Scheme(String),
+    #[error("has a path that is not a database number, such as /1")]
+    Database,
+    #[error("has the invalid port {0:?}")]
+    Port(String),
+}
+
 /// A server address: `redis://user:password@host:port/database` or a shorter form.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Address {
@@ -28,10 +56,10 @@ impl Address {
     ///
     /// # Errors
     /// Returns a message that never contains the password.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, AddressError> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         if rest.is_empty() {
-            return Err("must name a server, such as localhost:6379".to_owned());
+            return Err(AddressError::Empty);
         }
         let mut address = Self {
             scheme: match scheme {
@@ -50,11 +78,7 @@ impl Address {
             return Ok(address);
         }
         if !["redis", "rediss", "tcp"].contains(&&*address.scheme) {
-            let why = format!(
-                "has the unsupported scheme {scheme:?}: expected redis, rediss, valkey, \
-                     valkeys, tcp or unix"
-            );
-            return Err(why);
+            return Err(AddressError::Scheme(scheme.to_owned()));
         }
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (account, host) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -69,8 +93,7 @@ impl Address {
         let path = path.split('?').next().unwrap_or_default();
         if !path.is_empty() {
             let database = path.parse().ok().filter(|database| *database >= 0);
-            address.database =
-                database.ok_or("has a path that is not a database number, such as /1")?;
+            address.database = database.ok_or(AddressError::Database)?;
         }
         let (name, port) = match host.rsplit_once(':') {
             // An IPv6 address is either in brackets or has no port.
@@ -89,7 +112,7 @@ impl Address {
         };
         let port = if port.is_empty() { PORT } else { port };
         if port.parse::<u16>().is_err() {
-            return Err(format!("has the invalid port {port:?}"));
+            return Err(AddressError::Port(port.to_owned()));
         }
         address.place = format!("{name}:{port}");
         let before = text.len() - rest.len();
@@ -154,21 +177,20 @@ pub fn account(
     address: &Address,
     user: &str,
     password: &Password,
-) -> Result<Option<(String, String)>, String> {
+) -> Result<Option<(String, String)>, PasswordError> {
     let read = |path: &PathBuf| {
-        std::fs::read_to_string(path)
-            .map_err(|error| format!("cannot read passwords from {}: {error}", path.display()))
+        std::fs::read_to_string(path).map_err(|error| PasswordError::Read {
+            path: path.display().to_string(),
+            source: error,
+        })
     };
     let given = match password {
         Password::None => String::new(),
         Password::Text(text) => text.clone(),
         Password::File(path) => read(path)?.trim().to_owned(),
         Password::Map(path, otherwise) => {
-            let passwords: HashMap<String, String> =
-                serde_json::from_str(&read(path)?).map_err(|_| {
-                    let path = path.display();
-                    format!("{path} is not a JSON object that maps addresses to passwords")
-                })?;
+            let passwords: HashMap<String, String> = serde_json::from_str(&read(path)?)
+                .map_err(|_| PasswordError::NotMap(path.display().to_string()))?;
             let key = address.key(user);
             passwords.get(&key).unwrap_or(otherwise).clone()
         }

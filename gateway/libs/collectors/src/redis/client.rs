@@ -26,9 +26,11 @@ pub(super) struct Access {
 
 impl Access {
     async fn connect(&self, place: &str) -> Result<Connection, Error> {
-        let account = account(&self.address, &self.user, &self.password).map_err(Error::Refused)?;
+        let account = account(&self.address, &self.user, &self.password)
+            .map_err(|error| Error::Refused(error.to_string()))?;
         let stream = self.dialer.dial(place, self.limit).await;
-        let mut connection = Connection::new(stream.map_err(Error::Broken)?, self.limit);
+        let stream = stream.map_err(|error| Error::Broken(error.to_string()))?;
+        let mut connection = Connection::new(stream, self.limit);
         if let Some((user, password)) = account {
             let (user, password) = (user.as_bytes(), password.as_bytes());
             match user {

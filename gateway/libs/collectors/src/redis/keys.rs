@@ -26,6 +26,18 @@ const BATCH: usize = 500;
 /// HELP text of `key_size`.
 const SIZE: &str = "Length or number of elements of the key's value.";
 
+/// A list of keys is invalid. The message follows the name of the argument.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyListError {
+    #[error("contains {0:?} with more than one =: write = in a key as %3D")]
+    SeveralEquals(String),
+    #[error(
+        "contains {0:?} with an invalid database: expected a form such as \
+                     db0=key"
+    )]
+    Database(String),
+}
+
 /// A key or key pattern in a database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
@@ -39,16 +51,14 @@ impl Key {
     ///
     /// # Errors
     /// Fails on an invalid database or an unencoded `=`.
-    pub fn parse(text: &str) -> Result<Vec<Self>, String> {
+    pub fn parse(text: &str) -> Result<Vec<Self>, KeyListError> {
         let mut keys = Vec::new();
         for part in text.split(',').filter(|part| !part.is_empty()) {
             let (database, name) = match part.split('=').collect::<Vec<_>>()[..] {
                 [name] => ("0".to_owned(), name),
                 [database, name] => (database.trim().replace("db", ""), name),
                 _ => {
-                    return Err(format!(
-                        "contains {part:?} with more than one =: write = in a key as %3D"
-                    ));
+                    return Err(KeyListError::SeveralEquals(part.to_owned()));
                 }
             };
             let name = name.trim().replace('+', " ");
@@ -58,10 +68,7 @@ impl Key {
             }
             let database = database.parse().ok().filter(|database| *database >= 0);
             let Some(database) = database else {
-                return Err(format!(
-                    "contains {part:?} with an invalid database: expected a form such as \
-                     db0=key"
-                ));
+                return Err(KeyListError::Database(part.to_owned()));
             };
             keys.push(Self { database, name });
         }

@@ -28,6 +28,10 @@ use std::{
 use protos::prometheus::exposition::Exposition;
 use tokio::time::{Instant, timeout};
 
+pub use self::{
+    address::{AddressError, PasswordError},
+    keys::KeyListError,
+};
 use crate::{
     dial::{Dialer, limited},
     log_once::LogOnce,
@@ -152,7 +156,7 @@ impl Redis {
             }
             Err(error) => Err(error),
         };
-        let error = looked.err().map(Error::into_message);
+        let error = looked.err().map(|error| error.to_string());
         if self.said.should_log("server", error.as_deref()) {
             let (address, why) = (&self.options.address, error.as_deref().unwrap_or_default());
             tracing::warn!("failed to collect metrics from Redis at {address}: {why}");

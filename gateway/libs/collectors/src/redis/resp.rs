@@ -67,20 +67,14 @@ impl Reply {
 }
 
 /// The reason a command failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Error {
     /// The server rejected the command.
+    #[error("{0}")]
     Refused(String),
     /// The connection is no longer usable.
+    #[error("{0}")]
     Broken(String),
-}
-
-impl Error {
-    pub(super) fn into_message(self) -> String {
-        match self {
-            Self::Refused(why) | Self::Broken(why) => why,
-        }
-    }
 }
 
 /// A command: its name and arguments.

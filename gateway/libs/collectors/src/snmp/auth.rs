@@ -7,7 +7,7 @@ use async_snmp::{
 };
 use syntax::Secret;
 
-use super::yaml::Node;
+use super::{ConfigError, DeviceError, yaml::Node};
 
 /// An entry of `auths`.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ const ENCRYPTION: [(&str, PrivProtocol); 6] = [
 ];
 
 impl Auth {
-    pub(super) fn read(node: &Node) -> Result<Self, String> {
+    pub(super) fn read(node: &Node) -> Result<Self, ConfigError> {
         let fields = node.fields(&[
             "community",
             "security_level",
@@ -134,7 +134,7 @@ impl Auth {
     }
 
     /// Builds the client's credentials. `context` overrides the configured context name.
-    pub(super) fn client(&self, context: Option<&str>) -> Result<async_snmp::Auth, String> {
+    pub(super) fn client(&self, context: Option<&str>) -> Result<async_snmp::Auth, DeviceError> {
         let community = self.community.expose();
         match self.version {
             Version::V1 => return Ok(async_snmp::Auth::v1(community)),
@@ -146,9 +146,13 @@ impl Auth {
         if let Security::None = self.security {
             return Ok(user.into());
         }
-        let keys = self.keys.get_or_init(|| self.security.keys()).clone()?;
+        let keys = self
+            .keys
+            .get_or_init(|| self.security.keys())
+            .clone()
+            .map_err(DeviceError::Keys)?;
         let user = user.with_master_keys(keys);
-        user.map(Into::into).map_err(|error| error.to_string())
+        user.map(Into::into).map_err(DeviceError::client)
     }
 
     /// Returns the salt state if the privacy protocol is DES.
@@ -192,7 +196,7 @@ fn protection<P: Copy>(
     chosen: &str,
     known: &[(&str, P)],
     password: &Node,
-) -> Result<Protection<P>, String> {
+) -> Result<Protection<P>, ConfigError> {
     let protocol = known.iter().find(|(name, _)| *name == chosen);
     let Some((_, protocol)) = protocol else {
         let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();

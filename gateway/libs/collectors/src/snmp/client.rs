@@ -21,6 +21,7 @@ use super::{
     auth::{Auth, Version},
     config::Requests,
 };
+use crate::BoxError;
 
 /// The default SNMP agent port.
 const PORT: u16 = 161;
@@ -32,6 +33,44 @@ const OBJECTS_MAX: usize = 1_000_000;
 /// Timeout for DNS resolution and connecting. Shorter than the default scrape timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A device cannot be queried.
+#[derive(Debug, thiserror::Error)]
+pub enum DeviceError {
+    #[error("failed to connect to {host}: {source}")]
+    Connect { host: String, source: Box<Self> },
+    #[error("host name resolves to no address")]
+    NoAddress,
+    #[error("timed out")]
+    ConnectTimeout,
+    #[error(
+        "no response within {0:?}: check the address, the credentials \
+                     and the device's access list"
+    )]
+    Silent(Duration),
+    /// The SNMPv3 keys cannot be derived from the passwords.
+    #[error("{0}")]
+    Keys(String),
+    #[error(transparent)]
+    Client(BoxError),
+}
+
+impl DeviceError {
+    pub(super) fn client(source: impl Into<BoxError>) -> Self {
+        Self::Client(source.into())
+    }
+}
+
+/// The address of a device is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum AddressError {
+    #[error("unsupported transport {0}://: use udp:// or tcp://")]
+    Transport(String),
+    #[error("invalid port in {0:?}: expected a number up to 65535")]
+    Port(String),
+    #[error("missing host in {0:?}")]
+    NoHost(String),
+}
+
 /// The transport and address of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DeviceAddress {
@@ -42,28 +81,25 @@ pub(super) struct DeviceAddress {
 
 impl DeviceAddress {
     /// Parses `host`, `host:port` or `[::1]:port`, optionally prefixed with `udp://` or `tcp://`.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, AddressError> {
         let (transport, place) = text.split_once("://").unwrap_or(("udp", text));
         let is_tcp = match transport {
             "udp" | "udp4" | "udp6" => false,
             "tcp" | "tcp4" | "tcp6" => true,
             other => {
-                return Err(format!(
-                    "unsupported transport {other}://: use udp:// or tcp://"
-                ));
+                return Err(AddressError::Transport(other.to_owned()));
             }
         };
         let (host, port) = match place.rsplit_once(':') {
             Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-                let invalid =
-                    |_| format!("invalid port in {place:?}: expected a number up to 65535");
+                let invalid = |_| AddressError::Port(place.to_owned());
                 (host, port.parse().map_err(invalid)?)
             }
             _ => (place, PORT),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if host.is_empty() {
-            Err(format!("missing host in {text:?}"))
+            Err(AddressError::NoHost(text.to_owned()))
         } else {
             Ok(Self {
                 is_tcp,
@@ -73,10 +109,10 @@ impl DeviceAddress {
         }
     }
 
-    async fn connect(&self, takes_any_source: bool) -> Result<BuiltinTransport, String> {
+    async fn connect(&self, takes_any_source: bool) -> Result<BuiltinTransport, DeviceError> {
         let addresses = tokio::net::lookup_host((&*self.host, self.port)).await;
-        let mut addresses = addresses.map_err(|error| error.to_string())?;
-        let address = addresses.next().ok_or("host name resolves to no address")?;
+        let mut addresses = addresses.map_err(DeviceError::client)?;
+        let address = addresses.next().ok_or(DeviceError::NoAddress)?;
         let transport = if self.is_tcp {
             TcpTransport::connect(address).await.map(Into::into)
         } else {
@@ -88,7 +124,7 @@ impl DeviceAddress {
             let device = socket.and_then(|socket| socket.handle(address));
             device.map(|device| device.strict_source(!takes_any_source).into())
         };
-        transport.map_err(|error| error.to_string())
+        transport.map_err(DeviceError::client)
     }
 }
 
@@ -116,10 +152,13 @@ impl Device {
         context: Option<&str>,
         requests: &Requests,
         engines: Arc<EngineCache>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, DeviceError> {
         let transport = timeout(CONNECT_TIMEOUT, place.connect(requests.takes_any_source)).await;
-        let transport = transport.unwrap_or_else(|_| Err("timed out".to_owned()));
-        let cannot = |why: String| format!("failed to connect to {}: {why}", place.host);
+        let transport = transport.unwrap_or(Err(DeviceError::ConnectTimeout));
+        let cannot = |why| DeviceError::Connect {
+            host: place.host.clone(),
+            source: Box::new(why),
+        };
         let sent = Arc::new(PacketCounts::default());
         let transport = CountingTransport {
             inner: transport.map_err(cannot)?,
@@ -138,7 +177,7 @@ impl Device {
         };
         let mut builder = ClientBuilder::new(auth.client(context)?)
             .request_timeout(requests.timeout)
-            .retry(retry.map_err(|error| error.to_string())?)
+            .retry(retry.map_err(DeviceError::client)?)
             .max_oids_per_request(requests.max_repetitions.max(1) as usize)
             .walk_options(walk)
             .engine_cache(engines);
@@ -147,14 +186,14 @@ impl Device {
         }
         let client = builder.build_with_transport(transport);
         Ok(Self {
-            client: client.map_err(|error| error.to_string())?,
+            client: client.map_err(DeviceError::client)?,
             version: auth.version,
             sent,
         })
     }
 
     /// Gets the objects with these OIDs, omitting those that the device does not have.
-    pub(super) async fn get(&self, oids: &[Oid]) -> Result<Vec<VarBind>, String> {
+    pub(super) async fn get(&self, oids: &[Oid]) -> Result<Vec<VarBind>, DeviceError> {
         let mut found = Vec::new();
         if self.version == Version::V1 {
             // In SNMPv1, one missing object fails the whole request.
@@ -162,25 +201,25 @@ impl Device {
                 match self.client.get(oid).await {
                     Ok(response) => found.extend(response.varbinds),
                     Err(error) if is_absent(&error) => {}
-                    Err(error) => return Err(error.to_string()),
+                    Err(error) => return Err(DeviceError::client(error)),
                 }
             }
         } else if !oids.is_empty() {
             let response = self.client.get_many(oids).await;
-            found = response.map_err(|error| error.to_string())?.varbinds;
+            found = response.map_err(DeviceError::client)?.varbinds;
         }
         found.retain(|object| !object.value.is_exception());
         Ok(found)
     }
 
     /// Returns the subtree under `root`, or `root` itself if it is a leaf.
-    pub(super) async fn walk(&self, root: &Oid) -> Result<Vec<VarBind>, String> {
+    pub(super) async fn walk(&self, root: &Oid) -> Result<Vec<VarBind>, DeviceError> {
         let walk = self.client.walk(root.clone());
-        let walk = walk.map_err(|error| error.to_string())?;
+        let walk = walk.map_err(DeviceError::client)?;
         match walk.collect().await {
             Ok(found) if found.is_empty() => self.get(std::slice::from_ref(root)).await,
             Ok(found) => Ok(found),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(DeviceError::client(error)),
         }
     }
 }

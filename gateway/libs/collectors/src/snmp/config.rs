@@ -7,9 +7,19 @@ use regex::Regex;
 use syntax::stdlib::parse_yaml_texts;
 
 use super::{auth::Auth, text::Type, yaml::Node};
+use crate::BoxError;
 
 /// Compiles a pattern in Go's syntax.
-pub type Compile<'c> = &'c dyn Fn(&str) -> Result<Regex, String>;
+pub type Compile<'c> = &'c dyn Fn(&str) -> Result<Regex, BoxError>;
+
+/// An `snmp_exporter` configuration is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error("{0}")]
+    Yaml(String),
+    #[error("{path} {reason}")]
+    Invalid { path: String, reason: String },
+}
 
 /// The contents of an `snmp.yml` file.
 #[derive(Clone, Debug, Default)]
@@ -131,8 +141,8 @@ impl Config {
     /// # Errors
     /// Describes the problem and its location. Never includes values, because the file contains
     /// passwords.
-    pub fn parse(text: &str, compile: Compile) -> Result<Self, String> {
-        let value = parse_yaml_texts(text)?;
+    pub fn parse(text: &str, compile: Compile) -> Result<Self, ConfigError> {
+        let value = parse_yaml_texts(text).map_err(ConfigError::Yaml)?;
         let root = Node::new(&value);
         let fields = root.fields(&["auths", "modules", "version"])?;
         let auths = fields.get("auths").entries()?.into_iter();
@@ -141,8 +151,8 @@ impl Config {
         let modules =
             modules.map(|(name, node)| Ok((name, Arc::new(Module::read(&node, compile)?))));
         Ok(Self {
-            auths: auths.collect::<Result<_, String>>()?,
-            modules: modules.collect::<Result<_, String>>()?,
+            auths: auths.collect::<Result<_, ConfigError>>()?,
+            modules: modules.collect::<Result<_, ConfigError>>()?,
         })
     }
 
@@ -169,7 +179,7 @@ impl Config {
 }
 
 impl Module {
-    fn read(node: &Node, compile: Compile) -> Result<Self, String> {
+    fn read(node: &Node, compile: Compile) -> Result<Self, ConfigError> {
         let fields = node.fields(&[
             "walk",
             "get",
@@ -210,7 +220,7 @@ impl Module {
 }
 
 impl Filter {
-    fn read(node: &Node, compile: Compile) -> Result<Self, String> {
+    fn read(node: &Node, compile: Compile) -> Result<Self, ConfigError> {
         let fields = node.fields(&["oid", "targets", "values"])?;
         let values = fields.get("values").list()?;
         Ok(Self {
@@ -225,7 +235,7 @@ impl Filter {
 }
 
 impl Metric {
-    fn read(node: &Node, compile: Compile) -> Result<Self, String> {
+    fn read(node: &Node, compile: Compile) -> Result<Self, ConfigError> {
         let fields = node.fields(&[
             "name",
             "oid",
@@ -260,7 +270,7 @@ impl Metric {
             let extracts = extracts
                 .iter()
                 .map(|extract| Extract::read(extract, compile));
-            Ok((name, extracts.collect::<Result<_, String>>()?))
+            Ok((name, extracts.collect::<Result<_, ConfigError>>()?))
         });
         Ok(Self {
             name: fields.get("name").text()?,
@@ -269,7 +279,7 @@ impl Metric {
             kind,
             indexes: indexes.iter().map(Index::read).collect::<Result<_, _>>()?,
             lookups: lookups.iter().map(Lookup::read).collect::<Result<_, _>>()?,
-            extracts: extracts.collect::<Result<_, String>>()?,
+            extracts: extracts.collect::<Result<_, ConfigError>>()?,
             names: fields.get("enum_values").enumeration()?,
             offset: fields.get("offset").parse("a number", 0.0)?,
             scale: fields.get("scale").parse("a number", 0.0)?,
@@ -279,7 +289,7 @@ impl Metric {
 }
 
 impl Index {
-    fn read(node: &Node) -> Result<Self, String> {
+    fn read(node: &Node) -> Result<Self, ConfigError> {
         let fields = node.fields(&["labelname", "type", "fixed_size", "implied", "enum_values"])?;
         Ok(Self {
             label: fields.get("labelname").text()?,
@@ -292,7 +302,7 @@ impl Index {
 }
 
 impl Lookup {
-    fn read(node: &Node) -> Result<Self, String> {
+    fn read(node: &Node) -> Result<Self, ConfigError> {
         let fields = node.fields(&[
             "labels",
             "labelname",
@@ -319,7 +329,7 @@ impl Lookup {
 }
 
 impl Extract {
-    fn read(node: &Node, compile: Compile) -> Result<Self, String> {
+    fn read(node: &Node, compile: Compile) -> Result<Self, ConfigError> {
         let fields = node.fields(&["regex", "value"])?;
         let value = fields.get("value");
         let pattern = fields.get("regex");
@@ -335,16 +345,16 @@ impl Extract {
     }
 }
 
-fn text_type(node: &Node) -> Result<Type, String> {
+fn text_type(node: &Node) -> Result<Type, ConfigError> {
     let name = node.text()?;
     Type::of(&name).ok_or_else(|| node.invalid(format!("has the unknown type {name:?}")))
 }
 
-fn oids(node: &Node) -> Result<Vec<Oid>, String> {
+fn oids(node: &Node) -> Result<Vec<Oid>, ConfigError> {
     node.list()?.iter().map(oid).collect()
 }
 
-fn oid(node: &Node) -> Result<Oid, String> {
+fn oid(node: &Node) -> Result<Oid, ConfigError> {
     let text = node.text()?;
     let parsed = Oid::parse(text.trim_start_matches('.'));
     parsed.map_err(|_| node.invalid("must be an object identifier, such as 1.3.6.1.2.1.2"))

@@ -23,10 +23,32 @@ use self::{
     samples::SeenSeries,
     scrape::Scraped,
 };
+pub use self::{
+    client::{AddressError, DeviceError},
+    config::ConfigError,
+};
 use crate::{files::count, page::Page};
 
 /// Where to get modules that are not built in.
 const MORE_MODULES: &str = "the snmp.yml of https://github.com/prometheus/snmp_exporter/releases";
+
+/// A request is invalid, or none of its modules could be scraped.
+#[derive(Debug, thiserror::Error)]
+pub enum ScrapeError {
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    #[error("unknown auth {name:?}: expected one of {known}")]
+    UnknownAuth { name: String, known: String },
+    #[error(
+        "unknown module {name:?}: expected one of {known}. For more modules, set \
+                 config_file to {MORE_MODULES}"
+    )]
+    UnknownModule { name: String, known: String },
+    #[error("module {name}: {source}")]
+    Module { name: String, source: DeviceError },
+    #[error("{}", crate::join_errors(.0))]
+    AllFailed(Vec<Self>),
+}
 
 /// Scrapes SNMP devices.
 #[derive(Debug)]
@@ -70,7 +92,7 @@ impl Config {
     ///
     /// # Errors
     /// If the embedded file is invalid, which a test rules out.
-    pub fn built_in(compile: Compile) -> Result<Self, String> {
+    pub fn built_in(compile: Compile) -> Result<Self, ConfigError> {
         Self::parse(include_str!("modules.yml"), compile)
     }
 }
@@ -94,14 +116,14 @@ impl Snmp {
         &self,
         request: &Request,
         exposition: &mut Exposition,
-    ) -> Result<(), String> {
+    ) -> Result<(), ScrapeError> {
         let place = DeviceAddress::parse(&request.device)?;
         let auth = self.auth(&request.auth)?;
         let modules = request
             .modules
             .iter()
             .map(|name| Ok((name, self.module(name)?)));
-        let modules = modules.collect::<Result<Vec<_>, String>>()?;
+        let modules = modules.collect::<Result<Vec<_>, ScrapeError>>()?;
         let scrapes = modules.iter().map(|(name, module)| {
             let requests = module.requests.with(&request.settings);
             let (place, context) = (&place, request.context.as_deref());
@@ -129,48 +151,52 @@ impl Snmp {
                     module.write_metrics(&scraped.objects, &mut written, &mut page);
                     scraped.write_metrics(begun, &labels, &mut page);
                 }
-                Err(why) => faults.push(format!("module {name}: {why}")),
+                Err(why) => faults.push(ScrapeError::Module {
+                    name: name.clone(),
+                    source: why,
+                }),
             }
         }
-        let why = faults.join("; ");
-        match is_answered {
-            false => Err(why),
-            true if why.is_empty() => Ok(()),
-            true => {
-                tracing::warn!(
-                    device = request.device,
-                    "failed to scrape some modules: {why}"
-                );
-                Ok(())
-            }
+        if !is_answered {
+            return Err(ScrapeError::AllFailed(faults));
         }
+        if !faults.is_empty() {
+            let why = crate::join_errors(&faults);
+            tracing::warn!(
+                device = request.device,
+                "failed to scrape some modules: {why}"
+            );
+        }
+        Ok(())
     }
 
-    fn auth(&self, name: &str) -> Result<&Auth, String> {
+    fn auth(&self, name: &str) -> Result<&Auth, ScrapeError> {
         let known = || self.config.auths().collect::<Vec<_>>().join(", ");
         let found = self.config.auths.get(name);
         found
             .map(|auth| &**auth)
-            .ok_or_else(|| format!("unknown auth {name:?}: expected one of {}", known()))
+            .ok_or_else(|| ScrapeError::UnknownAuth {
+                name: name.to_owned(),
+                known: known(),
+            })
     }
 
-    fn module(&self, name: &str) -> Result<&Module, String> {
+    fn module(&self, name: &str) -> Result<&Module, ScrapeError> {
         let known = || self.config.modules().collect::<Vec<_>>().join(", ");
         let found = self.config.modules.get(name);
-        found.map(|module| &**module).ok_or_else(|| {
-            format!(
-                "unknown module {name:?}: expected one of {}. For more modules, set \
-                 config_file to {MORE_MODULES}",
-                known()
-            )
-        })
+        found
+            .map(|module| &**module)
+            .ok_or_else(|| ScrapeError::UnknownModule {
+                name: name.to_owned(),
+                known: known(),
+            })
     }
 
     /// Validates the address, modules and credentials of a request.
     ///
     /// # Errors
     /// Reports the first unknown name and lists the known ones.
-    pub fn check(&self, request: &Request) -> Result<(), String> {
+    pub fn check(&self, request: &Request) -> Result<(), ScrapeError> {
         DeviceAddress::parse(&request.device)?;
         self.auth(&request.auth)?;
         let mut modules = request.modules.iter();

@@ -13,7 +13,7 @@ use tracing::{instrument::WithSubscriber, subscriber::NoSubscriber};
 
 use super::{
     auth::Auth,
-    client::{Device, DeviceAddress, PacketCounts},
+    client::{Device, DeviceAddress, DeviceError, PacketCounts},
     config::{Filter, Module, Requests},
     samples::Objects,
     text::{Type, value_text},
@@ -41,7 +41,7 @@ impl Module {
         context: Option<&str>,
         requests: &Requests,
         engines: Arc<EngineCache>,
-    ) -> Result<Scraped, String> {
+    ) -> Result<Scraped, DeviceError> {
         let begun = Instant::now();
         let device = Device::connect(place, auth, context, requests, engines).await?;
         let silence_max = SILENCE_MAX.max(requests.timeout);
@@ -50,8 +50,7 @@ impl Module {
         let found = tokio::select! {
             found = answers => found?,
             () = silence(&device.sent, silence_max) => {
-                return Err(format!("no response within {silence_max:?}: check the address, the credentials \
-                     and the device's access list"));
+                return Err(DeviceError::Silent(silence_max));
             }
         };
         Ok(Scraped {
@@ -66,7 +65,7 @@ impl Module {
         })
     }
 
-    async fn fetch(&self, device: &Device) -> Result<Vec<VarBind>, String> {
+    async fn fetch(&self, device: &Device) -> Result<Vec<VarBind>, DeviceError> {
         let rows = self.rows(device).await;
         let is_filtered = |oid: &Oid| rows.keys().any(|column| oid.starts_with(column));
         let mut get: Vec<Oid> = self

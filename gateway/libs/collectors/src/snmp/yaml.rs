@@ -1,9 +1,11 @@
 //! Reads values from YAML and reports the path of invalid ones. Errors never include values,
 //! because a misplaced password would leak.
 
-use std::{collections::BTreeMap, str::FromStr, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, str::FromStr, time::Duration};
 
 use syntax::{parse_duration, value::Value};
+
+use super::ConfigError;
 
 /// A value and its path, such as `modules.if_mib.walk[0]`.
 pub(super) struct Node<'a> {
@@ -28,9 +30,12 @@ impl<'a> Node<'a> {
         Self { value, place }
     }
 
-    /// Builds an error message prefixed with the path.
-    pub(super) fn invalid(&self, why: impl AsRef<str>) -> String {
-        format!("{} {}", self.place, why.as_ref())
+    /// Returns an error that names the path of this node.
+    pub(super) fn invalid(&self, reason: impl Display) -> ConfigError {
+        ConfigError::Invalid {
+            path: self.place.clone(),
+            reason: reason.to_string(),
+        }
     }
 
     /// Whether the value is null or missing.
@@ -39,7 +44,7 @@ impl<'a> Node<'a> {
     }
 
     /// Returns the fields of a map, rejecting any that are not in `known`.
-    pub(super) fn fields(&self, known: &[&str]) -> Result<Fields<'_, 'a>, String> {
+    pub(super) fn fields(&self, known: &[&str]) -> Result<Fields<'_, 'a>, ConfigError> {
         let all = self.entries()?;
         if let Some((name, _)) = all.iter().find(|(name, _)| !known.contains(&&**name)) {
             return Err(self.invalid(format!(
@@ -51,7 +56,7 @@ impl<'a> Node<'a> {
     }
 
     /// Returns the entries of a map with arbitrary keys.
-    pub(super) fn entries(&self) -> Result<Vec<(String, Self)>, String> {
+    pub(super) fn entries(&self) -> Result<Vec<(String, Self)>, ConfigError> {
         match self.value {
             Value::Null => Ok(Vec::new()),
             Value::Object(object) => Ok(object
@@ -62,7 +67,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    pub(super) fn list(&self) -> Result<Vec<Self>, String> {
+    pub(super) fn list(&self) -> Result<Vec<Self>, ConfigError> {
         match self.value {
             Value::Null => Ok(Vec::new()),
             Value::Array(values) => {
@@ -76,7 +81,7 @@ impl<'a> Node<'a> {
     }
 
     /// Returns a scalar as written, or an empty string for null.
-    pub(super) fn text(&self) -> Result<String, String> {
+    pub(super) fn text(&self) -> Result<String, ConfigError> {
         match self.value {
             Value::Null => Ok(String::new()),
             Value::String(text) => Ok(text.to_string()),
@@ -84,12 +89,12 @@ impl<'a> Node<'a> {
         }
     }
 
-    pub(super) fn texts(&self) -> Result<Vec<String>, String> {
+    pub(super) fn texts(&self) -> Result<Vec<String>, ConfigError> {
         self.list()?.iter().map(Self::text).collect()
     }
 
     /// Parses a scalar, or returns `usual` if it is absent.
-    pub(super) fn parse<T: FromStr>(&self, what: &str, default: T) -> Result<T, String> {
+    pub(super) fn parse<T: FromStr>(&self, what: &str, default: T) -> Result<T, ConfigError> {
         if self.is_absent() {
             return Ok(default);
         }
@@ -97,7 +102,7 @@ impl<'a> Node<'a> {
         parsed.map_err(|_| self.invalid(format!("must be {what}")))
     }
 
-    pub(super) fn duration(&self, default: Duration) -> Result<Duration, String> {
+    pub(super) fn duration(&self, default: Duration) -> Result<Duration, ConfigError> {
         if self.is_absent() {
             return Ok(default);
         }
@@ -106,7 +111,7 @@ impl<'a> Node<'a> {
     }
 
     /// Parses a map from integers to names.
-    pub(super) fn enumeration(&self) -> Result<BTreeMap<i64, String>, String> {
+    pub(super) fn enumeration(&self) -> Result<BTreeMap<i64, String>, ConfigError> {
         let entries = self.entries()?.into_iter();
         let named = entries.map(|(number, name)| {
             let number = number.parse();

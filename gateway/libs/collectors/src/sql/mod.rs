@@ -1,5 +1,6 @@
 //! Declarative SQL metrics: a [`Table`] defines a query and maps its columns to labels and metrics.
 
+pub(crate) mod error;
 mod pool;
 mod server;
 #[cfg(test)]
@@ -8,8 +9,9 @@ mod testing;
 use protos::prometheus::{MetricKind, exposition::Exposition, format_float};
 
 pub(crate) use crate::log_once::LogOnce;
+pub(crate) use error::{ConnectError, QueryError};
 pub(crate) use pool::{Lease, Pool};
-pub(crate) use server::{Connection, PING, PlannedQuery, Query, QueryError, QueryResult, Server};
+pub(crate) use server::{Connection, PING, PlannedQuery, Query, QueryResult, Server};
 #[cfg(test)]
 pub(crate) use testing::missing;
 

@@ -11,7 +11,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Connection, PING, Query, QueryError, Rows};
+use super::{ConnectError, Connection, PING, Query, QueryError, Rows};
 
 /// Timeouts for logging in and for checking an idle connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ impl<C: Connection> Pool<C> {
     ///
     /// # Errors
     /// If connecting or logging in fails.
-    pub(crate) async fn lease(&self) -> Result<Lease<'_, C>, String> {
+    pub(crate) async fn lease(&self) -> Result<Lease<'_, C>, ConnectError> {
         let place = self.place().await?;
         let kept = self.idle(Vec::pop);
         if let Some(connection) = kept {
@@ -67,7 +67,7 @@ impl<C: Connection> Pool<C> {
     ///
     /// # Errors
     /// If connecting or logging in fails.
-    pub(crate) async fn visit(&self, source: &C::Source) -> Result<Lease<'_, C>, String> {
+    pub(crate) async fn visit(&self, source: &C::Source) -> Result<Lease<'_, C>, ConnectError> {
         let place = self.place().await?;
         self.open(source, place, false).await
     }
@@ -79,18 +79,15 @@ impl<C: Connection> Pool<C> {
     pub(crate) async fn run_query(
         &self,
         sql: impl FnOnce(&C) -> String + Send,
-    ) -> Result<Rows, String> {
+    ) -> Result<Rows, QueryError> {
         let mut lease = self.lease().await?;
         let sql = sql(lease.connection());
-        lease
-            .run_query(&sql)
-            .await
-            .map_err(|fault| fault.to_string())
+        lease.run_query(&sql).await
     }
 
-    async fn place(&self) -> Result<SemaphorePermit<'_>, String> {
+    async fn place(&self) -> Result<SemaphorePermit<'_>, ConnectError> {
         let place = self.permits.acquire().await;
-        place.map_err(|error| error.to_string())
+        place.map_err(ConnectError::failed)
     }
 
     async fn open<'p>(
@@ -98,7 +95,7 @@ impl<C: Connection> Pool<C> {
         source: &C::Source,
         place: SemaphorePermit<'p>,
         is_kept: bool,
-    ) -> Result<Lease<'p, C>, String> {
+    ) -> Result<Lease<'p, C>, ConnectError> {
         let connection = C::open(source, Instant::now() + CONNECT_TIMEOUT).await?;
         Ok(self.leased(connection, place, is_kept))
     }
@@ -198,7 +195,7 @@ mod tests {
     impl Connection for MockConnection {
         type Source = Arc<LoginCounter>;
 
-        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, String> {
+        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, ConnectError> {
             place.0.fetch_add(1, Ordering::Relaxed);
             Ok(Self)
         }
@@ -228,7 +225,7 @@ mod tests {
             opened()
         });
         assert_eq!(
-            (hung.unwrap_err().as_str(), answered),
+            (&*hung.unwrap_err().to_string(), answered),
             ("query timed out", 2)
         );
         // The hung connection is discarded and the other is reused.

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::Rows;
+use super::{ConnectError, QueryError, Rows};
 
 /// Timeout for checking an idle connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ pub(crate) trait Connection: Sized + Send {
     fn open(
         source: &Self::Source,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Self, String>> + Send;
+    ) -> impl Future<Output = Result<Self, ConnectError>> + Send;
 
     /// Runs a query, giving up at `deadline`.
     fn query(
@@ -48,23 +48,6 @@ pub(crate) struct Query {
     pub timeout: Option<Duration>,
 }
 
-/// The reason a query failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum QueryError {
-    /// The query timed out.
-    #[error("query timed out")]
-    Timeout,
-    /// The connection was lost.
-    #[error("{0}")]
-    Connection(String),
-    /// The server rejected the query.
-    #[error("{0}")]
-    Rejected(String),
-    /// The server lacks the queried table or feature.
-    #[error("not supported by this server")]
-    Unsupported,
-}
-
 /// A query to run during a scrape. `part` tells the caller how to handle the result.
 #[derive(Debug)]
 pub(crate) struct PlannedQuery<P> {
@@ -79,7 +62,7 @@ pub(crate) struct PlannedQuery<P> {
 pub(crate) struct QueryResult<P> {
     pub part: P,
     pub name: String,
-    pub result: Result<Rows, String>,
+    pub result: Result<Rows, QueryError>,
     pub took: Duration,
 }
 
@@ -124,7 +107,7 @@ impl<C: Connection> Server<C> {
         &self,
         plan: impl FnOnce(&C) -> (T, Vec<PlannedQuery<P>>) + Send,
         deadline: Instant,
-    ) -> Result<(T, Vec<QueryResult<P>>), String> {
+    ) -> Result<(T, Vec<QueryResult<P>>), ConnectError> {
         let first = self.connect(deadline).await?;
         let (about, mut planned_queries) = plan(&first);
         let mut connection = Ok(first);
@@ -138,7 +121,7 @@ impl<C: Connection> Server<C> {
                     self.run_query(connection, &query, half(begun, deadline))
                         .await
                 }
-                Err(why) => Err(QueryError::Connection(String::clone(why))),
+                Err(why) => Err(QueryError::Connection(ConnectError::to_string(why))),
             };
             if matches!(result, Err(QueryError::Timeout | QueryError::Connection(_)))
                 && connection.is_ok()
@@ -150,9 +133,9 @@ impl<C: Connection> Server<C> {
                 Err(QueryError::Unsupported) => Ok(Rows::default()),
                 Err(QueryError::Timeout) => {
                     self.state(|state| state.slow.insert(name.clone()));
-                    Err("query timed out".to_owned())
+                    Err(QueryError::Timeout)
                 }
-                Err(QueryError::Connection(why) | QueryError::Rejected(why)) => Err(why),
+                Err(error) => Err(error),
             };
             answers.push(QueryResult {
                 part,
@@ -166,7 +149,7 @@ impl<C: Connection> Server<C> {
     }
 
     /// Returns the idle connection if it still works, otherwise a new one.
-    async fn connect(&self, deadline: Instant) -> Result<C, String> {
+    async fn connect(&self, deadline: Instant) -> Result<C, ConnectError> {
         let kept = self.state(|state| state.connection.take());
         if let Some(mut kept) = kept {
             let ping = Query {
@@ -234,7 +217,7 @@ mod tests {
     impl Connection for MockConnection {
         type Source = Arc<LoginCounter>;
 
-        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, String> {
+        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, ConnectError> {
             place.0.fetch_add(1, Ordering::Relaxed);
             Ok(Self)
         }

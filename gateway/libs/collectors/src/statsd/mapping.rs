@@ -28,6 +28,43 @@ const AGE: Duration = Duration::from_secs(600);
 /// Default `age_buckets` of a summary.
 const AGE_STEPS: usize = 5;
 
+/// A mapping is invalid. The message follows the mapping's pattern.
+#[derive(Debug, thiserror::Error)]
+pub enum RuleError {
+    #[error("has no metric name")]
+    NoName,
+    #[error("has the invalid metric name {0:?}")]
+    MetricName(String),
+    #[error("has the invalid label name {0:?}")]
+    LabelName(String),
+    #[error("is a histogram but has summary_options")]
+    HistogramWithSummaryOptions,
+    #[error("is a summary but has histogram_options")]
+    SummaryWithHistogramOptions,
+    #[error("sets buckets twice: keep only those in histogram_options")]
+    BucketsTwice,
+    #[error("sets quantiles twice: keep only those in summary_options")]
+    QuantilesTwice,
+    #[error(
+        "is not a valid glob: * must be a whole segment, and other special characters need \
+         match_type: regex"
+    )]
+    Glob,
+    #[error("is not a regular expression: {0}")]
+    Pattern(#[source] syntax::pattern::PatternError),
+    #[error("is not a regular expression: {}", .0.to_string().lines().last().unwrap_or_default())]
+    Regex(#[source] regex::Error),
+}
+
+/// A mapping configuration is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum MappingError {
+    #[error(transparent)]
+    Yaml(#[from] Box<serde_saphyr::Error>),
+    #[error("the mapping for {pattern:?} {source}")]
+    Rule { pattern: String, source: RuleError },
+}
+
 /// How observations are aggregated.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Aggregation {
@@ -92,16 +129,19 @@ impl Mappings {
     ///
     /// # Errors
     /// If the YAML or a mapping is invalid.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, MappingError> {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
-        let mut file: File = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+        let mut file: File = serde_saphyr::from_str(text).map_err(Box::new)?;
         file.defaults.adopt_old_names();
         let mut rules = Vec::new();
         for entry in &file.mappings {
             let rule = entry.rule(&file.defaults);
-            let rule = rule.map_err(|why| format!("the mapping for {:?} {why}", entry.r#match))?;
+            let rule = rule.map_err(|why| MappingError::Rule {
+                pattern: entry.r#match.clone(),
+                source: why,
+            })?;
             let is_regex = entry.is_regex(&file.defaults);
             // Globs are tried before regular expressions. With glob ordering disabled, the glob
             // whose leading segments are more specific wins.
@@ -237,16 +277,16 @@ impl Entry {
         self.match_type.unwrap_or(defaults.match_type) == Match::Regex
     }
 
-    fn rule(&self, defaults: &Defaults) -> Result<Rule, String> {
+    fn rule(&self, defaults: &Defaults) -> Result<Rule, RuleError> {
         let is_dropped = self.action == Action::Drop;
         if self.name.is_empty() && !is_dropped {
-            return Err("has no metric name".to_owned());
+            return Err(RuleError::NoName);
         }
         if !is_name(&self.name, true) && !is_dropped {
-            return Err(format!("has the invalid metric name {:?}", self.name));
+            return Err(RuleError::MetricName(self.name.clone()));
         }
         if let Some(label) = self.labels.keys().find(|label| !is_name(label, false)) {
-            return Err(format!("has the invalid label name {label:?}"));
+            return Err(RuleError::LabelName(label.to_owned()));
         }
         let observer = self
             .observer_type
@@ -255,16 +295,16 @@ impl Entry {
         let (histogram, summary) = (&self.histogram_options, &self.summary_options);
         match observer {
             Some(Observer::Histogram) if summary.is_some() => {
-                return Err("is a histogram but has summary_options".to_owned());
+                return Err(RuleError::HistogramWithSummaryOptions);
             }
             Some(Observer::Summary) if histogram.is_some() => {
-                return Err("is a summary but has histogram_options".to_owned());
+                return Err(RuleError::SummaryWithHistogramOptions);
             }
             _ => {}
         }
         let buckets = match histogram {
             Some(options) if !options.buckets.is_empty() && !self.buckets.is_empty() => {
-                return Err("sets buckets twice: keep only those in histogram_options".to_owned());
+                return Err(RuleError::BucketsTwice);
             }
             Some(options) if !options.buckets.is_empty() => &options.buckets,
             _ => &self.buckets,
@@ -272,7 +312,7 @@ impl Entry {
         let mut summary = summary.clone().unwrap_or_default();
         match (summary.quantiles.is_empty(), self.quantiles.is_empty()) {
             (false, false) => {
-                return Err("sets quantiles twice: keep only those in summary_options".to_owned());
+                return Err(RuleError::QuantilesTwice);
             }
             (true, _) => summary.quantiles.clone_from(&self.quantiles),
             _ => {}
@@ -312,33 +352,26 @@ fn is_name(text: &str, with_references: bool) -> bool {
 }
 
 /// Compiles a glob of dot-separated segments, each of which may be `*`.
-fn glob(source: &str) -> Result<Regex, String> {
+fn glob(source: &str) -> Result<Regex, RuleError> {
     let is_letter = |letter: char| letter.is_ascii_alphanumeric() || ['_', '-'].contains(&letter);
     let parts = source.split('.').map(|part| match part {
         "*" => Some("([^.]*)"),
         part => (!part.is_empty() && part.chars().all(is_letter)).then_some(part),
     });
     let parts: Option<Vec<&str>> = parts.collect();
-    let parts = parts.ok_or(
-        "is not a valid glob: * must be a whole segment, and other special characters need \
-         match_type: regex",
-    )?;
+    let parts = parts.ok_or(RuleError::Glob)?;
     compile(&format!("^{}$", parts.join(r"\.")))
 }
 
 /// Compiles a regular expression in Go's syntax.
-fn regex(source: &str) -> Result<Regex, String> {
+fn regex(source: &str) -> Result<Regex, RuleError> {
     let translated = translate(source);
-    compile(&translated.map_err(|error| format!("is not a regular expression: {error}"))?)
+    compile(&translated.map_err(RuleError::Pattern)?)
 }
 
-fn compile(source: &str) -> Result<Regex, String> {
+fn compile(source: &str) -> Result<Regex, RuleError> {
     let compiled = RegexBuilder::new(source).size_limit(COMPILED_BYTES).build();
-    compiled.map_err(|error| {
-        let error = error.to_string();
-        let last = error.lines().last().unwrap_or_default();
-        format!("is not a regular expression: {last}")
-    })
+    compiled.map_err(RuleError::Regex)
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use crate::page::Page;
 use line::{Event, Kind};
 use mapping::Outcome;
+pub use mapping::{MappingError, RuleError};
 use store::{Store, StoreError};
 
 /// The aggregated state of all events received so far.

@@ -26,7 +26,8 @@ pub(super) fn filesystem(unix: &Unix, page: &mut Page) -> Result<(), CollectErro
             ))
         });
     for (mount, size) in unix.mounts.sizes(chosen, options.mount_timeout) {
-        write_metrics(page, &mount, size.as_ref().map_err(|error| &**error));
+        let size = size.map_err(|error| error.to_string());
+        write_metrics(page, &mount, size.as_ref().map_err(String::as_str));
     }
     Ok(())
 }

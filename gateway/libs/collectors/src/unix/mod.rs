@@ -68,6 +68,7 @@ use tokio::{
 pub use self::{ntp::NtpOptions, perf::PerfOptions, supervisord::Supervisor};
 pub use crate::files::Paths;
 use crate::{dial::LIMIT, mounts::Mounts, page::Page};
+pub use supervisord::SupervisorError;
 
 /// Options of the host collectors. A filter without patterns matches everything.
 #[derive(Clone, Debug, Default)]

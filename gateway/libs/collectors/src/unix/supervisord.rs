@@ -15,6 +15,7 @@ use url::{Position, Url};
 
 use super::{CollectError, Unix, block_on};
 use crate::{
+    BoxError,
     dial::{Dialer, LIMIT},
     files::number,
     page::Page,
@@ -28,6 +29,19 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// The states in which a process exists: starting, running and stopping.
 const UP: [f64; 3] = [10.0, 20.0, 40.0];
+
+/// The URL of supervisord is invalid, or its dialer cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum SupervisorError {
+    #[error("invalid url: {0}")]
+    Url(#[source] url::ParseError),
+    #[error("url must begin with http://, https:// or unix:///")]
+    Scheme,
+    #[error(transparent)]
+    Credentials(#[from] http::header::InvalidHeaderValue),
+    #[error(transparent)]
+    Dialer(BoxError),
+}
 
 /// A client for supervisord's XML-RPC endpoint.
 #[derive(Clone, Debug)]
@@ -47,9 +61,9 @@ impl Supervisor {
     /// If the URL is invalid. The message omits the URL, which may contain a password.
     pub fn new(
         url: &str,
-        dialer: impl FnOnce(bool) -> Result<Dialer, String>,
-    ) -> Result<Self, String> {
-        let url = Url::parse(url).map_err(|error| format!("invalid url: {error}"))?;
+        dialer: impl FnOnce(bool) -> Result<Dialer, BoxError>,
+    ) -> Result<Self, SupervisorError> {
+        let url = Url::parse(url).map_err(SupervisorError::Url)?;
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy();
         let (place, target) = match (url.scheme(), url.host_str(), url.port_or_known_default()) {
             ("http" | "https", Some(host), Some(port)) => (
@@ -59,7 +73,7 @@ impl Supervisor {
             ("unix", ..) if url.path().starts_with('/') => {
                 (decoded(url.path()).into_owned(), "/RPC2")
             }
-            _ => return Err("url must begin with http://, https:// or unix:///".to_owned()),
+            _ => return Err(SupervisorError::Scheme),
         };
         let mut authorization = None;
         if !url.username().is_empty() {
@@ -69,12 +83,10 @@ impl Supervisor {
                 decoded(url.password().unwrap_or_default())
             );
             let value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(login)));
-            authorization
-                .insert(value.map_err(|error| error.to_string())?)
-                .set_sensitive(true);
+            authorization.insert(value?).set_sensitive(true);
         }
         Ok(Self {
-            dialer: dialer(url.scheme() == "https")?,
+            dialer: dialer(url.scheme() == "https").map_err(SupervisorError::Dialer)?,
             place,
             target: target.to_owned(),
             authorization,
@@ -100,7 +112,7 @@ impl Supervisor {
             .dialer
             .dial(&self.place, LIMIT)
             .await
-            .map_err(CollectError::Failed)?;
+            .map_err(CollectError::failed)?;
         let broken = |error: hyper::Error| CollectError::at(&self.place, &error);
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await

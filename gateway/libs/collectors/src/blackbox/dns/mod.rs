@@ -3,7 +3,7 @@
 mod names;
 mod records;
 
-use std::{net::SocketAddr, time::Duration};
+use std::{io, net::SocketAddr, time::Duration};
 
 use hickory_resolver::proto::{
     op::{Message, Query},
@@ -19,10 +19,11 @@ use tokio::{
 use super::{
     address,
     report::{Gauge, Report, Step},
-    settings::{Check, Pattern, Protocol, null_as_default},
-    tcp::{connect, source_address, split},
-    tls::{TlsSettings, encrypt},
+    settings::{Check, Pattern, PatternError, Protocol, null_as_default},
+    tcp::{SocketError, connect, source_address, split},
+    tls::{TlsError, TlsSettings, encrypt},
 };
+use crate::{BoxError, blackbox::settings::SettingsError};
 
 const DURATION: Gauge = Gauge::new(
     "probe_dns_duration_seconds",
@@ -53,6 +54,62 @@ const SOA: u16 = 6;
 
 /// Maximum size of a DNS message.
 const MESSAGE_BYTES: usize = 65_535;
+
+/// A DNS probe failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DnsError {
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error(transparent)]
+    Socket(#[from] SocketError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error("dns_over_tls needs transport_protocol tcp")]
+    TlsOverUdp,
+    #[error("transport_protocol {0:?} is neither udp nor tcp")]
+    Transport(String),
+    #[error("query_name {name:?} is not a valid domain name: {source}")]
+    QueryName { name: String, source: BoxError },
+    #[error(transparent)]
+    Encode(BoxError),
+    #[error("failed to query {address}: {source}")]
+    Udp {
+        address: SocketAddr,
+        source: io::Error,
+    },
+    #[error("connection failed: {0}")]
+    Tcp(#[source] io::Error),
+    #[error("invalid DNS response: {0}")]
+    Decode(#[source] BoxError),
+    #[error("the response ID does not match the query")]
+    WrongId,
+    #[error("valid_rcodes contains the unknown response code {0:?}")]
+    UnknownRcode(String),
+    #[error("response code {0} is not in valid_rcodes")]
+    Rcode(String),
+    #[error("{section} records: {source}")]
+    Records {
+        section: &'static str,
+        source: RecordsError,
+    },
+}
+
+/// The records of a section violate a validation rule.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecordsError {
+    #[error(transparent)]
+    Pattern(#[from] PatternError),
+    #[error("the section is empty, but {0} is set")]
+    Empty(&'static str),
+    #[error("a record matches fail_if_matches_regexp: {0:?}")]
+    Matches(Vec<String>),
+    #[error("a record does not match fail_if_not_matches_regexp: {0:?}")]
+    NotMatches(Vec<String>),
+    #[error("not all records match fail_if_all_match_regexp: {0:?}")]
+    NotAllMatch(Vec<String>),
+    #[error("no record matches fail_if_none_matches_regexp: {0:?}")]
+    NoneMatches(Vec<String>),
+}
 
 /// The `dns` section of a module.
 #[derive(Clone, Debug, Deserialize)]
@@ -101,24 +158,26 @@ impl Default for DnsSettings {
 }
 
 impl Check for DnsSettings {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()?;
         if self.query_name.is_empty() {
-            return Err("query name must be set for DNS module".to_owned());
+            return Err(SettingsError::Constraint(
+                "query name must be set for DNS module",
+            ));
         }
         let (class, kind) = (&self.query_class, &self.query_type);
         if !class.is_empty() && names::class_number(class).is_none() {
-            return Err(format!("query class '{class}' is not valid"));
+            return Err(SettingsError::QueryClass(class.to_owned()));
         }
         if !kind.is_empty() && names::type_number(kind).is_none() {
-            return Err(format!("query type '{kind}' is not valid"));
+            return Err(SettingsError::QueryType(kind.to_owned()));
         }
         Ok(())
     }
 }
 
 impl DnsSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), DnsError> {
         for phase in ["resolve", "connect", "request"] {
             report.add(&DURATION, phase, 0.0);
         }
@@ -147,28 +206,24 @@ impl DnsSettings {
 
     /// Checked at probe time, as in blackbox_exporter, so that one broken module does not
     /// invalidate the others.
-    fn check_transport(&self) -> Result<(), String> {
+    fn check_transport(&self) -> Result<(), DnsError> {
         match (&*self.transport_protocol, self.dns_over_tls) {
             ("" | "udp", false) | ("tcp", _) => Ok(()),
-            ("" | "udp", true) => Err("dns_over_tls needs transport_protocol tcp".to_owned()),
-            (protocol, _) => Err(format!(
-                "transport_protocol {protocol:?} is neither udp nor tcp"
-            )),
+            ("" | "udp", true) => Err(DnsError::TlsOverUdp),
+            (protocol, _) => Err(DnsError::Transport(protocol.to_owned())),
         }
     }
 
-    fn question(&self) -> Result<Message, String> {
+    fn question(&self) -> Result<Message, DnsError> {
         let number = |text: &str, usual, number: fn(&str) -> Option<u16>| match text {
             "" => usual,
             text => number(text).unwrap_or(usual),
         };
-        let wrong = |error| {
-            format!(
-                "query_name {:?} is not a valid domain name: {error}",
-                self.query_name
-            )
-        };
-        let mut name = Name::from_str_relaxed(&self.query_name).map_err(wrong)?;
+        let mut name =
+            Name::from_str_relaxed(&self.query_name).map_err(|error| DnsError::QueryName {
+                name: self.query_name.clone(),
+                source: error.into(),
+            })?;
         name.set_fqdn(true);
         let mut query = Query::query(
             name,
@@ -188,9 +243,11 @@ impl DnsSettings {
         host: &str,
         question: &Message,
         report: &mut Report,
-    ) -> Result<(Message, Duration), String> {
+    ) -> Result<(Message, Duration), DnsError> {
         let id = question.metadata.id;
-        let question = question.to_vec().map_err(|error| error.to_string())?;
+        let question = question
+            .to_vec()
+            .map_err(|error| DnsError::Encode(error.into()))?;
         if self.transport_protocol != "tcp" {
             report.begin(Step::Answer);
             return exchange_udp(address, &self.source_ip_address, &question, id).await;
@@ -204,7 +261,7 @@ impl DnsSettings {
         exchange_tcp(stream, &question, id).await
     }
 
-    fn validate(&self, answer: &Message, report: &mut Report) -> Result<(), String> {
+    fn validate(&self, answer: &Message, report: &mut Report) -> Result<(), DnsError> {
         // hickory stores the EDNS record separately, but it counts as an additional record.
         let options = usize::from(answer.edns.is_some());
         report.set(&ANSWERS, answer.answers.len() as f64);
@@ -225,14 +282,12 @@ impl DnsSettings {
         let mut is_valid = self.valid_rcodes.is_empty() && code == 0;
         for name in &self.valid_rcodes {
             let valid = names::code_number(name);
-            let valid = valid.ok_or_else(|| {
-                format!("valid_rcodes contains the unknown response code {name:?}")
-            })?;
+            let valid = valid.ok_or_else(|| DnsError::UnknownRcode(name.to_owned()))?;
             is_valid |= valid == code;
         }
         if !is_valid {
             let name = names::code_name(code);
-            return Err(format!("response code {name} is not in valid_rcodes"));
+            return Err(DnsError::Rcode(name.to_string()));
         }
         let sections = [
             ("answer", &answer.answers, &self.validate_answer_rrs),
@@ -248,9 +303,10 @@ impl DnsSettings {
             ),
         ];
         for (section, records, rules) in sections {
-            rules
-                .validate(records)
-                .map_err(|why| format!("{section} records: {why}"))?;
+            rules.validate(records).map_err(|why| DnsError::Records {
+                section,
+                source: why,
+            })?;
         }
         Ok(())
     }
@@ -261,13 +317,16 @@ async fn exchange_udp(
     source: &str,
     question: &[u8],
     id: u16,
-) -> Result<(Message, Duration), String> {
+) -> Result<(Message, Duration), DnsError> {
     let any: SocketAddr = match address {
         SocketAddr::V4(_) => ([0, 0, 0, 0], 0).into(),
         SocketAddr::V6(_) => ([0; 16], 0).into(),
     };
     let from = source_address(source)?.map_or(any, |source| SocketAddr::new(source, 0));
-    let failed = |error: std::io::Error| format!("failed to query {address}: {error}");
+    let failed = |error: std::io::Error| DnsError::Udp {
+        address,
+        source: error,
+    };
     let socket = UdpSocket::bind(from).await.map_err(failed)?;
     socket.connect(address).await.map_err(failed)?;
     let begun = Instant::now();
@@ -287,7 +346,7 @@ async fn exchange_tcp(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     question: &[u8],
     id: u16,
-) -> Result<(Message, Duration), String> {
+) -> Result<(Message, Duration), DnsError> {
     let begun = Instant::now();
     let length = u16::try_from(question.len()).unwrap_or_default();
     let exchange = async {
@@ -300,17 +359,17 @@ async fn exchange_tcp(
         Ok(bytes)
     };
     let exchanged: std::io::Result<Vec<u8>> = exchange.await;
-    let bytes = exchanged.map_err(|error| format!("connection failed: {error}"))?;
+    let bytes = exchanged.map_err(DnsError::Tcp)?;
     let answer = read(&bytes)?;
     if answer.metadata.id == id {
         Ok((answer, begun.elapsed()))
     } else {
-        Err("the response ID does not match the query".to_owned())
+        Err(DnsError::WrongId)
     }
 }
 
-fn read(bytes: &[u8]) -> Result<Message, String> {
-    Message::from_vec(bytes).map_err(|error| format!("invalid DNS response: {error}"))
+fn read(bytes: &[u8]) -> Result<Message, DnsError> {
+    Message::from_vec(bytes).map_err(|error| DnsError::Decode(error.into()))
 }
 
 /// Regular expression checks for the records of one section.
@@ -328,12 +387,12 @@ struct Rules {
 }
 
 impl Rules {
-    fn validate(&self, records: &[Record]) -> Result<(), String> {
+    fn validate(&self, records: &[Record]) -> Result<(), RecordsError> {
         let texts: Vec<String> = records.iter().map(records::text).collect();
         self.validate_records(&texts)
     }
 
-    fn validate_records(&self, records: &[String]) -> Result<(), String> {
+    fn validate_records(&self, records: &[String]) -> Result<(), RecordsError> {
         let wanted = [
             (
                 "fail_if_not_matches_regexp",
@@ -346,11 +405,11 @@ impl Rules {
         ];
         for (rule, patterns) in wanted {
             if records.is_empty() && !patterns.is_empty() {
-                return Err(format!("the section is empty, but {rule} is set"));
+                return Err(RecordsError::Empty(rule));
             }
         }
         // Counts the matching records for each expression.
-        let count = |patterns: &[String]| -> Result<Vec<usize>, String> {
+        let count = |patterns: &[String]| -> Result<Vec<usize>, RecordsError> {
             let count = |pattern: &String| {
                 let pattern = Pattern::new(pattern)?;
                 let matching = records
@@ -363,27 +422,19 @@ impl Rules {
         let some = |counts: Vec<usize>| counts.iter().any(|count| *count > 0);
         let all = |counts: Vec<usize>| counts.iter().all(|count| *count == records.len());
         if some(count(&self.fail_if_matches_regexp)?) {
-            return Err(format!(
-                "a record matches fail_if_matches_regexp: {records:?}"
-            ));
+            return Err(RecordsError::Matches(records.to_vec()));
         }
         if !all(count(&self.fail_if_not_matches_regexp)?) {
-            return Err(format!(
-                "a record does not match fail_if_not_matches_regexp: {records:?}"
-            ));
+            return Err(RecordsError::NotMatches(records.to_vec()));
         }
         // Despite the name, blackbox_exporter fails unless all records match, and existing modules
         // rely on that.
         if !all(count(&self.fail_if_all_match_regexp)?) {
-            return Err(format!(
-                "not all records match fail_if_all_match_regexp: {records:?}"
-            ));
+            return Err(RecordsError::NotAllMatch(records.to_vec()));
         }
         let any = &self.fail_if_none_matches_regexp;
         if !any.is_empty() && !some(count(any)?) {
-            return Err(format!(
-                "no record matches fail_if_none_matches_regexp: {records:?}"
-            ));
+            return Err(RecordsError::NoneMatches(records.to_vec()));
         }
         Ok(())
     }

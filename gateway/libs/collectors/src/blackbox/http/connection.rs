@@ -35,8 +35,40 @@ use super::{
         tcp,
         tls::{Handshake, TlsSettings, encrypt},
     },
-    proxy::ProxySettings,
+    proxy::{ProxyError, ProxySettings},
 };
+use crate::{BoxError, blackbox::tls::TlsError};
+
+/// Connecting to a server or sending a request failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectionError {
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error("no address to connect to")]
+    NoAddress,
+    #[error(transparent)]
+    Socket(#[from] tcp::SocketError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    ProxySettings(#[from] ProxyError),
+    #[error("proxy {proxy}: {source}")]
+    Proxy { proxy: String, source: Box<Self> },
+    #[error("invalid URL")]
+    InvalidUrl,
+    #[error("invalid tunnel destination {host}:{port}")]
+    TunnelDestination { host: String, port: u16 },
+    #[error(transparent)]
+    Tunnel(BoxError),
+    #[error("HTTP handshake failed: {0}")]
+    Handshake(#[source] hyper::Error),
+    #[error("invalid request URI {0:?}")]
+    RequestUri(String),
+    #[error("invalid Host header {0:?}")]
+    HostHeader(String),
+    #[error("the request failed: {0}")]
+    Request(#[source] hyper::Error),
+}
 
 pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
@@ -80,7 +112,7 @@ impl Dialer<'_> {
         addresses: &[SocketAddr],
         name: &str,
         report: &mut Report,
-    ) -> Result<Connection, String> {
+    ) -> Result<Connection, ConnectionError> {
         let begun = Instant::now();
         let route = self.proxy.route(url)?;
         let is_secure = url.scheme() == "https";
@@ -90,7 +122,10 @@ impl Dialer<'_> {
         let stream: Stream = match &route {
             None => Box::new(connect_any(addresses, url).await?),
             Some(route) => {
-                let failed = |why: String| format!("proxy {}: {why}", route.uri());
+                let failed = |why| ConnectionError::Proxy {
+                    proxy: route.uri().to_string(),
+                    source: Box::new(why),
+                };
                 let proxy = self.connect_proxy(route.uri()).await.map_err(failed)?;
                 match &forwarder {
                     Some(_) => proxy,
@@ -129,11 +164,11 @@ impl Dialer<'_> {
         })
     }
 
-    async fn connect_proxy(&self, proxy: &Uri) -> Result<Stream, String> {
+    async fn connect_proxy(&self, proxy: &Uri) -> Result<Stream, ConnectionError> {
         let url: Url = proxy
             .to_string()
             .parse()
-            .map_err(|_| "invalid URL".to_owned())?;
+            .map_err(|_| ConnectionError::InvalidUrl)?;
         let host = url.host_str().unwrap_or_default();
         let addresses = address::lookup(host.trim_matches(['[', ']'])).await?;
         let stream = connect_any(&addresses, &url).await?;
@@ -154,7 +189,7 @@ impl Dialer<'_> {
         route: &Intercept,
         place: Uri,
         is_socks: bool,
-    ) -> Result<Stream, String> {
+    ) -> Result<Stream, ConnectionError> {
         let mut reached = Some(TokioIo::new(proxy));
         let connect_any = tower::service_fn(move |_: Uri| {
             let reached = reached
@@ -168,7 +203,9 @@ impl Dialer<'_> {
                 socks = socks.with_auth(name.to_owned(), password.to_owned());
             }
             let opened = socks.call(place).await;
-            return Ok(opened.map_err(|error| error.to_string())?.into_inner());
+            return Ok(opened
+                .map_err(|error| ConnectionError::Tunnel(error.into()))?
+                .into_inner());
         }
         let mut tunnel = Tunnel::new(route.uri().clone(), connect_any);
         if let Some(authorization) = route.basic_auth() {
@@ -176,7 +213,9 @@ impl Dialer<'_> {
         }
         tunnel = tunnel.with_headers(self.proxy.headers()?);
         let opened = tunnel.call(place).await;
-        Ok(opened.map_err(|error| error.to_string())?.into_inner())
+        Ok(opened
+            .map_err(|error| ConnectionError::Tunnel(error.into()))?
+            .into_inner())
     }
 }
 
@@ -188,7 +227,7 @@ impl Connection {
         mut request: Request<Full<Bytes>>,
         url: &Url,
         host: &str,
-    ) -> Result<Response<Incoming>, String> {
+    ) -> Result<Response<Incoming>, ConnectionError> {
         let path = match (url.path(), url.query()) {
             (path, None) => path.to_owned(),
             (path, Some(query)) => format!("{path}?{query}"),
@@ -196,9 +235,7 @@ impl Connection {
         let whole = format!("{}://{host}{path}", url.scheme());
         let is_whole = self.forwarder.is_some() || matches!(self.sender, Sender::Http2(_));
         let uri = if is_whole { whole } else { path };
-        *request.uri_mut() = uri
-            .parse()
-            .map_err(|_| format!("invalid request URI {uri:?}"))?;
+        *request.uri_mut() = uri.parse().map_err(|_| ConnectionError::RequestUri(uri))?;
         if let Some(authorization) = self.forwarder.as_ref().and_then(Intercept::basic_auth) {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, authorization.clone());
@@ -207,37 +244,40 @@ impl Connection {
             Sender::Http2(sender) => sender.send_request(request).await,
             Sender::Http1(sender) => {
                 let host = HeaderValue::from_str(host)
-                    .map_err(|_| format!("invalid Host header {host:?}"))?;
+                    .map_err(|_| ConnectionError::HostHeader(host.to_owned()))?;
                 let headers = request.headers_mut();
                 headers.insert(header::HOST, host);
                 headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
                 sender.send_request(request).await
             }
         };
-        answer.map_err(|error| format!("the request failed: {error}"))
+        answer.map_err(ConnectionError::Request)
     }
 }
 
 /// Connects to the first reachable address.
-async fn connect_any(addresses: &[SocketAddr], url: &Url) -> Result<tokio::net::TcpStream, String> {
+async fn connect_any(
+    addresses: &[SocketAddr],
+    url: &Url,
+) -> Result<tokio::net::TcpStream, ConnectionError> {
     let port = url.port_or_known_default().unwrap_or(match url.scheme() {
         "socks5" | "socks5h" => 1080,
         _ => 80,
     });
-    let mut trouble = "no address to connect to".to_owned();
+    let mut trouble = ConnectionError::NoAddress;
     for address in addresses {
         let mut address = *address;
         address.set_port(port);
         match tcp::connect(address, "").await {
             Ok(stream) => return Ok(stream),
-            Err(why) => trouble = why,
+            Err(error) => trouble = error.into(),
         }
     }
     Err(trouble)
 }
 
 /// Returns the tunnel destination: the resolved address, or the host name if the proxy resolves it.
-fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
+fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, ConnectionError> {
     let port = url.port_or_known_default().unwrap_or(443);
     let host = match addresses.first().map(SocketAddr::ip) {
         Some(IpAddr::V4(ip)) => ip.to_string(),
@@ -247,12 +287,15 @@ fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, String> {
     let place = format!("{}://{host}:{port}/", url.scheme());
     place
         .parse()
-        .map_err(|_| format!("invalid tunnel destination {host}:{port}"))
+        .map_err(|_| ConnectionError::TunnelDestination { host, port })
 }
 
 /// Performs the HTTP handshake and spawns the task that drives the connection.
-async fn http_handshake(stream: Stream, is_http2: bool) -> Result<(Sender, JoinSet<()>), String> {
-    let failed = |error: hyper::Error| format!("HTTP handshake failed: {error}");
+async fn http_handshake(
+    stream: Stream,
+    is_http2: bool,
+) -> Result<(Sender, JoinSet<()>), ConnectionError> {
+    let failed = |error: hyper::Error| ConnectionError::Handshake(error);
     let mut driver = JoinSet::new();
     let stream = TokioIo::new(stream);
     let sender = if is_http2 {

@@ -11,12 +11,34 @@ use url::{Url, form_urlencoded};
 use super::{
     super::{address, report::Report, settings::secret_or_file},
     body,
-    connection::Dialer,
+    connection::{ConnectionError, Dialer},
     settings::{HttpSettings, OAuth2},
 };
+use crate::blackbox::settings::FileError;
 
 /// Maximum size of a token response.
 const TOKEN_BYTES: u64 = 1 << 20;
+
+/// The `Authorization` header cannot be built.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CredentialsError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("the credentials are not a valid HTTP header value")]
+    InvalidHeader,
+    #[error("oauth2: failed to get a token from token_url: {0}")]
+    OAuth2(#[source] Box<Self>),
+    #[error("invalid URL")]
+    InvalidUrl,
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error(transparent)]
+    Connection(#[from] ConnectionError),
+    #[error("server returned HTTP status {0}")]
+    Status(http::StatusCode),
+    #[error("the response has no access_token")]
+    NoToken,
+}
 
 /// Builds the `Authorization` header, if credentials are configured.
 ///
@@ -25,7 +47,7 @@ const TOKEN_BYTES: u64 = 1 << 20;
 pub(super) async fn authorization(
     settings: &HttpSettings,
     agent: &HeaderValue,
-) -> Result<Option<HeaderValue>, String> {
+) -> Result<Option<HeaderValue>, CredentialsError> {
     if let Some(given) = &settings.basic_auth {
         let name = secret_or_file(&Secret::new(&*given.username), &given.username_file)?;
         let password = secret_or_file(&given.password, &given.password_file)?;
@@ -41,8 +63,7 @@ pub(super) async fn authorization(
     }
     if let Some(client) = &settings.oauth2 {
         let token = token(client, agent).await;
-        let token =
-            token.map_err(|why| format!("oauth2: failed to get a token from token_url: {why}"))?;
+        let token = token.map_err(|why| CredentialsError::OAuth2(Box::new(why)))?;
         return header("Bearer", &token).map(Some);
     }
     let token = secret_or_file(&settings.bearer_token, &settings.bearer_token_file)?;
@@ -52,17 +73,16 @@ pub(super) async fn authorization(
     }
 }
 
-pub(super) fn basic(name: &str, password: &str) -> Result<HeaderValue, String> {
+pub(super) fn basic(name: &str, password: &str) -> Result<HeaderValue, CredentialsError> {
     header(
         "Basic",
         &BASE64_STANDARD.encode(format!("{name}:{password}")),
     )
 }
 
-fn header(kind: &str, credentials: &str) -> Result<HeaderValue, String> {
+fn header(kind: &str, credentials: &str) -> Result<HeaderValue, CredentialsError> {
     let value = HeaderValue::from_str(&format!("{kind} {credentials}"));
-    let mut value =
-        value.map_err(|_| "the credentials are not a valid HTTP header value".to_owned())?;
+    let mut value = value.map_err(|_| CredentialsError::InvalidHeader)?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -74,7 +94,7 @@ struct Token {
 }
 
 /// Fetches a token. Client credentials are sent in a header first, and in the form if that fails.
-async fn token(client: &OAuth2, agent: &HeaderValue) -> Result<String, String> {
+async fn token(client: &OAuth2, agent: &HeaderValue) -> Result<String, CredentialsError> {
     let secret = secret_or_file(&client.client_secret, &client.client_secret_file)?;
     let (id, secret) = (&*client.client_id, secret.expose());
     let encoded =
@@ -104,11 +124,11 @@ async fn request_token(
     agent: &HeaderValue,
     form: String,
     authorization: Option<HeaderValue>,
-) -> Result<String, String> {
+) -> Result<String, CredentialsError> {
     let url: Url = client
         .token_url
         .parse()
-        .map_err(|_| "invalid URL".to_owned())?;
+        .map_err(|_| CredentialsError::InvalidUrl)?;
     let mut request = Request::new(Full::new(Bytes::from(form)));
     *request.method_mut() = Method::POST;
     let headers = request.headers_mut();
@@ -131,10 +151,10 @@ async fn request_token(
     let answer = connection.send(request, &url, &authority).await?;
     let status = answer.status();
     if !status.is_success() {
-        return Err(format!("server returned HTTP status {status}"));
+        return Err(CredentialsError::Status(status));
     }
     let body = body::read(answer.into_body(), "", TOKEN_BYTES, true).await;
     let token: Result<Token, _> = serde_json::from_slice(&body.text);
-    let token = token.map_err(|_| "the response has no access_token".to_owned())?;
+    let token = token.map_err(|_| CredentialsError::NoToken)?;
     Ok(token.access_token)
 }

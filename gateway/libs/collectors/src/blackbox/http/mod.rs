@@ -7,7 +7,7 @@ mod credentials;
 mod proxy;
 mod settings;
 
-use std::{fs, net::SocketAddr, time::SystemTime};
+use std::{fs, io, net::SocketAddr, time::SystemTime};
 
 use bytes::Bytes;
 use http::{
@@ -28,7 +28,7 @@ use self::{
 use super::{
     address,
     report::{Gauge, Report, Step},
-    settings::Protocol,
+    settings::{FileError, Pattern, Protocol},
 };
 
 const DURATION: Gauge = Gauge::new(
@@ -72,6 +72,59 @@ const SAME_HOST_HEADERS: [HeaderName; 3] = [
     header::WWW_AUTHENTICATE,
 ];
 
+/// An HTTP probe failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HttpError {
+    #[error("the target is not a valid URL: {0}")]
+    Target(#[source] url::ParseError),
+    #[error("invalid HTTP method {0:?}")]
+    Method(String),
+    #[error("invalid header {0:?}")]
+    Header(String),
+    #[error("invalid header {0:?} in http_headers")]
+    HttpHeader(String),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("cannot read body_file {file}: {source}")]
+    BodyFile { file: String, source: io::Error },
+    #[error(transparent)]
+    Lookup(#[from] address::LookupError),
+    #[error(transparent)]
+    Proxy(#[from] proxy::ProxyError),
+    #[error(transparent)]
+    Credentials(#[from] credentials::CredentialsError),
+    #[error(transparent)]
+    Connection(#[from] connection::ConnectionError),
+    #[error("invalid redirect to {location:?}: {source}")]
+    Redirect {
+        location: String,
+        source: url::ParseError,
+    },
+    #[error("redirect to {0:?} is not HTTP or HTTPS")]
+    RedirectScheme(String),
+    /// The response body cannot be read or decompressed, or is too large.
+    #[error("{0}")]
+    Body(String),
+    #[error("unexpected HTTP status {0}")]
+    Status(u16),
+    #[error("{0} is not in valid_http_versions")]
+    Version(String),
+    #[error("the final request used TLS, and fail_if_ssl is set")]
+    TlsUsed,
+    #[error("the final request did not use TLS, and fail_if_not_ssl is set")]
+    TlsNotUsed,
+    #[error("the header {0} is missing")]
+    HeaderMissing(String),
+    #[error("the header {0} matches fail_if_header_matches")]
+    HeaderMatches(String),
+    #[error("the header {0} does not match fail_if_header_not_matches")]
+    HeaderNotMatches(String),
+    #[error("the body matches {0:?}")]
+    BodyMatches(Pattern),
+    #[error("the body does not match {0:?}")]
+    BodyNotMatches(Pattern),
+}
+
 /// The next request to send: the initial one or a redirect.
 struct NextRequest {
     url: Url,
@@ -96,7 +149,7 @@ struct FinalResponse {
 }
 
 impl HttpSettings {
-    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), String> {
+    pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), HttpError> {
         for gauge in [
             &CONTENT_LENGTH,
             &BODY_LENGTH,
@@ -117,15 +170,13 @@ impl HttpSettings {
         self.validate(answer, report).await
     }
 
-    async fn first(&self, target: &str, report: &mut Report) -> Result<NextRequest, String> {
+    async fn first(&self, target: &str, report: &mut Report) -> Result<NextRequest, HttpError> {
         let has_scheme = target.starts_with("http://") || target.starts_with("https://");
         let target = match has_scheme {
             true => target.to_owned(),
             false => format!("http://{target}"),
         };
-        let mut url: Url = target
-            .parse()
-            .map_err(|error| format!("the target is not a valid URL: {error}"))?;
+        let mut url: Url = target.parse().map_err(HttpError::Target)?;
         let host = bare_host(&url);
         let is_found_by_proxy =
             self.skip_resolve_phase_with_proxy && self.proxy().route(&url)?.is_some();
@@ -155,12 +206,15 @@ impl HttpSettings {
         let method = match &*self.method {
             "" => Method::GET,
             method => Method::from_bytes(method.as_bytes())
-                .map_err(|_| format!("invalid HTTP method {method:?}"))?,
+                .map_err(|_| HttpError::Method(method.to_owned()))?,
         };
         let body = match &*self.body_file {
             "" => Bytes::from(self.body.clone()),
             file => fs::read(file)
-                .map_err(|error| format!("cannot read body_file {file}: {error}"))?
+                .map_err(|error| HttpError::BodyFile {
+                    file: file.to_owned(),
+                    source: error,
+                })?
                 .into(),
         };
         let given_name = given_host.as_deref().map(host_without_port);
@@ -176,10 +230,10 @@ impl HttpSettings {
     }
 
     /// Returns the module's headers, and its `Host` override if any.
-    fn headers(&self) -> Result<(HeaderMap, Option<String>), String> {
+    fn headers(&self) -> Result<(HeaderMap, Option<String>), HttpError> {
         let (mut headers, mut host) = (HeaderMap::new(), None);
         for (name, value) in &self.headers {
-            let wrong = || format!("invalid header {name:?}");
+            let wrong = || HttpError::Header(name.to_owned());
             if name.eq_ignore_ascii_case("host") {
                 host = Some(value.clone());
                 continue;
@@ -192,9 +246,9 @@ impl HttpSettings {
     }
 
     /// Adds `http_headers`, whose values can come from files.
-    fn add_own_headers(&self, headers: &mut HeaderMap) -> Result<(), String> {
+    fn add_own_headers(&self, headers: &mut HeaderMap) -> Result<(), HttpError> {
         for (name, given) in &self.http_headers {
-            let wrong = || format!("invalid header {name:?} in http_headers");
+            let wrong = || HttpError::HttpHeader(name.to_owned());
             let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
             let mut values: Vec<String> = given.values.clone();
             values.extend(
@@ -205,7 +259,7 @@ impl HttpSettings {
             );
             for file in &given.files {
                 let text = fs::read_to_string(file);
-                let text = text.map_err(|error| format!("cannot read {file}: {error}"))?;
+                let text = text.map_err(|source| FileError::new(file, source))?;
                 values.push(text.trim().to_owned());
             }
             for value in values {
@@ -226,7 +280,7 @@ impl HttpSettings {
         &self,
         mut next: NextRequest,
         report: &mut Report,
-    ) -> Result<FinalResponse, String> {
+    ) -> Result<FinalResponse, HttpError> {
         let (first_host, mut jar) = (bare_host(&next.url), Jar::default());
         let (mut tls, mut redirects) = (self.tls_config.clone(), 0);
         loop {
@@ -278,7 +332,7 @@ impl HttpSettings {
     }
 
     /// Resolves the host of a redirect, with the preferred IP version first.
-    async fn find(&self, url: &Url) -> Result<Vec<SocketAddr>, String> {
+    async fn find(&self, url: &Url) -> Result<Vec<SocketAddr>, HttpError> {
         if self.skip_resolve_phase_with_proxy && self.proxy().route(url)?.is_some() {
             return Ok(Vec::new());
         }
@@ -290,7 +344,7 @@ impl HttpSettings {
 
     /// Reports metrics for the final response and validates it. All checks run, and the first
     /// failure is returned.
-    async fn validate(&self, answer: FinalResponse, report: &mut Report) -> Result<(), String> {
+    async fn validate(&self, answer: FinalResponse, report: &mut Report) -> Result<(), HttpError> {
         let FinalResponse {
             response,
             connection,
@@ -326,35 +380,31 @@ impl HttpSettings {
             }
             if is_kept {
                 verdict = match &body.trouble {
-                    Some(trouble) => Err(trouble.clone()),
+                    Some(trouble) => Err(HttpError::Body(trouble.clone())),
                     None => self.validate_body(&body.text),
                 };
                 report.set(&FAILED_BY_REGEX, f64::from(u8::from(verdict.is_err())));
             }
-            verdict = verdict.and(body.trouble.map_or(Ok(()), Err));
+            verdict = verdict.and(body.trouble.map(HttpError::Body).map_or(Ok(()), Err));
         }
         report.add(&DURATION, "transfer", began.elapsed().as_secs_f64());
         let versions = &self.valid_http_versions;
         if !versions.is_empty() && !versions.iter().any(|valid| valid == version) {
-            verdict = verdict.and(Err(format!("{version} is not in valid_http_versions")));
+            verdict = verdict.and(Err(HttpError::Version(version.to_owned())));
         }
         if let Some(handshake) = &connection.handshake {
             report.set(&SSL, 1.0);
             handshake.report(report);
             if self.fail_if_ssl {
-                verdict = verdict.and(Err(
-                    "the final request used TLS, and fail_if_ssl is set".to_owned()
-                ));
+                verdict = verdict.and(Err(HttpError::TlsUsed));
             }
         } else if self.fail_if_not_ssl {
-            verdict = verdict.and(Err(
-                "the final request did not use TLS, and fail_if_not_ssl is set".to_owned(),
-            ));
+            verdict = verdict.and(Err(HttpError::TlsNotUsed));
         }
         verdict
     }
 
-    fn validate_status(&self, status: u16) -> Result<(), String> {
+    fn validate_status(&self, status: u16) -> Result<(), HttpError> {
         let is_valid = match &*self.valid_status_codes {
             [] => (200..300).contains(&status),
             valid => valid.contains(&status),
@@ -362,11 +412,11 @@ impl HttpSettings {
         if is_valid {
             Ok(())
         } else {
-            Err(format!("unexpected HTTP status {status}"))
+            Err(HttpError::Status(status))
         }
     }
 
-    fn validate_headers(&self, headers: &HeaderMap) -> Result<(), String> {
+    fn validate_headers(&self, headers: &HeaderMap) -> Result<(), HttpError> {
         let validate = |rules: &[HeaderRule], must_match: bool| {
             for rule in rules {
                 let name = &rule.header;
@@ -375,7 +425,7 @@ impl HttpSettings {
                     if rule.allow_missing {
                         continue;
                     }
-                    return Err(format!("the header {name} is missing"));
+                    return Err(HttpError::HeaderMissing(name.to_owned()));
                 }
                 let fits = |value: &HeaderValue| {
                     let regexp = rule.regexp.as_ref();
@@ -383,12 +433,10 @@ impl HttpSettings {
                 };
                 match (values.any(fits), must_match) {
                     (true, false) => {
-                        return Err(format!("the header {name} matches fail_if_header_matches"));
+                        return Err(HttpError::HeaderMatches(name.to_owned()));
                     }
                     (false, true) => {
-                        return Err(format!(
-                            "the header {name} does not match fail_if_header_not_matches"
-                        ));
+                        return Err(HttpError::HeaderNotMatches(name.to_owned()));
                     }
                     _ => {}
                 }
@@ -399,14 +447,14 @@ impl HttpSettings {
         validate(&self.fail_if_header_not_matches, true)
     }
 
-    fn validate_body(&self, body: &[u8]) -> Result<(), String> {
+    fn validate_body(&self, body: &[u8]) -> Result<(), HttpError> {
         let mut unwanted = self.fail_if_body_matches_regexp.iter();
         if let Some(pattern) = unwanted.find(|pattern| pattern.is_match(body)) {
-            return Err(format!("the body matches {pattern:?}"));
+            return Err(HttpError::BodyMatches(pattern.clone()));
         }
         let mut wanted = self.fail_if_body_not_matches_regexp.iter();
         match wanted.find(|pattern| !pattern.is_match(body)) {
-            Some(pattern) => Err(format!("the body does not match {pattern:?}")),
+            Some(pattern) => Err(HttpError::BodyNotMatches(pattern.clone())),
             None => Ok(()),
         }
     }
@@ -419,11 +467,14 @@ impl NextRequest {
         location: &str,
         status: StatusCode,
         first_host: &str,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, HttpError> {
         let url = self.url.join(location);
-        let url = url.map_err(|error| format!("invalid redirect to {location:?}: {error}"))?;
+        let url = url.map_err(|error| HttpError::Redirect {
+            location: location.to_owned(),
+            source: error,
+        })?;
         if !matches!(url.scheme(), "http" | "https") {
-            return Err(format!("redirect to {location:?} is not HTTP or HTTPS"));
+            return Err(HttpError::RedirectScheme(location.to_owned()));
         }
         // A relative redirect keeps the server and its name, including a configured `Host`.
         let is_path = Url::parse(location).is_err() && !location.starts_with("//");

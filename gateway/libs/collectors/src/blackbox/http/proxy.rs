@@ -7,6 +7,18 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use url::{Host, Url};
 
 use super::settings::Secrets;
+use crate::blackbox::settings::SettingsError;
+
+/// The proxy settings cannot be applied to a request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProxyError {
+    #[error("invalid request URL")]
+    RequestUrl,
+    #[error("invalid proxy_url: expected http://host:port")]
+    ProxyUrl,
+    #[error("invalid header {0:?} in proxy_connect_header")]
+    Header(String),
+}
 
 /// The proxy settings of a module.
 #[derive(Clone, Copy, Debug)]
@@ -21,8 +33,8 @@ pub(super) struct ProxySettings<'a> {
 
 impl ProxySettings<'_> {
     /// Rejects conflicting settings, with the messages of blackbox_exporter.
-    pub(super) fn check(&self) -> Result<(), String> {
-        let wrong = |why: &str| Err(why.to_owned());
+    pub(super) fn check(&self) -> Result<(), SettingsError> {
+        let wrong = |rule| Err(SettingsError::Constraint(rule));
         let has_url = !self.url.is_empty();
         if !self.headers.is_empty() && !self.from_environment && !has_url {
             return wrong(
@@ -50,7 +62,7 @@ impl ProxySettings<'_> {
     ///
     /// # Errors
     /// Fails if either URL is invalid.
-    pub(super) fn route(&self, url: &Url) -> Result<Option<Intercept>, String> {
+    pub(super) fn route(&self, url: &Url) -> Result<Option<Intercept>, ProxyError> {
         self.route_by(url, |name| std::env::var(name).ok())
     }
 
@@ -58,7 +70,7 @@ impl ProxySettings<'_> {
         &self,
         url: &Url,
         variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Option<Intercept>, String> {
+    ) -> Result<Option<Intercept>, ProxyError> {
         let variable = |name: &str| {
             let given = variable(name).filter(|value| !value.is_empty());
             given.or_else(|| variable(&name.to_lowercase()))
@@ -85,21 +97,18 @@ impl ProxySettings<'_> {
         if has_exceptions && is_loopback_host(url) {
             return Ok(None);
         }
-        let uri: Uri = url
-            .as_str()
-            .parse()
-            .map_err(|_| "invalid request URL".to_owned())?;
+        let uri: Uri = url.as_str().parse().map_err(|_| ProxyError::RequestUrl)?;
         let found = matcher.intercept(&uri);
         if found.is_none() && !self.from_environment && !has_exceptions {
-            return Err("invalid proxy_url: expected http://host:port".to_owned());
+            return Err(ProxyError::ProxyUrl);
         }
         Ok(found)
     }
 
-    pub(super) fn headers(&self) -> Result<HeaderMap, String> {
+    pub(super) fn headers(&self) -> Result<HeaderMap, ProxyError> {
         let mut headers = HeaderMap::new();
         for (name, values) in self.headers {
-            let wrong = || format!("invalid header {name:?} in proxy_connect_header");
+            let wrong = || ProxyError::Header(name.to_owned());
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
             for value in values {
                 let value = HeaderValue::from_str(value.0.expose()).map_err(|_| wrong())?;

@@ -12,6 +12,7 @@ use super::{
     },
     proxy::ProxySettings,
 };
+use crate::blackbox::settings::SettingsError;
 
 /// Secret header values, by header name.
 pub(super) type Secrets = BTreeMap<String, Vec<SecretValue>>;
@@ -171,30 +172,37 @@ pub(super) struct OAuth2 {
 }
 
 impl Check for HttpSettings {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), SettingsError> {
         self.tls_config.check()?;
         self.check_credentials()?;
         self.proxy().check()?;
         if !self.body.is_empty() && !self.body_file.is_empty() {
-            return Err("setting body and body_file both are not allowed".to_owned());
+            return Err(SettingsError::Constraint(
+                "setting body and body_file both are not allowed",
+            ));
         }
         let rules = self.fail_if_header_matches.iter();
         for rule in rules.chain(&self.fail_if_header_not_matches) {
             if rule.header.is_empty() {
-                return Err("header name must be set for HTTP header matchers".to_owned());
+                return Err(SettingsError::Constraint(
+                    "header name must be set for HTTP header matchers",
+                ));
             }
             let regexp = rule.regexp.as_ref();
             if regexp.is_none_or(|regexp| regexp.regex().as_str().is_empty()) {
-                return Err("regexp must be set for HTTP header matchers".to_owned());
+                return Err(SettingsError::Constraint(
+                    "regexp must be set for HTTP header matchers",
+                ));
             }
         }
         for (name, value) in &self.headers {
             let asks = name.eq_ignore_ascii_case("accept-encoding");
             if asks && !accepts(value, &self.compression) {
-                return Err(format!(
-                    "invalid configuration \"{name}: {value}\", \"compression: {}\"",
-                    self.compression
-                ));
+                return Err(SettingsError::AcceptEncoding {
+                    name: name.to_owned(),
+                    value: value.to_owned(),
+                    compression: self.compression.clone(),
+                });
             }
         }
         Ok(())
@@ -202,8 +210,8 @@ impl Check for HttpSettings {
 }
 
 impl HttpSettings {
-    fn check_credentials(&self) -> Result<(), String> {
-        let wrong = |why: &str| Err(why.to_owned());
+    fn check_credentials(&self) -> Result<(), SettingsError> {
+        let wrong = |rule| Err(SettingsError::Constraint(rule));
         let both = |text: &str, file: &str| !text.is_empty() && !file.is_empty();
         let token = self.bearer_token.expose();
         let has_token = !token.is_empty() || !self.bearer_token_file.is_empty();

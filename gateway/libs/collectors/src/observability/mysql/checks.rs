@@ -6,6 +6,7 @@ use super::{
     super::{CheckResult, Collector, EventSender, send_checks},
     Server,
 };
+use crate::observability::ObserveError;
 
 /// Checks privileges and that statement digests are recorded.
 pub(super) struct Checks<'o> {
@@ -45,7 +46,7 @@ impl Collector for Checks<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let checks = [
             (
                 "AlloyVersion",

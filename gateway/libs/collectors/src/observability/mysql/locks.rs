@@ -6,6 +6,7 @@ use super::{
     super::{Collector, EventSender, Fields, Line, text::Text},
     Server, milliseconds,
 };
+use crate::observability::ObserveError;
 
 /// Joins each lock wait with the waiting and the blocking statement. The blocking session may be
 /// idle.
@@ -36,7 +37,7 @@ impl Collector for Locks<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let threshold = self.threshold.as_nanos() * 1000;
         let query = format!("{WAITS} WHERE w.lock_time > {threshold}");
         let rows = self.server.run_query(|_| query).await?;

@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     mysql::{Connection, Login, MARIADB, Mysql, Source},
+    observability::ObserveError,
     page::Page,
     sql::{Pool, quoted},
 };
@@ -147,7 +148,7 @@ impl ObservedServer {
 }
 
 impl Observer for ObservedServer {
-    async fn identify(&self) -> Result<Identity, String> {
+    async fn identify(&self) -> Result<Identity, ObserveError> {
         let asked = self.server.run_query(|connection| {
             let id = match is_mariadb(connection) {
                 // MariaDB has no server UUID.
@@ -157,11 +158,7 @@ impl Observer for ObservedServer {
             format!("SELECT {id}, @@hostname, version()")
         });
         let rows = asked.await?;
-        let mut fields = Fields::of(
-            rows.rows
-                .first()
-                .ok_or("the identity query returned no rows")?,
-        );
+        let mut fields = Fields::of(rows.rows.first().ok_or(ObserveError::NoRows("identity"))?);
         let [id, host, version] = std::array::from_fn(|_| fields.text());
         Ok(Identity::of(&format!("{id}:{host}"), version))
     }

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     mysql::Connection,
+    observability::ObserveError,
     sql::{Lease, QueryError},
 };
 
@@ -69,7 +70,7 @@ impl<'o> Digests<'o> {
     }
 
     /// Queues the statements that have run since the last query.
-    async fn find(&mut self) -> Result<(), String> {
+    async fn find(&mut self) -> Result<(), ObserveError> {
         let since = match &self.last_seen {
             Some(time) => text(time),
             None => format!(
@@ -107,7 +108,7 @@ impl<'o> Digests<'o> {
         &mut self,
         lease: &mut Lease<'_, Connection>,
         statement: &Statement,
-    ) -> Result<Option<Outcome>, String> {
+    ) -> Result<Option<Outcome>, ObserveError> {
         if self.refused.contains(&statement.key()) {
             return Ok(Some(Err("query denylisted")));
         }
@@ -127,7 +128,7 @@ impl<'o> Digests<'o> {
                 }
                 Ok(None)
             }
-            Err(fault) => Err(fault.to_string()),
+            Err(fault) => Err(fault.into()),
         }
     }
 }
@@ -139,7 +140,7 @@ impl Collector for Digests<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let lease = self.server.lease().await?;
         let has_samples = !is_mariadb(lease.connection()) && lease.connection().version[0] >= 8;
         drop(lease);

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     mysql::Connection,
+    observability::ObserveError,
     sql::{Rows, Version},
 };
 
@@ -158,7 +159,7 @@ impl Collector for History<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let rows = self.server.run_query(|connection: &Connection| {
             let schema = if is_mariadb(connection) { "information_schema" } else { "performance_schema" };
             format!(
@@ -166,11 +167,7 @@ impl Collector for History<'_> {
             )
         });
         let rows = rows.await?;
-        let mut fields = Fields::of(
-            rows.rows
-                .first()
-                .ok_or("the uptime query returned no rows")?,
-        );
+        let mut fields = Fields::of(rows.rows.first().ok_or(ObserveError::NoRows("uptime"))?);
         let clock = Clock {
             now: fields.number().unwrap_or_default(),
             uptime: fields.number().unwrap_or_default(),

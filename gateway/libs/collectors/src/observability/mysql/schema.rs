@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     mysql::Connection,
+    observability::ObserveError,
     sql::{Lease, Rows},
 };
 
@@ -50,14 +51,14 @@ impl Collector for Schema<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let mut lease = self.server.lease().await?;
         let query = format!(
             "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema NOT IN {} ORDER BY 1, 2",
             self.excluded
         );
         let mut schemas: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for row in &run_query(&mut lease, &query).await?.rows {
+        for row in &lease.run_query(&query).await?.rows {
             let mut fields = Fields::of(row);
             schemas
                 .entry(fields.text())
@@ -86,14 +87,14 @@ impl Collector for Schema<'_> {
                 for (table, described) in describe(&mut lease, &schema, some).await? {
                     let place = full(&schema, &table);
                     // The table may have been dropped, or access may be denied.
-                    let created =
-                        match run_query(&mut lease, &format!("SHOW CREATE TABLE {place}")).await {
-                            Ok(rows) => rows.rows.first().and_then(|row| row.get(1)?.clone()),
-                            Err(why) => {
-                                failed.push(format!("{place}: {why}"));
-                                continue;
-                            }
-                        };
+                    let created = match lease.run_query(&format!("SHOW CREATE TABLE {place}")).await
+                    {
+                        Ok(rows) => rows.rows.first().and_then(|row| row.get(1)?.clone()),
+                        Err(why) => {
+                            failed.push(ObserveError::within(&place, why));
+                            continue;
+                        }
+                    };
                     let created = BASE64_STANDARD.encode(created.unwrap_or_default());
                     lines.push(Line {
                         op: "create_statement",
@@ -108,12 +109,13 @@ impl Collector for Schema<'_> {
                 teller.send_lines(lines).await;
             }
         }
-        match failed.first() {
+        let count = failed.len();
+        match failed.into_iter().next() {
             None => Ok(()),
-            Some(first) => Err(format!(
-                "failed to describe {} tables; the first error is {first}",
-                failed.len()
-            )),
+            Some(first) => Err(ObserveError::Describe {
+                count,
+                first: Box::new(first),
+            }),
         }
     }
 }
@@ -126,19 +128,12 @@ fn about(schema: &str, table: &str) -> Text {
     Text::new().pair("schema", schema).pair("table", table)
 }
 
-async fn run_query(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
-    lease
-        .run_query(sql)
-        .await
-        .map_err(|fault| fault.to_string())
-}
-
 /// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
     lease: &mut Lease<'_, Connection>,
     schema: &str,
     tables: &[String],
-) -> Result<BTreeMap<String, Table>, String> {
+) -> Result<BTreeMap<String, Table>, ObserveError> {
     let chosen = format!(
         "table_schema = {} AND table_name IN {}",
         text(schema),
@@ -166,7 +161,7 @@ async fn describe(
          ORDER BY table_name, constraint_name, ordinal_position"
     );
     let mut found: BTreeMap<String, Table> = BTreeMap::new();
-    for row in &run_query(lease, &columns).await?.rows {
+    for row in &lease.run_query(&columns).await?.rows {
         let mut fields = Fields::of(row);
         found
             .entry(fields.text())
@@ -174,11 +169,11 @@ async fn describe(
             .columns
             .push(column(fields));
     }
-    for row in &run_query(lease, &indexes).await?.rows {
+    for row in &lease.run_query(&indexes).await?.rows {
         let mut fields = Fields::of(row);
         index(&mut found.entry(fields.text()).or_default().indexes, fields);
     }
-    for row in &run_query(lease, &keys).await?.rows {
+    for row in &lease.run_query(&keys).await?.rows {
         let mut fields = Fields::of(row);
         let [
             table,

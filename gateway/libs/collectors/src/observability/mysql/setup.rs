@@ -6,6 +6,7 @@ use super::{
     super::{Collector, EventSender, Fields},
     MetricState, Server, lock, text,
 };
+use crate::observability::ObserveError;
 
 /// Reports which `setup_consumers` are enabled.
 pub(super) struct Consumers<'o> {
@@ -21,7 +22,7 @@ impl Collector for Consumers<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
         let query = "SELECT name, enabled FROM performance_schema.setup_consumers";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let consumers = rows.rows.iter().map(|row| {
@@ -46,12 +47,13 @@ impl Collector for ConsumerEnabler<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
         // The statement consumers are enabled by default in MySQL, but not in MariaDB.
         let query = "UPDATE performance_schema.setup_consumers SET enabled = 'YES' \
                      WHERE name IN ('events_statements_cpu', 'events_statements_current', \
                         'events_statements_history', 'events_waits_current', 'events_waits_history')";
-        self.server.run_query(|_| query.to_owned()).await.map(drop)
+        self.server.run_query(|_| query.to_owned()).await?;
+        Ok(())
     }
 }
 
@@ -71,7 +73,7 @@ impl Collector for Actors<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, _: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
         let query = "SELECT substring_index(current_user(), '@', 1)";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let user = text(
@@ -96,6 +98,7 @@ impl Collector for Actors<'_> {
             );
             return Ok(());
         }
-        self.server.run_query(|_| change).await.map(drop)
+        self.server.run_query(|_| change).await?;
+        Ok(())
     }
 }

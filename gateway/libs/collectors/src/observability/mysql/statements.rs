@@ -11,6 +11,7 @@ use super::{
     },
     Server, is_mariadb,
 };
+use crate::observability::ObserveError;
 
 /// The `query_details` collector.
 pub(super) struct Statements<'o> {
@@ -28,7 +29,7 @@ impl Collector for Statements<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let rows = self.server.run_query(|connection| {
             // Fetch the unredacted sample only if the digest text is truncated and may lack table
             // names.

@@ -6,6 +6,7 @@ use super::{
     super::{CheckResult, Collector, EventSender, Fields, send_checks},
     Excluded, Server, single,
 };
+use crate::observability::ObserveError;
 
 /// Recommended `track_activity_query_size`, at which almost no statement is truncated.
 const STATEMENT_BYTES: u64 = 4096;
@@ -23,7 +24,7 @@ const PRIVILEGES: &str = "SELECT has_table_privilege('pg_stat_statements', 'SELE
     EXISTS (SELECT FROM pg_stat_statements WHERE query = '<insufficient privilege>')";
 
 impl Checks<'_> {
-    async fn run_query(&self, sql: String) -> Result<String, String> {
+    async fn run_query(&self, sql: String) -> Result<String, ObserveError> {
         let rows = self.server.run_query(|_| sql).await?;
         Ok(single(&rows).to_owned())
     }
@@ -56,7 +57,7 @@ impl Checks<'_> {
         let row = rows
             .rows
             .first()
-            .ok_or("the privileges query returned no rows")?;
+            .ok_or(ObserveError::NoRows("privileges"))?;
         let mut fields = Fields::of(row);
         let [selects, monitors, reads, is_hidden] = std::array::from_fn(|_| fields.flag());
         let value = format!(
@@ -84,7 +85,7 @@ impl Collector for Checks<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let checks = [
             (
                 "AlloyVersion",

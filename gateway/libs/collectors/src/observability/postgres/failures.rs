@@ -8,6 +8,7 @@ use super::{
     errors::{Errors, Kind},
     lock,
 };
+use crate::observability::ObserveError;
 
 /// Interval between flushes. A statement that has not grown for this long is complete.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -125,7 +126,7 @@ impl Collector for ErrorLogCollector {
         INTERVAL
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let lines = lock(&self.0.failures).take();
         teller.send_lines(lines).await;
         Ok(())

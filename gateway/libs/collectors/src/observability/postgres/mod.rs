@@ -23,6 +23,7 @@ use super::{
     CONNECTIONS, EventSender, Fields, Identity, Observer, Provider, list, run_periodically,
 };
 use crate::{
+    observability::ObserveError,
     page::Page,
     postgres::{Connection, Postgres, Source},
     sql::{Pool, Rows, quoted},
@@ -120,13 +121,13 @@ impl ObservedServer {
     }
 
     /// Returns the names of the excluded users.
-    async fn excluded_users(&self) -> Result<Vec<String>, String> {
+    async fn excluded_users(&self) -> Result<Vec<String>, ObserveError> {
         let query = "SELECT current_user, current_setting('log_timezone')";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let mut fields = Fields::of(
             rows.rows
                 .first()
-                .ok_or("the current_user query returned no rows")?,
+                .ok_or(ObserveError::NoRows("current_user"))?,
         );
         let (own, zone) = (fields.text(), fields.text());
         let mut users = self.options.excluded_users.clone();
@@ -139,17 +140,14 @@ impl ObservedServer {
 }
 
 impl Observer for ObservedServer {
-    async fn identify(&self) -> Result<Identity, String> {
+    async fn identify(&self) -> Result<Identity, ObserveError> {
         let asked = self.server.run_query(|_| {
             "SELECT (pg_control_system()).system_identifier, inet_server_addr(), inet_server_port(), \
              current_setting('server_version')"
                 .to_owned()
         });
         let rows = asked.await?;
-        let row = rows
-            .rows
-            .first()
-            .ok_or("the identity query returned no rows")?;
+        let row = rows.rows.first().ok_or(ObserveError::NoRows("identity"))?;
         let mut fields = Fields::of(row);
         let [system, address, port, version] = std::array::from_fn(|_| fields.text());
         Ok(Identity::of(&format!("{system}:{address}:{port}"), version))

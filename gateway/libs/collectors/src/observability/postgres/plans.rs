@@ -17,6 +17,7 @@ use super::{
     Excluded, Server, single,
 };
 use crate::{
+    observability::ObserveError,
     postgres::Connection,
     sql::{Lease, QueryError},
 };
@@ -70,7 +71,7 @@ impl<'o> Plans<'o> {
     }
 
     /// Queues the statements that have run since they were last explained.
-    async fn find(&mut self) -> Result<(), String> {
+    async fn find(&mut self) -> Result<(), ObserveError> {
         // Skip the statement texts, which are large and stored in a file.
         let query = format!(
             "SELECT d.datname, s.queryid, sum(s.calls) \
@@ -97,7 +98,7 @@ impl<'o> Plans<'o> {
     }
 
     /// Fetches the texts of statements.
-    async fn texts(&self, keys: &[Key]) -> Result<BTreeMap<Key, String>, String> {
+    async fn texts(&self, keys: &[Key]) -> Result<BTreeMap<Key, String>, ObserveError> {
         let numbers = keys.iter().map(|(_, number)| number.as_str());
         let numbers: BTreeSet<&str> = numbers.collect();
         let query = format!(
@@ -120,7 +121,7 @@ impl<'o> Plans<'o> {
         database: &str,
         statements: Vec<(String, String)>,
         teller: &EventSender,
-    ) -> Result<(), String> {
+    ) -> Result<(), ObserveError> {
         let source = self.server.source().database(database);
         let mut lease = None;
         let mut lines = Vec::new();
@@ -151,7 +152,7 @@ impl<'o> Plans<'o> {
                         }
                         None
                     }
-                    Err(fault) => return Err(format!("{database}: {fault}")),
+                    Err(fault) => return Err(ObserveError::within(database, fault)),
                 }
             };
             if let Some(outcome) = outcome {
@@ -178,7 +179,7 @@ impl Collector for Plans<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         if self.waiting.is_empty() {
             self.find().await?;
         }
@@ -197,7 +198,7 @@ impl Collector for Plans<'_> {
         if failed.is_empty() {
             Ok(())
         } else {
-            Err(failed.join("; "))
+            Err(ObserveError::Several(failed))
         }
     }
 }
@@ -218,14 +219,13 @@ fn joined((database, number): &Key) -> String {
 async fn prepare<'l>(
     mut lease: Lease<'l, Connection>,
     database: &str,
-) -> Result<Lease<'l, Connection>, String> {
+) -> Result<Lease<'l, Connection>, ObserveError> {
     let settings = format!(
         "SET default_transaction_read_only = on; SET plan_cache_mode = force_generic_plan; \
          SET search_path = \"{}\", public",
         database.replace('"', "\"\"")
     );
-    let set = lease.run_query(&settings).await;
-    set.map_err(|fault| fault.to_string())?;
+    lease.run_query(&settings).await?;
     Ok(lease)
 }
 

@@ -15,6 +15,7 @@ use super::{
     Excluded, Samples, Server,
     waits::{SampledWait, Wait, Waits, sorted},
 };
+use crate::observability::ObserveError;
 
 /// The first version with `query_id` in `pg_stat_activity`.
 const SINCE: u32 = 14;
@@ -163,16 +164,13 @@ impl Collector for Sessions<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let query = self.query();
         let mut lease = self.server.lease().await?;
         if lease.connection().version[0] < SINCE {
-            return Err(format!("query samples require PostgreSQL {SINCE} or later"));
+            return Err(ObserveError::SamplesUnsupported { since: SINCE });
         }
-        let rows = lease
-            .run_query(&query)
-            .await
-            .map_err(|fault| fault.to_string())?;
+        let rows = lease.run_query(&query).await?;
         drop(lease);
         let sessions = rows.rows.iter().map(|row| Session::read(row));
         // Other users' statements are hidden without the right privileges.

@@ -17,6 +17,7 @@ use super::{
     Excluded, Server, Tables, lock,
 };
 use crate::{
+    observability::ObserveError,
     postgres::Connection,
     sql::{Lease, Rows, quoted},
 };
@@ -60,14 +61,14 @@ impl<'o> Schema<'o> {
         &mut self,
         database: &str,
         teller: &EventSender,
-    ) -> Result<(), String> {
+    ) -> Result<(), ObserveError> {
         let source = self.server.source().database(database);
         let mut lease = self.server.visit(&source).await?;
         let query = format!(
             "SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
              WHERE {OWN} AND c.relkind IN ('r', 'v', 'm', 'f', 'p') AND c.relname NOT LIKE 'pg\\_%' ORDER BY 1, 2"
         );
-        let rows = run_query(&mut lease, &query).await?;
+        let rows = lease.run_query(&query).await?;
         let places: BTreeSet<TableName> = rows
             .rows
             .iter()
@@ -108,7 +109,7 @@ impl Collector for Schema<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let query = format!(
             "SELECT d.datname FROM pg_database d WHERE NOT d.datistemplate AND d.datallowconn \
              AND has_database_privilege(d.datname, 'CONNECT') AND {} ORDER BY 1",
@@ -120,7 +121,7 @@ impl Collector for Schema<'_> {
         let mut failed = Vec::new();
         for database in &databases {
             if let Err(why) = self.collect_database(database, teller).await {
-                failed.push(format!("{database}: {why}"));
+                failed.push(ObserveError::within(database, why));
             }
         }
         let mut tables = lock(&self.tables);
@@ -136,7 +137,7 @@ impl Collector for Schema<'_> {
         if failed.is_empty() {
             Ok(())
         } else {
-            Err(failed.join("; "))
+            Err(ObserveError::Several(failed))
         }
     }
 }
@@ -157,18 +158,11 @@ fn about(database: &str, (schema, table): &TableName) -> Text {
         .pair("table", table)
 }
 
-async fn run_query(lease: &mut Lease<'_, Connection>, sql: &str) -> Result<Rows, String> {
-    lease
-        .run_query(sql)
-        .await
-        .map_err(|fault| fault.to_string())
-}
-
 /// Fetches the columns, indexes and foreign keys of tables.
 async fn describe(
     lease: &mut Lease<'_, Connection>,
     places: &[TableName],
-) -> Result<BTreeMap<TableName, Table>, String> {
+) -> Result<BTreeMap<TableName, Table>, ObserveError> {
     let names = list(places.iter().map(|(schema, _)| schema.as_str()), quoted);
     let pairs = places
         .iter()
@@ -207,7 +201,7 @@ async fn describe(
          WHERE {chosen} AND k.contype = 'f' ORDER BY 1, 2, 3, p"
     );
     let mut tables: BTreeMap<TableName, Table> = BTreeMap::new();
-    for row in &run_query(lease, &columns).await?.rows {
+    for row in &lease.run_query(&columns).await?.rows {
         let mut fields = Fields::of(row);
         tables
             .entry(place(&mut fields))
@@ -215,7 +209,7 @@ async fn describe(
             .columns
             .push(column(fields));
     }
-    for row in &run_query(lease, &indexes).await?.rows {
+    for row in &lease.run_query(&indexes).await?.rows {
         let mut fields = Fields::of(row);
         tables
             .entry(place(&mut fields))
@@ -223,7 +217,7 @@ async fn describe(
             .indexes
             .push(index(fields));
     }
-    for row in &run_query(lease, &keys).await?.rows {
+    for row in &lease.run_query(&keys).await?.rows {
         let mut fields = Fields::of(row);
         let place = place(&mut fields);
         let [

@@ -12,6 +12,7 @@ use super::{
     },
     Excluded, Server, Tables, lock,
 };
+use crate::observability::ObserveError;
 
 /// The `query_details` collector, which reads `pg_stat_statements`.
 pub(super) struct Statements<'o> {
@@ -33,7 +34,7 @@ impl Collector for Statements<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), String> {
+    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
         let query = format!(
             "SELECT s.queryid, d.datname, s.query \
              FROM pg_stat_statements s JOIN pg_database d ON d.oid = s.dbid \
