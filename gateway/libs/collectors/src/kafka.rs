@@ -436,7 +436,7 @@ mod tests {
         let dialer = Dialer::new(|place| {
             Box::pin(async move {
                 let stream = TcpStream::connect(&place).await;
-                Ok(Box::new(stream.map_err(|error| error.to_string())?) as Stream)
+                Ok(Box::new(stream?) as Stream)
             })
         });
         let settings = Settings {

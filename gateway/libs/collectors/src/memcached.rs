@@ -517,7 +517,7 @@ mod tests {
 
     #[tokio::test]
     async fn unreachable_server_is_down() {
-        let dialer = Dialer::new(|_| Box::pin(async { Err("connection refused".to_owned()) }));
+        let dialer = Dialer::new(|_| Box::pin(async { Err("connection refused".into()) }));
         let memcached = Memcached::new(dialer, "cache:11211".to_owned(), LIMIT);
         assert!(shown(&memcached).await.ends_with("\nmemcached_up 0\n"));
     }

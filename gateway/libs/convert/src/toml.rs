@@ -98,8 +98,8 @@ mod tests {
         assert_eq!(b.get("x").unwrap().text_of("y"), "1");
         assert_eq!(b.get("z").unwrap().elements()[1].text(), Some("2.5"));
         assert_eq!(root.get("a").unwrap().elements().len(), 2);
-        let (line, reason) = read("a = 1\nb = \n").unwrap_err();
-        assert!(line == 2 && reason.contains("TOML"), "{line} {reason}");
+        let SyntaxError { line, message } = read("a = 1\nb = \n").unwrap_err();
+        assert!(line == 2 && message.contains("TOML"), "{line} {message}");
     }
 
     #[test]

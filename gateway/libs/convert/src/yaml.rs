@@ -489,14 +489,14 @@ mod tests {
 
     #[test]
     fn errors_have_line_numbers() {
-        assert_eq!(read("a: 1\nb: 2\na: 3\n").unwrap_err().0, 3);
-        assert_eq!(read("a: 1\nb: [1, 2\n").unwrap_err().0, 3);
+        assert_eq!(read("a: 1\nb: 2\na: 3\n").unwrap_err().line, 3);
+        assert_eq!(read("a: 1\nb: [1, 2\n").unwrap_err().line, 3);
         assert!(read(&"[".repeat(500)).is_err());
         let mut bomb = "a0: &a0 [x, x]\n".to_owned();
         for at in 1..40 {
             let before = at - 1;
             bomb += &format!("a{at}: &a{at} [*a{before}, *a{before}]\n");
         }
-        assert!(read(&bomb).unwrap_err().1.contains("too many"));
+        assert!(read(&bomb).unwrap_err().message.contains("too many"));
     }
 }

@@ -625,9 +625,9 @@ impl ParsedFields {
 mod tests {
     use super::*;
 
-    fn read(text: &str, format: &str) -> Result<String, String> {
+    fn read(text: &str, format: &str) -> Result<String, Box<dyn std::error::Error>> {
         let format = Format::new(format)?;
-        format.read(text, TimeZone::UTC).map(|time| time.rfc3339())
+        Ok(format.read(text, TimeZone::UTC)?.rfc3339())
     }
 
     #[test]

@@ -352,7 +352,7 @@ mod tests {
             ("1 /* open", "comment"),
             (&"(".repeat(5000), "nested"),
         ] {
-            let error = Expression::new(source, compile).unwrap_err();
+            let error = Expression::new(source, compile).unwrap_err().to_string();
             assert!(error.contains(words), "{source}: {error}");
         }
         for source in [

@@ -386,7 +386,8 @@ fn partial_container_lines_are_joined() {
         assert_eq!(bound, first_part, "{line}");
         found.extend(entries);
     }
-    assert_eq!(state.take_failures(), []);
+    let failures = state.take_failures();
+    assert!(failures.is_empty(), "{failures:?}");
     let bodies: Vec<&Value> = found.iter().map(|entry| &entry.body).collect();
     let expected = [
         "INFO: log line here\n",

@@ -39,7 +39,7 @@ impl FileError {
 
 /// An unanchored regular expression in Go's syntax.
 #[derive(Clone)]
-pub(super) struct Pattern(Regex);
+pub(crate) struct Pattern(Regex);
 
 impl Pattern {
     /// Compiles a regular expression.

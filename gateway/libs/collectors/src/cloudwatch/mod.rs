@@ -24,7 +24,7 @@ use regex::Regex;
 use serde_json::{Value, json};
 
 use crate::{log_once::LogOnce, page::Page, web::run_concurrently};
-use aws::{Counts, RegionClient};
+use aws::{AwsError, Counts, RegionClient};
 use resources::{Resource, Resources};
 
 /// Maximum concurrent requests per region and role, as upstream.
@@ -280,7 +280,7 @@ impl CloudWatch {
         &self,
         job: &'a Job,
         place: &RegionClient,
-    ) -> Result<JobResults<'a>, aws::AwsError> {
+    ) -> Result<JobResults<'a>, AwsError> {
         match &job.kind {
             Kind::Static {
                 name,
@@ -379,7 +379,7 @@ async fn list<'a>(
     metric: &'a Metric,
     wanted: &[String],
     is_recent: bool,
-) -> Result<(&'a Metric, Vec<Dimensions>), aws::AwsError> {
+) -> Result<(&'a Metric, Vec<Dimensions>), AwsError> {
     let found = place.list(namespace, &metric.name, is_recent).await?;
     let dimensions = found.iter().map(|found| {
         let dimensions = found["Dimensions"].as_array().into_iter().flatten();
@@ -433,7 +433,7 @@ fn of_json(dimensions: &[(String, String)]) -> Value {
 }
 
 /// Fetches the values of `series`, batching those with the same period and delay.
-async fn fill(place: &RegionClient, series: &mut [Series<'_>]) -> Result<(), aws::AwsError> {
+async fn fill(place: &RegionClient, series: &mut [Series<'_>]) -> Result<(), AwsError> {
     let mut groups: BTreeMap<(Duration, Duration), Vec<usize>> = BTreeMap::new();
     for (index, series) in series.iter().enumerate() {
         let key = (series.metric.period, series.metric.delay);
@@ -494,7 +494,7 @@ async fn statistics<'a>(
     metric: &'a Metric,
     (name, namespace): (&str, &'a str),
     dimensions: &BTreeMap<String, String>,
-) -> Result<Vec<Series<'a>>, aws::AwsError> {
+) -> Result<Vec<Series<'a>>, AwsError> {
     let dimensions: Dimensions = dimensions.clone().into_iter().collect();
     let (begin, end) = window(metric, metric.length);
     let is_share = |name: &&String| name.starts_with('p');

@@ -56,7 +56,7 @@ fn aws() -> Aws {
             other => (400, format!("{{\"message\": \"no {other}\"}}")),
         };
         let answer = Response::builder().status(status).body(Bytes::from(answer));
-        Box::pin(async { answer.map_err(|error| error.to_string()) })
+        Box::pin(async { Ok(answer?) })
     })
 }
 

@@ -126,6 +126,11 @@ mod tests {
             .collect();
         assert_eq!(found, [("a", "web:1", false), ("b", "web:1", true)]);
         let nowhere = containers(&folder.path().join("no"), "k8s.io").await;
-        assert!(nowhere.unwrap_err().contains("failed to connect"));
+        assert!(
+            nowhere
+                .unwrap_err()
+                .to_string()
+                .contains("failed to connect")
+        );
     }
 }

@@ -82,8 +82,7 @@ impl App {
         let request = Request::post(&path)
             .header(header::AUTHORIZATION, format!("Bearer {}", self.signed()?))
             .body(Bytes::new());
-        let request = request?;
-        let answer = web.send(request).await?;
+        let answer = web.send(request?).await?;
         if answer.status() != StatusCode::CREATED {
             return Err(ApiError::TokenStatus(answer.status()));
         }

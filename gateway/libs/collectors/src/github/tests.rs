@@ -52,7 +52,7 @@ fn github(in_full: Arc<AtomicUsize>) -> HttpTransport {
             in_full.fetch_add(1, Ordering::Relaxed);
             answer.body(body.into())
         };
-        Box::pin(async { answer.map_err(|error| error.to_string()) })
+        Box::pin(async { Ok(answer?) })
     })
 }
 
@@ -99,7 +99,7 @@ async fn metrics_match_github_exporter() {
 #[tokio::test]
 async fn app_fetches_and_caches_installation_token() {
     let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
-    let why = App::new(1, 2, key.as_bytes()).unwrap_err();
+    let why = App::new(1, 2, key.as_bytes()).unwrap_err().to_string();
     assert!(why.contains("RSA"), "{why}");
 
     let given = Arc::new(AtomicUsize::new(0));

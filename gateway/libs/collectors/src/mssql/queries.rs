@@ -338,14 +338,14 @@ queries: [{query_name: q, query: SELECT 1}]
             assert!(text.contains(line), "{line} is missing in {text}");
         }
         let why = queries.0[0].write(&Rows::of(&["db"], &[]), &mut Exposition::new());
-        assert!(why.unwrap_err().contains("column r"));
+        assert!(why.unwrap_err().to_string().contains("column r"));
     }
 
     #[test]
     fn rejects_invalid_metric_definitions() {
         let metric = |rest: &str| {
             let text = format!("metrics: [{{metric_name: a, help: A, {rest}}}]");
-            Queries::parse(&text).unwrap_err()
+            Queries::parse(&text).unwrap_err().to_string()
         };
         for (rest, why) in [
             ("type: histogram, values: [a], query: x", "type"),

@@ -140,7 +140,7 @@ async fn login_failures_name_the_cause() {
     ] {
         let mut page = Exposition::new();
         let server = server(user, is_encrypted, parameters);
-        let why = server.collect(&mut page).await.unwrap_err();
+        let why = server.collect(&mut page).await.unwrap_err().to_string();
         assert!(why.contains(expected) && !why.contains("secret"), "{why}");
         assert!(page.finish().contains("\nup{target=\"first\"} 0\n"));
     }

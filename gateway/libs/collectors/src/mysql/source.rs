@@ -301,7 +301,7 @@ mod tests {
             "user:secret@tcp(db:secret)/",
             "user:pass@tcp(db)/?tls=secret",
         ] {
-            let error = Source::parse(name).unwrap_err();
+            let error = Source::parse(name).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{error}");
         }
     }

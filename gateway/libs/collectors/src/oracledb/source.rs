@@ -441,7 +441,7 @@ mod tests {
             ("db/s?as=hunter2", ME, "invalid role"),
             ("(DESCRIPTION=(hunter2", ME, "parentheses match"),
         ] {
-            let error = Source::parse(text, login).unwrap_err();
+            let error = Source::parse(text, login).unwrap_err().to_string();
             assert!(error.contains(words), "{text}: {error}");
             assert!(!error.contains("hunter2"), "{error}");
         }

@@ -14,7 +14,7 @@ fn samples(exposition: Exposition) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
-fn written(toml: &str, rows: &Rows) -> Result<Vec<String>, String> {
+fn written(toml: &str, rows: &Rows) -> Result<Vec<String>, crate::BoxError> {
     let metrics = metric::from_toml(&format!("[[metric]]\nrequest = 'q'\n{toml}"))?;
     let mut exposition = Exposition::new();
     let mut page = Page::new(&mut exposition);
@@ -86,7 +86,7 @@ fn invalid_definitions_are_reported() {
             "metricsbuckets",
         ),
     ] {
-        let error = written(toml, rows).unwrap_err();
+        let error = written(toml, rows).unwrap_err().to_string();
         assert!(error.contains(words), "{toml}: {error}");
     }
     let toml = "metricsdesc.n = 'h'\nignorezeroresult = true";
@@ -150,7 +150,7 @@ async fn hung_listener_is_down_and_retried_every_minute() {
     }
     let why = async || {
         let asked = oracle.query_database(&oracle.targets[0], &[], Instant::now() + limit);
-        asked.await.unwrap_err()
+        asked.await.unwrap_err().to_string()
     };
     assert!(why().await.contains("retrying every minute"));
     tokio::time::pause();

@@ -120,13 +120,21 @@ mod tests {
         ] {
             assert_eq!(find(name).as_deref(), Ok(value));
         }
-        assert!(find("none").unwrap_err().contains("does not have"));
+        assert!(
+            find("none")
+                .unwrap_err()
+                .to_string()
+                .contains("does not have")
+        );
         for (text, words) in [
             ("a=(B=(C=1)", "of a is not closed"),
             ("ifile=more.ora", "nested too deeply"),
         ] {
             fs::write(folder.path().join("more.ora"), text).unwrap();
-            assert!(find("orcl").unwrap_err().contains(words), "{text}");
+            assert!(
+                find("orcl").unwrap_err().to_string().contains(words),
+                "{text}"
+            );
         }
     }
 }

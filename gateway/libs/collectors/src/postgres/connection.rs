@@ -287,7 +287,7 @@ mod tests {
             }
         });
         let source = Source::parse(&format!("postgres://u:p@{address}/db?sslmode={mode}")).unwrap();
-        Connection::log_in(&source).await.err().unwrap()
+        Connection::log_in(&source).await.err().unwrap().to_string()
     }
 
     #[tokio::test]

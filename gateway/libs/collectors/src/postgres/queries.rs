@@ -397,7 +397,7 @@ pg_jobs:
             ("a: {metrics: [{b: {usage: SIZE}}]}", "\"SIZE\" of a.b"),
             ("a: {runonserver: new}", "runonserver of a"),
         ] {
-            let error = parse(text).unwrap_err();
+            let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
     }

@@ -513,7 +513,7 @@ mod tests {
             "postgres://u:secret@db:port/x",
             "postgres://u:secret@db/x?sslmode=secret",
         ] {
-            let error = Source::parse(name).unwrap_err();
+            let error = Source::parse(name).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{error}");
         }
         let source = Source::parse("postgres://u:secret@db/x").unwrap();

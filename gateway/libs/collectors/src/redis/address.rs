@@ -264,7 +264,7 @@ mod tests {
             ("redis://me:secret@cache:port", "invalid port \"port\""),
             ("redis://me:secret@cache/first", "not a database number"),
         ] {
-            let error = Address::parse(text).unwrap_err();
+            let error = Address::parse(text).unwrap_err().to_string();
             assert!(error.contains(why) && !error.contains("secret"), "{error}");
         }
     }
@@ -297,7 +297,9 @@ mod tests {
             assert_eq!(found, expected, "{address} {user}");
         }
         let gone = Password::File("/nowhere/password".into());
-        let error = account(&Address::parse("a").unwrap(), "", &gone).unwrap_err();
+        let error = account(&Address::parse("a").unwrap(), "", &gone)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("/nowhere/password"), "{error}");
     }
 }

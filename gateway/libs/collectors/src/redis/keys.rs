@@ -332,7 +332,7 @@ mod tests {
             ("x=a", "invalid database"),
             ("db-1=a", "invalid database"),
         ] {
-            let error = Key::parse(text).unwrap_err();
+            let error = Key::parse(text).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

@@ -288,7 +288,7 @@ mod tests {
             ("$99999999999\r\n", "more than"),
             (&nested, "levels deep"),
         ] {
-            let error = read(bytes.as_bytes()).await.unwrap_err().into_message();
+            let error = read(bytes.as_bytes()).await.unwrap_err().to_string();
             assert!(error.contains(why), "{bytes:?}: {error}");
         }
     }

@@ -335,7 +335,7 @@ async fn cluster_keys_are_read_from_their_node() {
             } else {
                 first
             };
-            dialer.dial(&place, LIMIT).await
+            Ok(dialer.dial(&place, LIMIT).await?)
         })
     });
     let redis = Redis::new(Options {

@@ -10,8 +10,8 @@ use tokio::net::UdpSocket;
 
 use super::{samples::Objects, *};
 
-fn compile(source: &str) -> Result<Regex, String> {
-    Regex::new(source).map_err(|error| error.to_string())
+fn compile(source: &str) -> Result<Regex, crate::BoxError> {
+    Ok(Regex::new(source)?)
 }
 
 fn config(text: &str) -> Config {
@@ -149,7 +149,9 @@ async fn fetch(snmp: &Snmp, device: &str, modules: &[&str], auth: &str) -> Resul
         ..Request::default()
     };
     let mut page = Exposition::new();
-    movable(snmp.collect(&request, &mut page)).await?;
+    movable(snmp.collect(&request, &mut page))
+        .await
+        .map_err(|error| error.to_string())?;
     Ok(page.finish())
 }
 
@@ -350,7 +352,7 @@ fn config_errors_omit_values() {
             "modules.a.metrics[0].type has the unknown type",
         ),
     ] {
-        let why = Config::parse(text, &compile).unwrap_err();
+        let why = Config::parse(text, &compile).unwrap_err().to_string();
         assert!(why.contains(expected), "{why}");
         assert!(!why.contains("hunter"), "{why}");
     }

@@ -231,7 +231,7 @@ mod tests {
         // The hung connection is discarded and the other is reused.
         run_query("a").await.unwrap();
         assert_eq!(opened(), 2);
-        assert_eq!(run_query("break").await.unwrap_err(), "gone");
+        assert_eq!(run_query("break").await.unwrap_err().to_string(), "gone");
         run_query("a").await.unwrap();
         assert_eq!(opened(), 3);
         // A cancelled query's connection is not reused.

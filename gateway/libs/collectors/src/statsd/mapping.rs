@@ -502,7 +502,9 @@ mappings:
                 "is a histogram but",
             ),
         ] {
-            let error = Mappings::parse(&format!("mappings:\n- {mapping}")).unwrap_err();
+            let error = Mappings::parse(&format!("mappings:\n- {mapping}"))
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(why), "{mapping}: {error}");
         }
     }

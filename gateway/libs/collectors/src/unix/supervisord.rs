@@ -377,6 +377,7 @@ mod tests {
             assert!(
                 !Supervisor::new(url, |_| Ok(silent.dialer.clone()))
                     .unwrap_err()
+                    .to_string()
                     .contains("secret")
             );
         }

@@ -72,7 +72,10 @@ async fn probe(module: &str, target: &str) -> ProbeResult {
     });
     ProbeResult {
         values: values.collect(),
-        failure: failure.unwrap().unwrap_or_default(),
+        failure: failure
+            .unwrap()
+            .map(|error| error.to_string())
+            .unwrap_or_default(),
     }
 }
 

@@ -86,7 +86,7 @@ async fn rejects_invalid_requests() {
         };
         let mut page = Exposition::new();
         let asked = modules.probe(request, Default::default(), &mut page);
-        let error = asked.await.unwrap_err();
+        let error = asked.await.unwrap_err().to_string();
         assert!(error.starts_with(reason), "{error}");
     }
 }

@@ -156,7 +156,7 @@ mod tests {
         let filter = &pipeline.get("filters").unwrap().elements()[0];
         assert_eq!(filter.get("add").unwrap().elements()[1].text(), Some("y 2"));
         assert_eq!(root.text_of("@set"), "a=b");
-        assert_eq!(read("a b\n").unwrap_err().0, 1);
-        assert_eq!(read("[NO]\n").unwrap_err().0, 1);
+        assert_eq!(read("a b\n").unwrap_err().line, 1);
+        assert_eq!(read("[NO]\n").unwrap_err().line, 1);
     }
 }
