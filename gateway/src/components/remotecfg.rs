@@ -117,7 +117,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // The new instance acquires its hold before the old one releases it, so a reload does not
         // stop the remote configuration.
         let wants = !arguments.url.is_empty();
@@ -134,7 +134,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let Some(beside) = self.beside.clone() else {
             stop.cancelled().await;
             return Ok(());

@@ -89,7 +89,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let ports = arguments.write_to.iter().map(|handle| handle.0.clone());
         if let Some(remote) = arguments.jaeger_remote() {
             remote.uri()?;
@@ -106,7 +106,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         if self.own.is_empty() && self.endpoint.is_none() {
             // There is no destination, so no spans are recorded.
             stop.cancelled().await;

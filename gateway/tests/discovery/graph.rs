@@ -14,7 +14,9 @@ use axum::{
 use corten::{
     batch::MemoryBudget,
     components::discovery,
-    graph::{Component, ComponentContext, Definition, Engine, HealthState, Stability},
+    graph::{
+        Component, ComponentContext, ComponentError, Definition, Engine, HealthState, Stability,
+    },
     services::Services,
     telemetry::Logs,
 };
@@ -66,7 +68,7 @@ impl Component for Sink {
     type Arguments = SinkArguments;
     type Exports = Nothing;
 
-    fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut given = GIVEN.lock().unwrap();
         given.insert(ctx.id().to_string(), arguments.targets);
         Ok(Self)

@@ -13,8 +13,8 @@ use corten::{
     },
     components::{import, remote},
     graph::{
-        Component, ComponentContext, ConsumerHandle, Definition, Engine, HealthState, Reloaded,
-        Stability, standard_library,
+        Component, ComponentContext, ComponentError, ConsumerHandle, Definition, Engine,
+        HealthState, Reloaded, Stability, standard_library,
     },
     services::Services,
     telemetry::Logs,
@@ -106,9 +106,9 @@ impl Component for Sink {
     type Arguments = SinkArguments;
     type Exports = Input;
 
-    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         if arguments.broken {
-            return Err("it is broken".to_owned());
+            return Err("it is broken".into());
         }
         note(ctx.id(), |seen| {
             seen.built += 1;
@@ -131,7 +131,7 @@ impl Component for Sink {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         note(self.ctx.id(), |seen| seen.running += 1);
         stop.cancelled().await;
         let told = Instant::now();
@@ -178,7 +178,7 @@ impl Component for Source {
     type Arguments = SourceArguments;
     type Exports = Nothing;
 
-    fn build(_: Self::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(_: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         note(ctx.id(), |seen| seen.built += 1);
         Ok(Self { ctx })
     }
@@ -187,7 +187,7 @@ impl Component for Source {
         Nothing {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         stop.cancelled().await;
         tokio::time::sleep(Duration::from_millis(100)).await;
         note(self.ctx.id(), |seen| seen.stopped_at = Some(Instant::now()));
@@ -211,7 +211,7 @@ impl Component for Reader {
     type Arguments = ReaderArguments;
     type Exports = Nothing;
 
-    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let text = std::fs::read_to_string(&arguments.file);
         let text = text.map_err(|error| format!("cannot read {}: {error}", arguments.file))?;
         note(ctx.id(), |seen| seen.notes.push(text));
@@ -222,7 +222,7 @@ impl Component for Reader {
         Nothing {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         note(self.ctx.id(), |seen| seen.running += 1);
         stop.cancelled().await;
         Ok(())
@@ -252,7 +252,7 @@ impl Component for Text {
     type Arguments = TextArguments;
     type Exports = TextExports;
 
-    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         note(ctx.id(), |seen| seen.ctx = Some(ctx.clone()));
         Ok(Self {
             value: arguments.value,
@@ -276,7 +276,7 @@ impl Component for Young {
     type Arguments = NoArguments;
     type Exports = Nothing;
 
-    fn build(_: Self::Arguments, _: ComponentContext) -> Result<Self, String> {
+    fn build(_: Self::Arguments, _: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self)
     }
 

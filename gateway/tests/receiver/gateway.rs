@@ -16,7 +16,8 @@ use corten::{
         receiver::otlp,
     },
     graph::{
-        Component, ComponentContext, ConsumerHandle, Definition, Engine, HealthState, Stability,
+        Component, ComponentContext, ComponentError, ConsumerHandle, Definition, Engine,
+        HealthState, Stability,
     },
     services::Services,
     telemetry::Logs,
@@ -210,7 +211,7 @@ impl Component for Sink {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             ctx,
             answer: arguments.answer,

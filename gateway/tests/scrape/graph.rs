@@ -14,7 +14,7 @@ use corten::{
         exporter::{self, Exporter},
         operator, relabel, scrape,
     },
-    graph::{Component, ComponentContext, Definition, Engine, Stability},
+    graph::{Component, ComponentContext, ComponentError, Definition, Engine, Stability},
     services::Services,
     telemetry::Logs,
 };
@@ -78,7 +78,7 @@ impl Component for Sink {
     type Arguments = SinkArguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             ctx,
             refusals: Mutex::new(arguments.refusals),

@@ -201,7 +201,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let tls = arguments.tls.as_ref().map(Tls::server).transpose();
         let tls = tls.map_err(|error| format!("tls: {error}"))?;
         Ok(Self {
@@ -215,7 +215,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         self.hold.apply(self.tls.clone(), self.lock.clone());
         // The hold is released on drop rather than on stop, so authentication stays enforced until
         // the next instance takes over.

@@ -30,7 +30,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self { ctx })
     }
 

@@ -20,7 +20,7 @@ use common::enrich::Matcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Labels, Loki, Payload, Refusal, Stream},
     discovery::Target,
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 
 use super::{LogsReceiver, ReceiverExports, fanout};
@@ -63,7 +63,7 @@ impl Processor for Enricher {
         Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let name = if arguments.logs_match_label.is_empty() {
             &arguments.target_match_label
         } else {

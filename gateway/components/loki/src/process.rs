@@ -293,7 +293,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let mut builder = StageBuilder::new(&ctx);
         Ok(Self {
             pipeline: Pipeline::new(&arguments.stages, &mut builder)?,
@@ -317,10 +317,10 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         self.custom.keep(&self.metrics);
         let work = |key, queue| Worker::new(self.clone(), key, queue).run(stop.clone());
-        self.backlog.run(stop.clone(), work).await
+        Ok(self.backlog.run(stop.clone(), work).await?)
     }
 }
 

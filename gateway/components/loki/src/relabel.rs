@@ -26,7 +26,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, Consumer, Effects, Loki, Payload, Refusal, Stream},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
     relabel::Rules,
 };
 use prometheus_client::metrics::counter::Counter;
@@ -76,7 +76,7 @@ impl Processor for Relabel {
         Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let metric = |name, help| counter(ctx, name, help);
         let cache = [
             metric("loki_relabel_cache_hits", "Total number of cache hits"),

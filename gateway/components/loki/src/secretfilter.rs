@@ -28,7 +28,7 @@ use common::{ArgumentError, meters::counter};
 use detector::{Detector, Finding};
 use engine::{
     batch::{Batch, Consumer, Effects, Entry, Loki, Payload, Refusal, Stream, offload},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -107,7 +107,7 @@ impl Processor for Redactor {
         Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let rules = match arguments.gitleaks_config.as_str() {
             "" => rules::built_in(),
             path => file::read(path).map_err(|why| format!("gitleaks_config: {why}"))?,

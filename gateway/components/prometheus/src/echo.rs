@@ -45,7 +45,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             format: arguments.format,
             ctx,

@@ -20,7 +20,7 @@ use common::enrich::Matcher;
 use engine::{
     batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
     discovery::Target,
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
 
@@ -101,7 +101,7 @@ impl Processor for Enricher {
         Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             matcher: arguments.matcher(),
         })

@@ -127,7 +127,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         arguments.http.server()?;
         Ok(Self { arguments, ctx })
@@ -137,7 +137,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let clustering = self.arguments.clustering.as_ref();
@@ -154,6 +154,6 @@ impl graph::Component for Component {
         let _registration = router.as_ref().map(ShardRouter::register);
         let entrance = PushIngest::new(&self.ctx, Signal::Metrics, http, tenant, outputs)?;
         let service = Service::new(&self.arguments, entrance, router, &self.ctx);
-        http.serve(&self.ctx, service, stop).await
+        Ok(http.serve(&self.ctx, service, stop).await?)
     }
 }

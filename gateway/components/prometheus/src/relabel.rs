@@ -34,7 +34,7 @@ use common::{
 };
 use engine::{
     batch::{Batch, Consumer, Effects, Payload, Prometheus, Refusal},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
     relabel::{Rules, Scratch},
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -111,7 +111,7 @@ impl Processor for Relabel {
         Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let bound = match arguments.max_cache_size {
             0 => Bound::Idle(arguments.cache_ttl),
             size => Bound::Results(usize::try_from(size).unwrap_or(usize::MAX)),

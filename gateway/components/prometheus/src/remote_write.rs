@@ -76,7 +76,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let mut routes: Vec<Route> = Vec::new();
         let keys = arguments.keys();
         let known = keys.iter().zip(&arguments.endpoints);
@@ -120,7 +120,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         self.warn();
         let senders = self
             .endpoints()

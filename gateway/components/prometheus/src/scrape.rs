@@ -326,7 +326,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let (targets, faults) = target::resolve(&arguments, ctx.id());
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
@@ -353,7 +353,7 @@ impl graph::Component for Component {
         self.statuses.down()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let kept: Arc<Kept> = self.ctx.reload_state();
         let failures = self.failure_log().await;
         let (client, rules) = (self.client.clone(), Rules::default());

@@ -5,7 +5,7 @@ use std::{future::Future, sync::Arc};
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
-use super::{Health, HealthReport, HealthState, Port, export::Publisher};
+use super::{ComponentError, Health, HealthReport, HealthState, Port, export::Publisher};
 use crate::{batch::Consumer, services::Services};
 
 /// A type of component.
@@ -26,7 +26,7 @@ pub trait Component: Sized + Send + Sync + 'static {
     /// # Errors
     ///
     /// If the arguments are invalid. The message should say how to fix them.
-    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, String>;
+    fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError>;
 
     /// The current exports.
     fn exports(&self) -> Self::Exports;
@@ -55,7 +55,7 @@ pub trait Component: Sized + Send + Sync + 'static {
     fn run(
         self: Arc<Self>,
         stop: CancellationToken,
-    ) -> impl Future<Output = Result<(), String>> + Send {
+    ) -> impl Future<Output = Result<(), ComponentError>> + Send {
         async move {
             stop.cancelled().await;
             Ok(())
@@ -81,7 +81,7 @@ pub trait Fetch: Component {
     /// # Errors
     ///
     /// If it fails, in which case the configuration is not loaded.
-    fn fetch(&self) -> impl Future<Output = Result<(), String>> + Send;
+    fn fetch(&self) -> impl Future<Output = Result<(), ComponentError>> + Send;
 }
 
 /// A component's ID, its ports, and the process-wide services.

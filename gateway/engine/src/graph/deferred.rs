@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, ComponentContext, Health,
+    Component, ComponentContext, ComponentError, Health,
     definition::Instance,
     supervise::{PAUSE_MAX, PAUSE_MIN},
 };
@@ -46,7 +46,7 @@ impl<C: Component> Waiting<C> {
         self.made.get().cloned()
     }
 
-    fn make(&self) -> Result<(), String> {
+    fn make(&self) -> Result<(), ComponentError> {
         let component = C::build(self.arguments.clone(), self.ctx.clone())?;
         self.made.get_or_init(|| Arc::new(component));
         Ok(())
@@ -58,10 +58,11 @@ impl<C: Component> Waiting<C> {
 async fn retry_build(
     ctx: &ComponentContext,
     stop: &CancellationToken,
-    make: &(dyn Fn() -> Result<(), String> + Send + Sync),
+    make: &(dyn Fn() -> Result<(), ComponentError> + Send + Sync),
 ) -> Option<()> {
     let (mut pause, mut told) = (PAUSE_MIN, String::new());
-    while let Err(reason) = make() {
+    while let Err(error) = make() {
+        let reason = error.to_string();
         if reason != told {
             tracing::error!(component = %ctx.id(), "cannot start yet: {reason}");
             ctx.report(Health::unhealthy(reason.clone()));
@@ -95,7 +96,7 @@ impl<C: Component> Instance for DeferredComponent<C> {
     fn run(
         &self,
         stop: CancellationToken,
-    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>> {
         let waiting = self.0.clone();
         Box::pin(async move {
             match waiting.component(&stop).await {

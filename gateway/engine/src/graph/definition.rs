@@ -6,7 +6,7 @@ use syntax::{Decoder, Field, Object, Schema, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, ComponentContext, Fetch, Import, Part, TargetsDown,
+    Component, ComponentContext, ComponentError, Fetch, Import, Part, TargetsDown,
     deferred::DeferredComponent,
     import::{self, Read},
 };
@@ -189,7 +189,7 @@ pub(super) trait Arguments: Send + Sync {
     fn equals(&self, other: &dyn Arguments) -> bool;
 
     /// Builds the component.
-    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, String>;
+    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, ComponentError>;
 
     /// Creates a placeholder that builds the component later.
     fn late(&self, ctx: ComponentContext) -> Arc<dyn Instance>;
@@ -213,7 +213,7 @@ impl<C: Component> Arguments for Decoded<C> {
             .is_some_and(|other| self.0 == other.0)
     }
 
-    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, String> {
+    fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn Instance>, ComponentError> {
         Ok(Arc::new(Built(Arc::new(C::build(self.0.clone(), ctx)?))))
     }
 
@@ -230,11 +230,12 @@ impl<C: Component> Arguments for Decoded<C> {
 pub(super) type Open = fn(&dyn Arguments, ComponentContext) -> Opened;
 
 /// The future of an initial fetch.
-pub(super) type Opened = Pin<Box<dyn Future<Output = Result<Arc<dyn Instance>, String>> + Send>>;
+pub(super) type Opened =
+    Pin<Box<dyn Future<Output = Result<Arc<dyn Instance>, ComponentError>> + Send>>;
 
 fn open<C: Fetch>(arguments: &dyn Arguments, ctx: ComponentContext) -> Opened {
     let built = decoded::<C>(arguments)
-        .ok_or_else(|| "the arguments belong to a different component type".to_owned())
+        .ok_or_else(|| "the arguments belong to a different component type".into())
         .and_then(|arguments| C::build(arguments.clone(), ctx));
     Box::pin(async move {
         let component = Arc::new(built?);
@@ -251,7 +252,7 @@ pub(super) trait Instance: Send + Sync {
     fn run(
         &self,
         stop: CancellationToken,
-    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+    ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>>;
 
     fn targets_down(&self) -> Option<TargetsDown> {
         None
@@ -285,7 +286,7 @@ impl<C: Component> Instance for Built<C> {
     fn run(
         &self,
         stop: CancellationToken,
-    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>> {
         Box::pin(self.0.clone().run(stop))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::VecDeque,
+    fmt,
     sync::{Arc, Mutex, PoisonError},
     time::SystemTime,
 };
@@ -63,9 +64,9 @@ impl Health {
         Self::new(HealthState::Healthy, message)
     }
 
-    /// Creates an unhealthy value.
-    pub fn unhealthy(message: impl Into<String>) -> Self {
-        Self::new(HealthState::Unhealthy, message)
+    /// Creates an unhealthy value from an error or a message.
+    pub fn unhealthy(error: impl fmt::Display) -> Self {
+        Self::new(HealthState::Unhealthy, error.to_string())
     }
 }
 

@@ -5,7 +5,7 @@ use std::{any::Any, sync::LazyLock};
 use syntax::{CapsuleValue, Schema, SourceFile, Value};
 
 use super::{
-    Fetch,
+    ComponentError, Fetch,
     definition::{self, Arguments},
 };
 
@@ -14,7 +14,7 @@ use super::{
 pub trait Import: Fetch<Exports = Module> {
     /// Reads the module without network access, for validation. Returns `None` if only a running
     /// gateway can fetch it. `name` is used if the module has no file name.
-    fn read(arguments: &Self::Arguments, name: &str) -> Option<Result<Module, String>>;
+    fn read(arguments: &Self::Arguments, name: &str) -> Option<Result<Module, ComponentError>>;
 }
 
 /// The content of a module.
@@ -70,11 +70,11 @@ impl syntax::Exports for Module {
 }
 
 /// A type-erased [`Import::read`].
-pub(super) type Read = fn(&dyn Arguments, &str) -> Option<Result<Module, String>>;
+pub(super) type Read = fn(&dyn Arguments, &str) -> Option<Result<Module, ComponentError>>;
 
 pub(super) fn read<C: Import>(
     arguments: &dyn Arguments,
     name: &str,
-) -> Option<Result<Module, String>> {
+) -> Option<Result<Module, ComponentError>> {
     C::read(definition::decoded::<C>(arguments)?, name)
 }

@@ -13,6 +13,7 @@ mod deferred;
 mod definition;
 mod draft;
 mod engine;
+mod error;
 mod export;
 mod fanout;
 mod health;
@@ -35,6 +36,7 @@ pub use engine::{
     Engine, NodeDetail, NodeKind, NodeValues, NodeView, Reloaded, Written, checking_library,
     standard_library,
 };
+pub use error::{ComponentError, ErrorContext};
 pub use fanout::Fanout;
 pub use health::{Health, HealthReport, HealthState};
 pub use import::{Import, Module};

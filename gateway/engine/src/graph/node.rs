@@ -161,7 +161,7 @@ impl PlannedNode {
     ) -> Result<Arc<dyn Instance>, Diagnostic> {
         arguments
             .build(ctx)
-            .map_err(|message| self.error(format!("failed to build {}: {message}", self.id)))
+            .map_err(|error| self.error(format!("failed to build {}: {error}", self.id)))
     }
 
     /// Its registry entry, if it has one.

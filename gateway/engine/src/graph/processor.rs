@@ -4,7 +4,7 @@ use std::{future::Future, sync::Arc};
 
 use tokio_util::sync::CancellationToken;
 
-use super::{Component, ComponentContext, Port};
+use super::{Component, ComponentContext, ComponentError, Port};
 use crate::batch::{Batch, ConsumeFuture, Consumer, Effects, Refusal, Staged};
 
 /// Transforms one batch into another of the same family.
@@ -29,7 +29,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
     /// # Errors
     ///
     /// If the arguments are invalid.
-    fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, String>;
+    fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError>;
 
     /// The exports, which include the input.
     fn exports(&self, input: Arc<Port>) -> Self::Exports;
@@ -55,7 +55,7 @@ pub trait Processor: Sized + Send + Sync + 'static {
         &self,
         _site: &ComponentContext,
         stop: CancellationToken,
-    ) -> impl Future<Output = Result<(), String>> + Send {
+    ) -> impl Future<Output = Result<(), ComponentError>> + Send {
         async move {
             stop.cancelled().await;
             Ok(())
@@ -74,7 +74,7 @@ impl<P: Processor> Component for Processing<P> {
     type Arguments = P::Arguments;
     type Exports = P::Exports;
 
-    fn build(arguments: P::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: P::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             outputs: P::outputs(&arguments, &ctx),
             processor: P::new(arguments, &ctx)?,
@@ -90,7 +90,7 @@ impl<P: Processor> Component for Processing<P> {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.processor.run(&self.ctx, stop).await
     }
 }

@@ -13,7 +13,7 @@ use futures::FutureExt;
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
-use super::{Health, HealthReport, HealthState, definition::Instance};
+use super::{ComponentError, Health, HealthReport, HealthState, definition::Instance};
 
 /// The initial restart backoff.
 pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -100,7 +100,7 @@ impl Task {
     }
 }
 
-type Run = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+type Run = Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>>;
 
 async fn supervise(
     id: &str,
@@ -131,7 +131,7 @@ async fn supervise(
                 begun.send_replace(Start::Done);
                 return health.running(Health::new(HealthState::Exited, "component ended"));
             }
-            Ok(Err(reason)) => reason,
+            Ok(Err(error)) => error.to_string(),
             Err(panic) => format!("component panicked: {}", panic_text(&*panic)),
         };
         has_started |= started.elapsed() > START_MAX;
@@ -172,7 +172,7 @@ mod tests {
             let stop = stop.clone();
             Box::pin(async move {
                 match start {
-                    0 => Err("port 4317 is in use".to_owned()),
+                    0 => Err("port 4317 is in use".into()),
                     1 => panic!("a mistake"),
                     _ => {
                         stop.cancelled().await;
@@ -206,7 +206,7 @@ mod tests {
         let start = || -> Run {
             Box::pin(async {
                 tokio::time::sleep(START_MAX * 2).await;
-                Err("the backend is gone".to_owned())
+                Err("the backend is gone".into())
             })
         };
         let watch = async {

@@ -526,7 +526,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let mut databases = Vec::new();
         for (name, secret, provider) in arguments.servers() {
             let source = source(secret).map_err(|(name, why)| format!("{name} {why}"))?;
@@ -562,7 +562,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let publish = || self.watch.ctx().publish(&graph::Component::exports(&*self));
         self.watch.run(&stop, publish).await;
         Ok(())

@@ -345,7 +345,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let source = arguments
             .source()
             .map_err(|(name, why)| format!("{name} {why}"))?;
@@ -381,7 +381,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let publish = || self.watch.ctx().publish(&graph::Component::exports(&*self));
         self.watch.run(&stop, publish).await;
         Ok(())

@@ -233,7 +233,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         arguments.server.http().address()?;
         Ok(Self { arguments, ctx })
     }
@@ -242,7 +242,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         for path in self
             .arguments
             .sourcemaps
@@ -254,7 +254,7 @@ impl graph::Component for Component {
         }
         let http = self.arguments.server.http();
         let service = Service::new(&self.arguments, &http, &self.ctx)?;
-        http.serve(&self.ctx, service, stop).await
+        Ok(http.serve(&self.ctx, service, stop).await?)
     }
 }
 

@@ -77,7 +77,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let held = Held::new(ctx);
         Ok(Self { arguments, held })
     }
@@ -86,7 +86,7 @@ impl graph::Component for Component {
         self.held.module()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let Arguments {
             detector,
             poll_frequency,
@@ -104,13 +104,13 @@ impl graph::Component for Component {
 }
 
 impl graph::Import for Component {
-    fn read(arguments: &Arguments, _: &str) -> Option<Result<Module, String>> {
-        Some(arguments.module())
+    fn read(arguments: &Arguments, _: &str) -> Option<Result<Module, graph::ComponentError>> {
+        Some(arguments.module().map_err(Into::into))
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), String> {
+    async fn fetch(&self) -> Result<(), graph::ComponentError> {
         self.held.replace(self.read().await?);
         Ok(())
     }

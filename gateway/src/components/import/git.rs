@@ -193,7 +193,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             arguments,
             held: Held::new(ctx),
@@ -205,7 +205,7 @@ impl graph::Component for Component {
         self.held.module()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         if let Some(reason) = self.stale().take() {
             self.held.ctx.report(Health::unhealthy(reason));
         }
@@ -231,13 +231,13 @@ impl graph::Component for Component {
 }
 
 impl graph::Import for Component {
-    fn read(_: &Arguments, _: &str) -> Option<Result<Module, String>> {
+    fn read(_: &Arguments, _: &str) -> Option<Result<Module, graph::ComponentError>> {
         None
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), String> {
+    async fn fetch(&self) -> Result<(), graph::ComponentError> {
         let module = match self.pull().await {
             Ok(module) => module,
             Err(reason) => {

@@ -37,7 +37,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Module;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
@@ -49,7 +49,7 @@ impl graph::Component for Component {
         self.held.module()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let mut poll = self.arguments.source.polls();
         loop {
             tokio::select! {
@@ -65,13 +65,13 @@ impl graph::Component for Component {
 }
 
 impl graph::Import for Component {
-    fn read(_: &Arguments, _: &str) -> Option<Result<Module, String>> {
+    fn read(_: &Arguments, _: &str) -> Option<Result<Module, graph::ComponentError>> {
         None
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), String> {
+    async fn fetch(&self) -> Result<(), graph::ComponentError> {
         self.held.replace(self.ask().await?);
         Ok(())
     }

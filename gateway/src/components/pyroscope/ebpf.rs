@@ -317,7 +317,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             targets: Targets::new(&arguments.targets, !arguments.targets_only),
             arguments,
@@ -341,7 +341,7 @@ impl graph::Component for Component {
         all.collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (id, useless) = (self.ctx.id(), self.targets.useless);
         if useless > 0 {
             tracing::warn!(
@@ -367,9 +367,9 @@ impl graph::Component for Component {
             self.forward(taken, times, &outlet, &meters, &stop).await;
         }
         let ended = sampling.await.map_err(|error| error.to_string())?;
-        ended.inspect_err(|_| {
+        Ok(ended.inspect_err(|_| {
             meters.failed.inc();
-        })
+        })?)
     }
 }
 

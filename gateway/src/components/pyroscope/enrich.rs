@@ -22,7 +22,7 @@ use super::{ProfilesReceiver, ReceiverExports, fanout};
 use crate::{
     batch::{Batch, Consumer, Effects, Labels, Payload, Profile, Pyroscope, Refusal},
     discovery::Target,
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 
 /// Where profiles go, and how their targets are found.
@@ -61,7 +61,7 @@ impl Processor for Enricher {
         Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let name = if arguments.profiles_match_label.is_empty() {
             &arguments.target_match_label
         } else {

@@ -210,7 +210,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self { arguments, ctx })
     }
 
@@ -218,7 +218,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let arguments = &self.arguments;
         let processes = arguments.processes();
         let profiler = if processes.is_empty() {
@@ -449,7 +449,7 @@ mod tests {
         stop.cancel();
         // An error would keep the gateway from being ready.
         let ended = graph::Component::run(Arc::new(component), stop).await;
-        assert_eq!(ended, Ok(()));
+        ended.unwrap();
     }
 
     #[test]

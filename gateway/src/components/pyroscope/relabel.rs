@@ -32,7 +32,7 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use super::{ProfilesReceiver, fanout};
 use crate::{
     batch::{Batch, Consumer, Effects, Payload, Profile, Pyroscope, Refusal},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
     relabel::Rules,
 };
 
@@ -79,7 +79,7 @@ impl Processor for Relabel {
         Box::new(fanout(&arguments.forward_to).of(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let metric = |name, help| counter(ctx, name, help);
         let cache = [
             metric(

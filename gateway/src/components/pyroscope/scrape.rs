@@ -131,7 +131,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let (targets, faults) = target::resolve(&arguments);
         Ok(Self {
             client: HttpClient::new(&arguments.client)?,
@@ -154,7 +154,7 @@ impl graph::Component for Component {
         self.statuses.down()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let pool: Arc<Pool> = self.ctx.reload_state();
         let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
         let job = Arc::new(Job::new(self.client.clone(), outputs, &self.ctx));

@@ -73,7 +73,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let endpoints = &arguments.endpoints;
         let queues = push_endpoint::endpoints(ctx.id(), endpoints.iter().map(|one| (one, "")))?;
         let pauses = Arc::default();
@@ -114,7 +114,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let runs = self.senders.iter().map(|sender| sender.run(stop.clone()));
         if self.senders.is_empty() {
             stop.cancelled().await

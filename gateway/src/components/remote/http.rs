@@ -51,7 +51,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             client: HttpClient::new(&arguments.source.client)?,
             arguments,
@@ -70,7 +70,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (polls, exports) = (self.arguments.source.polls(), || self.exports());
         let follow = self.content.follow(polls, &stop, || self.ask(), exports);
         follow.await;
@@ -79,7 +79,7 @@ impl graph::Component for Component {
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), String> {
+    async fn fetch(&self) -> Result<(), graph::ComponentError> {
         self.content.set(self.ask().await?);
         Ok(())
     }

@@ -206,7 +206,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let signer = arguments.signer()?;
         let is_any = arguments.client.as_ref();
         let tls_config = TlsConfig {
@@ -240,7 +240,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let mut polls = polls(self.arguments.poll_frequency);
         if !self.is_there.load(Ordering::Relaxed) {
             polls.reset_immediately();
@@ -253,7 +253,7 @@ impl graph::Component for Component {
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), String> {
+    async fn fetch(&self) -> Result<(), graph::ComponentError> {
         // Startup does not fail if the storage is unavailable.
         if let Ok(content) = self.ask().await {
             self.content.set(content);

@@ -139,7 +139,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let authorities = std::env::var("VAULT_CACERT").unwrap_or_default();
         let tls = TlsConfig {
             ca_file: authorities,
@@ -161,7 +161,7 @@ impl graph::Component for Component {
         Exports { data }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let frequency = self.arguments.reread_frequency;
         if frequency.is_zero() {
             stop.cancelled().await;
@@ -176,7 +176,7 @@ impl graph::Component for Component {
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), String> {
+    async fn fetch(&self) -> Result<(), graph::ComponentError> {
         self.data.set(self.read().await?);
         Ok(())
     }

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use engine::discovery::Target;
+use engine::{discovery::Target, graph::ComponentError};
 use futures::{StreamExt, TryStreamExt, stream};
 use http::Uri;
 use serde_json::Value;
@@ -119,7 +119,7 @@ impl TargetSource for Consul {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_consul_rpc_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let place = arguments.client.at(&arguments.url());
         let (url, mut client) = place.map_err(|why| format!("server {why}"))?;
         if !client.has_credentials() && !arguments.username.is_empty() {
@@ -148,7 +148,7 @@ impl TargetSource for Consul {
         self.arguments.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let datacenter = match self.arguments.datacenter.as_str() {
             "" => text(&self.ask("/v1/agent/self", &[]).await?["Config"]["Datacenter"]),
             datacenter => datacenter.to_owned(),

@@ -112,7 +112,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let count = |name, help| counter(&ctx, name, help);
         let meters = Meters {
             lookups: count("prometheus_sd_dns_lookups", "DNS lookups performed"),
@@ -131,7 +131,7 @@ impl graph::Component for Component {
         self.finder.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         self.search.follow(&self.finder, stop).await;
         Ok(())
     }

@@ -11,7 +11,7 @@ mod labels;
 use std::{collections::HashMap, time::Duration};
 
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOptions};
-use engine::{discovery::Target, net::dial::sentence};
+use engine::{discovery::Target, graph::ComponentError, net::dial::sentence};
 
 use super::source::{PollingDiscovery, TargetSource};
 use crate::{
@@ -97,7 +97,7 @@ impl TargetSource for Engine {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_docker_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
             host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             client: HttpClient::new(&arguments.client)?,
@@ -109,11 +109,11 @@ impl TargetSource for Engine {
         self.arguments.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let place = &self.arguments.host;
         let failed =
             |why| format!("failed to list containers from the Docker daemon at {place}: {why}");
-        self.ask().await.map_err(failed)
+        Ok(self.ask().await.map_err(failed)?)
     }
 }
 

@@ -12,7 +12,10 @@ use std::{
     time::Duration,
 };
 
-use engine::discovery::{SOURCE_BYTES_MAX, Target};
+use engine::{
+    discovery::{SOURCE_BYTES_MAX, Target},
+    graph::ComponentError,
+};
 use http_body_util::{BodyExt, Limited};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
@@ -96,7 +99,7 @@ impl TargetSource for Swarm {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_dockerswarm_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
             host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             client: HttpClient::new(&arguments.client)?,
@@ -108,7 +111,7 @@ impl TargetSource for Swarm {
         self.arguments.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let wanted = self.ask(self.arguments.role.as_str(), true).await?;
         let port = self.arguments.port;
         match self.arguments.role {

@@ -23,7 +23,10 @@ use std::{
     time::Duration,
 };
 
-use engine::discovery::{TARGETS_MAX, Target, sanitize};
+use engine::{
+    discovery::{TARGETS_MAX, Target, sanitize},
+    graph::ComponentError,
+};
 use http::HeaderMap;
 use serde_json::Value;
 
@@ -100,7 +103,7 @@ impl TargetSource for Ec2 {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_ec2_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
             aws: Aws::new(arguments.account, EC2)?,
             filter: arguments.filter,
@@ -112,11 +115,11 @@ impl TargetSource for Ec2 {
         self.aws.account.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let session = self.aws.session().await?;
         let zones = self.zones(&session).await;
         let found = self.instances(&session, &zones).await;
-        found.inspect_err(|_| self.aws.forget())
+        Ok(found.inspect_err(|_| self.aws.forget())?)
     }
 }
 

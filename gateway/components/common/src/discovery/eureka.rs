@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use engine::discovery::Target;
+use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde_json::Value;
 
@@ -60,7 +60,7 @@ impl TargetSource for Eureka {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_eureka_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let place = arguments.client.at(&arguments.server);
         let (url, client) = place.map_err(|why| format!("server {why}"))?;
         Ok(Self {
@@ -74,7 +74,7 @@ impl TargetSource for Eureka {
         self.interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let found = ask(&self.client, &self.url).await?;
         let apps = some(&found["applications"]["application"]);
         let instances = apps.flat_map(|app| {

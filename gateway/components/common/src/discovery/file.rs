@@ -149,7 +149,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let errors = counter(
             &ctx,
             "prometheus_sd_file_read_errors",
@@ -165,7 +165,7 @@ impl graph::Component for Component {
         self.finder.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         tokio::select! {
             () = stop.cancelled() => Ok(()),
             never = self.search.follow(&self.finder) => match never {},

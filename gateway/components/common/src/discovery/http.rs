@@ -9,7 +9,10 @@
 
 use std::time::Duration;
 
-use engine::discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json};
+use engine::{
+    discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json},
+    graph::ComponentError,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 
 use super::source::{PollingDiscovery, TargetSource};
@@ -94,7 +97,7 @@ impl TargetSource for Http {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_http_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let (url, client) = match arguments.place() {
             Ok((url, client)) => (Ok(url), client),
             Err((argument, why)) => (Err(format!("{argument} {why}")), arguments.client.clone()),
@@ -110,7 +113,7 @@ impl TargetSource for Http {
         self.arguments.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let mut headers = HeaderMap::new();
         headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
         let seconds = self.arguments.refresh_interval.as_secs_f64().to_string();
@@ -123,14 +126,15 @@ impl TargetSource for Http {
             .get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
         let answer = answer.await?;
         if answer.status() != StatusCode::OK {
-            return Err(format!("{url} returned {}", answer.status()));
+            return Err(format!("{url} returned {}", answer.status()).into());
         }
         let kind = answer.headers().get(header::CONTENT_TYPE);
         let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
         if !is_json(kind) {
             return Err(format!(
                 "{url} returned the content type {kind:?}, expected application/json"
-            ));
+            )
+            .into());
         }
         // Use the URL as configured, unless it may contain a password.
         let label = if self.arguments.url.contains('@') {
@@ -142,8 +146,8 @@ impl TargetSource for Http {
             label: "__meta_url",
             value: &label,
         };
-        parse_json(answer.body(), source)
-            .map_err(|error| format!("invalid response from {url}: {error}"))
+        Ok(parse_json(answer.body(), source)
+            .map_err(|error| format!("invalid response from {url}: {error}"))?)
     }
 }
 

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use engine::discovery::Target;
+use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde::Deserialize;
 
@@ -71,7 +71,7 @@ impl TargetSource for Kubelet {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_kubelet_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let place = arguments.client.at(&arguments.url);
         let (url, client) = place.map_err(|why| format!("url {why}"))?;
         Ok(Self {
@@ -85,7 +85,7 @@ impl TargetSource for Kubelet {
         self.arguments.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let found = ask(&self.client, &self.url).await?;
         let found: Pods = serde_json::from_value(found).map_err(|error| {
             format!(

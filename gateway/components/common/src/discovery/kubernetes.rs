@@ -181,7 +181,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             search: Search::new(arguments)?,
             failures: counter(
@@ -198,7 +198,7 @@ impl graph::Component for Component {
         self.finder.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let events = |kind| self.events(kind);
         let meters = Meters {
             failures: self.failures.clone(),
@@ -206,7 +206,7 @@ impl graph::Component for Component {
         };
         tokio::select! {
             () = stop.cancelled() => Ok(()),
-            ended = self.search.follow(&self.finder, meters) => Err(ended),
+            ended = self.search.follow(&self.finder, meters) => Err(ended.into()),
         }
     }
 }

@@ -11,7 +11,10 @@
 
 use std::time::Duration;
 
-use engine::discovery::{TARGETS_MAX, Target, sanitize};
+use engine::{
+    discovery::{TARGETS_MAX, Target, sanitize},
+    graph::ComponentError,
+};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value, json};
 
@@ -47,18 +50,18 @@ impl TargetSource for Lightsail {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_lightsail_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
-        Aws::new(arguments.account, LIGHTSAIL).map(Self)
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
+        Ok(Aws::new(arguments.account, LIGHTSAIL).map(Self)?)
     }
 
     fn refresh_interval(&self) -> Duration {
         self.0.account.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let session = self.0.session().await?;
         let found = self.instances(&session).await;
-        found.inspect_err(|_| self.0.forget())
+        Ok(found.inspect_err(|_| self.0.forget())?)
     }
 }
 

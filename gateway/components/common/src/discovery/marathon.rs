@@ -9,7 +9,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::discovery::{SOURCE_BYTES_MAX, Target};
+use engine::{
+    discovery::{SOURCE_BYTES_MAX, Target},
+    graph::ComponentError,
+};
 use http::{HeaderMap, HeaderValue, Request, Uri, header};
 use rand::seq::IndexedRandom;
 use serde_json::Value;
@@ -90,7 +93,7 @@ impl TargetSource for Marathon {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_marathon_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let server = |text: &String| {
             let (url, client) = arguments.client.at(text)?;
             let url = below(&url, "/v2/apps/", &[("embed", "apps.tasks")])?;
@@ -108,7 +111,7 @@ impl TargetSource for Marathon {
         self.arguments.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let (url, client) = self
             .servers
             .choose(&mut rand::rng())

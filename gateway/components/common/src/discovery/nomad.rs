@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use engine::discovery::Target;
+use engine::{discovery::Target, graph::ComponentError};
 use http::Uri;
 use serde_json::Value;
 
@@ -72,7 +72,7 @@ impl TargetSource for Nomad {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_nomad_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let place = arguments.client.at(&arguments.server);
         let (url, client) = place.map_err(|why| format!("server {why}"))?;
         Ok(Self {
@@ -86,7 +86,7 @@ impl TargetSource for Nomad {
         self.arguments.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let mut targets = Vec::new();
         let found = self.ask("/v1/services", &self.arguments.namespace).await?;
         for space in list(&found) {

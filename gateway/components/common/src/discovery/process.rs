@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use engine::discovery::Target;
+use engine::{discovery::Target, graph::ComponentError};
 use regex::Regex;
 
 use super::source::{PollingDiscovery, TargetSource};
@@ -100,7 +100,7 @@ impl TargetSource for Processes {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_process_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self(arguments))
     }
 
@@ -108,7 +108,7 @@ impl TargetSource for Processes {
         self.0.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let wanted = self.0.discover_config.clone();
         // Reading thousands of small files would block the runtime.
         let look = move || wanted.find(Path::new(PROCESSES));

@@ -11,7 +11,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::discovery::{SOURCE_BYTES_MAX, Target, sanitize};
+use engine::{
+    discovery::{SOURCE_BYTES_MAX, Target, sanitize},
+    graph::ComponentError,
+};
 use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::{Value, json};
 
@@ -72,7 +75,7 @@ impl TargetSource for PuppetDb {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_puppetdb_failures";
 
-    fn new(arguments: Arguments) -> Result<Self, String> {
+    fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         let place = arguments.client.at(&arguments.url);
         let (url, client) = place.map_err(|why| format!("url {why}"))?;
         Ok(Self {
@@ -86,7 +89,7 @@ impl TargetSource for PuppetDb {
         self.arguments.refresh_interval
     }
 
-    async fn targets(&self) -> Result<Vec<Target>, String> {
+    async fn targets(&self) -> Result<Vec<Target>, ComponentError> {
         let json = HeaderValue::from_static("application/json");
         let headers = [(header::ACCEPT, json.clone()), (header::CONTENT_TYPE, json)];
         let headers = HeaderMap::from_iter(headers);

@@ -59,7 +59,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let rules = rule::compile(&arguments.rules)?;
         let memory = ctx.reload_state::<Mutex<Cache>>();
         let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);

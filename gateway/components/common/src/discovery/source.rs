@@ -31,7 +31,7 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the arguments are invalid.
-    fn new(arguments: Self::Arguments) -> Result<Self, String>;
+    fn new(arguments: Self::Arguments) -> Result<Self, graph::ComponentError>;
 
     /// The refresh interval. Also the timeout, if it exceeds ten seconds.
     fn refresh_interval(&self) -> Duration;
@@ -40,15 +40,15 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the source cannot be queried.
-    fn targets(&self) -> impl Future<Output = Result<Vec<Target>, String>> + Send;
+    fn targets(&self) -> impl Future<Output = Result<Vec<Target>, graph::ComponentError>> + Send;
 
     /// Fetches the targets with a timeout.
     ///
     /// # Errors
     /// See [`TargetSource::targets`]. Also fails on a timeout.
-    fn ask(&self) -> impl Future<Output = Result<Vec<Target>, String>> + Send {
+    fn ask(&self) -> impl Future<Output = Result<Vec<Target>, graph::ComponentError>> + Send {
         let limit = self.refresh_interval().max(REFRESH_TIMEOUT);
-        let late = move |_| Err(format!("refresh timed out after {limit:?}"));
+        let late = move |_| Err(format!("refresh timed out after {limit:?}").into());
         async move {
             let asked = timeout(limit, self.targets()).await;
             asked.unwrap_or_else(late)
@@ -68,7 +68,10 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
-    fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(
+        arguments: S::Arguments,
+        ctx: ComponentContext,
+    ) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             source: S::new(arguments)?,
             failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
@@ -80,7 +83,7 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
         self.finder.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         every(self.source.refresh_interval(), stop, || self.refresh()).await;
         Ok(())
     }
@@ -90,9 +93,9 @@ impl<S: TargetSource> PollingDiscovery<S> {
     async fn refresh(&self) {
         match self.source.ask().await {
             Ok(targets) => self.finder.take(targets, None),
-            Err(message) => {
+            Err(error) => {
                 self.failures.inc();
-                self.finder.failed(message);
+                self.finder.failed(error.to_string());
             }
         }
     }

@@ -86,7 +86,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let content = Mutex::new(read(Path::new(&arguments.filename))?);
         let family: Family<Labels, Gauge> = ctx.services().metrics().family(
             "local_file_timestamp_last_accessed_unix_seconds",
@@ -121,7 +121,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let Arguments {
             detector,
             poll_frequency,

@@ -159,7 +159,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let patterns = Pattern::all(&arguments.path_targets)?;
         let targets = Pattern::find(&patterns, arguments.ignore_older_than);
         Ok(Self {
@@ -177,7 +177,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let mut interval = tokio::time::interval(self.arguments.sync_period);
         loop {
             tokio::select! {

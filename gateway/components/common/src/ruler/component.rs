@@ -90,7 +90,10 @@ impl<D: Database> graph::Component for Ruler<D> {
     type Arguments = D::Arguments;
     type Exports = Exports;
 
-    fn build(arguments: D::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(
+        arguments: D::Arguments,
+        ctx: ComponentContext,
+    ) -> Result<Self, graph::ComponentError> {
         let common = D::common(&arguments);
         let (url, client) = common.at(&D::path(&arguments))?;
         let tenant = Some(&common.tenant_id).filter(|tenant| !tenant.is_empty());
@@ -125,11 +128,11 @@ impl<D: Database> graph::Component for Ruler<D> {
         show(&last.unwrap_or_else(PoisonError::into_inner))
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let access = Access::usual();
         // Two writers would revert each other's changes.
         let elsewhere = "another cluster node is syncing the rules";
-        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        Ok(Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await?)
     }
 }
 

@@ -114,7 +114,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         arguments.http.server()?;
         arguments.http.address()?;
@@ -125,7 +125,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let Arguments { http, .. } = &self.arguments;
         let tenant = self.arguments.tenant.as_ref();
         let tenant_header = tenant.map_or(Ok(TENANT_HEADER), Tenant::name)?;
@@ -160,6 +160,6 @@ impl graph::Component for Component {
                 "Number of log entries accepted and forwarded",
             ),
         };
-        http.serve(&self.ctx, service, stop).await
+        Ok(http.serve(&self.ctx, service, stop).await?)
     }
 }

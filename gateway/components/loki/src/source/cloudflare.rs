@@ -195,7 +195,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let client = HttpClient::new(&HttpClientArguments {
             proxy_from_environment: true,
             ..HttpClientArguments::default()
@@ -211,7 +211,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let Arguments {
             labels, zone_id, ..
         } = &self.arguments;

@@ -149,7 +149,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
             client: HttpClient::new(&arguments.client())?,
@@ -172,7 +172,7 @@ impl graph::Component for Component {
         containers.map(info).collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let log = self.ctx.services().log().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
         let shared = SharedState {

@@ -156,7 +156,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         if let Some(push) = &arguments.push {
             // Load the certificates now, so that invalid ones fail the reload.
             push.http.server()?;
@@ -169,7 +169,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let Arguments {
             forward_to,
             relabel_rules,
@@ -177,10 +177,10 @@ impl graph::Component for Component {
             push,
         } = &self.arguments;
         if let Some(pull) = pull {
-            return pull::run(&self.ctx, pull, relabel_rules, forward_to, &stop).await;
+            return Ok(pull::run(&self.ctx, pull, relabel_rules, forward_to, &stop).await?);
         }
         match push {
-            Some(push) => push::run(&self.ctx, push, relabel_rules, forward_to, stop).await,
+            Some(push) => Ok(push::run(&self.ctx, push, relabel_rules, forward_to, stop).await?),
             None => Ok(()),
         }
     }

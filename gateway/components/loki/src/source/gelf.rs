@@ -106,7 +106,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self { arguments, ctx })
     }
 
@@ -114,11 +114,11 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let place = Address::Udp(self.arguments.listen_address.clone());
         let socket = self.ctx.services().listeners().open(&place).await?;
         let Some(socket) = socket.datagrams() else {
-            return Err("listener is not a UDP socket".to_owned());
+            return Err("listener is not a UDP socket".into());
         };
         let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to).without_backpressure();
         let (mut reader, mut chunks) = (Reader::new(&self), Chunks::default());

@@ -151,7 +151,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self { arguments, ctx })
     }
 
@@ -159,7 +159,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let log = self.ctx.services().log().clone();
         let positions = Positions::open(&log, self.ctx.id(), cursor::NAMES).await?;
         let position = positions.of(KEY)?;
@@ -177,7 +177,7 @@ impl graph::Component for Component {
         };
         let mut process = self.start(start).await?;
         let (Some(entries), Some(stderr)) = (process.stdout.take(), process.stderr.take()) else {
-            return Err("failed to capture the output of journalctl".to_owned());
+            return Err("failed to capture the output of journalctl".into());
         };
         let reader = Reader::new(&self.arguments, &self.ctx, position, start);
         let reads = async { tokio::join!(reader.read(entries), last_error(stderr)) };
@@ -187,7 +187,7 @@ impl graph::Component for Component {
         };
         let status = process.wait().await.map_err(|error| error.to_string())?;
         ended.map_err(|error| format!("failed to read the output of journalctl: {error}"))?;
-        Err(format!("journalctl exited with {status}: {last_error}"))
+        Err(format!("journalctl exited with {status}: {last_error}").into())
     }
 }
 

@@ -74,7 +74,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         let (mut containers, mut faults) = (Vec::new(), Vec::new());
@@ -102,7 +102,7 @@ impl graph::Component for Component {
             .show(&self.containers)
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         for fault in &self.faults {
             tracing::error!(component = %self.ctx.id(), "{fault}");
         }
@@ -120,6 +120,6 @@ impl graph::Component for Component {
         let kept = self.ctx.reload_state::<TailerState>();
         let mut readers = kept.readers(&self.ctx, options).await?;
         readers.set(targets(&self.containers)).await;
-        readers.run(&stop).await
+        Ok(readers.run(&stop).await?)
     }
 }

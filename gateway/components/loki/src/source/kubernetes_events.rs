@@ -152,7 +152,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
@@ -178,7 +178,7 @@ impl graph::Component for Component {
         shown.collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let arguments = &self.arguments;
         let events = Events {
             client: arguments.client.access()?.connect(Arc::new(())).await?,
@@ -200,7 +200,7 @@ impl graph::Component for Component {
         }
         let targets = namespaces.into_iter().map(|name| (name.clone(), name));
         readers.set(targets.collect()).await;
-        readers.run(&stop).await
+        Ok(readers.run(&stop).await?)
     }
 }
 

@@ -149,7 +149,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
         Ok(Self {
@@ -172,7 +172,7 @@ impl graph::Component for Component {
         resources.chain(targets).collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let health = Arc::new(HealthErrors::new(
             &self.ctx,
             "tailing the logs selected by PodLogs resources",
@@ -191,8 +191,8 @@ impl graph::Component for Component {
         let cluster = self.watch(&board, &mut tasks).await?;
         tokio::select! {
             () = stop.cancelled() => {}
-            failed = self.follow(&cluster, (&board, &health), &mut readers) => return Err(failed),
-            _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".to_owned()),
+            failed = self.follow(&cluster, (&board, &health), &mut readers) => return Err(failed.into()),
+            _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
         }
         readers.end().await;
         Ok(())

@@ -345,7 +345,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Load the certificates now, so that invalid ones fail the reload.
         for block in &arguments.listeners {
             block.encryption()?;
@@ -376,7 +376,7 @@ impl graph::Component for Component {
         shown.collect()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let outlet = Outlet::new(&self.ctx, &self.arguments.forward_to);
         let counts = SyslogMetrics::new(&self.ctx);
         let places = self.arguments.listeners.iter().map(ListenerBlock::place);

@@ -194,7 +194,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let client = Client::new(&arguments)?.map(|client| Arc::new(client) as Arc<dyn ClientAuth>);
         let rules = TenantRules {
             users_are_tenants: arguments
@@ -208,7 +208,7 @@ impl graph::Component for Component {
         if let Some(htpasswd) = &arguments.htpasswd
             && users.is_empty()
         {
-            return Err(htpasswd.no_users_error());
+            return Err(htpasswd.no_users_error().into());
         }
         let server = (!users.is_empty()).then(|| users.clone() as Arc<dyn ServerAuth>);
         Ok(Self {
@@ -225,7 +225,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         match self.arguments.htpasswd_file() {
             Some(path) => drop(stop.run_until_cancelled(self.watch(path)).await),
             None => stop.cancelled().await,
@@ -408,7 +408,7 @@ mod tests {
         }
     }
 
-    fn build(arguments: Arguments) -> Result<Component, String> {
+    fn build(arguments: Arguments) -> Result<Component, graph::ComponentError> {
         let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
         graph::Component::build(arguments, ComponentContext::alone("test", services))
     }
@@ -487,7 +487,7 @@ mod tests {
 
     #[test]
     fn htpasswd_without_users_is_rejected() {
-        let empty = |text| build(arguments(None, Some(text))).unwrap_err();
+        let empty = |text| build(arguments(None, Some(text))).unwrap_err().to_string();
         assert!(empty("").contains("set file, or inline"));
         assert!(empty("\n# bob:sesame\n").contains("has no users"));
         let folder = tempfile::tempdir().unwrap();
@@ -496,7 +496,7 @@ mod tests {
         let mut arguments = arguments(None, Some(""));
         let file = Some(path.display().to_string());
         arguments.htpasswd = Some(Htpasswd { file, inline: None });
-        let refusal = build(arguments.clone()).unwrap_err();
+        let refusal = build(arguments.clone()).unwrap_err().to_string();
         assert!(refusal.contains(path.to_str().unwrap()), "{refusal}");
         // The deprecated `username` and `password` count as a user.
         arguments.username = Some("bob".to_owned());

@@ -55,7 +55,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let token = Arc::new(Token::new(&arguments)?);
         let handler = Handler::auth(ctx.id(), Some(token.clone()), Some(token));
         Ok(Self { handler })

@@ -116,7 +116,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let bank = TokenSource::new(|name| std::env::var(name).ok())?;
         let holder = Arc::new(TokenCache::new(arguments, bank));
         let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
@@ -129,7 +129,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let work = async {
             let mut renewal = SystemTime::UNIX_EPOCH;
             loop {

@@ -131,7 +131,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let setter = Setter::new(&arguments)?;
         Ok(Self {
             handler: Handler::auth(ctx.id(), Some(Arc::new(setter)), None),

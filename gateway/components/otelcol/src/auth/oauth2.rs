@@ -204,7 +204,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let holder = Arc::new(TokenCache::new(&arguments)?);
         let handler = Handler::auth(ctx.id(), Some(holder.clone()), None);
         Ok(Self { holder, handler })
@@ -216,7 +216,7 @@ impl graph::Component for Component {
         }
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let work = async {
             loop {
                 self.holder.renew().await;

@@ -69,7 +69,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = HandlerExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let signing = Signing::new(&arguments, |name| std::env::var(name).ok())?;
         Ok(Self(Handler::auth(ctx.id(), Some(Arc::new(signing)), None)))
     }

@@ -84,7 +84,7 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let instance = ctx.reload_state::<Instance>();
         let settings = Signal::ALL.iter();
         let settings = settings.map(|signal| arguments.settings(*signal, &instance));

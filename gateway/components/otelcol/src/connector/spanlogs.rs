@@ -136,7 +136,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let output = arguments.output.outputs(&ctx).of(Signal::Logs).clone();
         Ok(Self {
             ctx,

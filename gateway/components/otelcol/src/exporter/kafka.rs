@@ -437,7 +437,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let signals = [Signal::Logs, Signal::Metrics, Signal::Traces];
         let mut routes = Vec::with_capacity(signals.len());
         for signal in signals {
@@ -484,14 +484,14 @@ impl graph::Component for Component {
         Some(self.sender.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let unsent = Unsent {
             ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["kafka"],
         };
-        unsent.beside(self.sender.run(stop)).await
+        Ok(unsent.beside(self.sender.run(stop)).await?)
     }
 }
 

@@ -192,7 +192,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let component = Self {
             ctx,
             arguments,
@@ -217,7 +217,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (sender, backends) = watch::channel(BTreeSet::new());
         let mut has_failed = false;
         let found = |found: Result<BTreeSet<String>, String>| match found {
@@ -252,7 +252,7 @@ impl graph::Component for Component {
                 ended = self.follow(backends, &stop) => ended,
             }
         };
-        unsent.beside(delivery).await
+        Ok(unsent.beside(delivery).await?)
     }
 }
 

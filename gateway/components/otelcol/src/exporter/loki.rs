@@ -78,7 +78,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let metric = |name, help| counter(&ctx, name, help);
         Ok(Self {
             outputs: fanout(&arguments.forward_to).of(&ctx),

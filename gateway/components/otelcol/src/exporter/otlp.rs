@@ -178,7 +178,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let left_in = arguments.sending_queue.left_in();
         let (settings, backend) = arguments.delivery()?;
         admit(&ctx, &backend)?;
@@ -200,14 +200,14 @@ impl graph::Component for Component {
         Some(self.sender.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let unsent = Unsent {
             ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["otlp", "otlp_grpc"],
         };
-        unsent.beside(self.sender.run(stop)).await
+        Ok(unsent.beside(self.sender.run(stop)).await?)
     }
 }
 

@@ -187,7 +187,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let left_in = arguments.sending_queue.left_in();
         let backend = Backend::new(&arguments)?;
         admit(&ctx, &backend)?;
@@ -218,14 +218,14 @@ impl graph::Component for Component {
         Some(self.sender.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let unsent = Unsent {
             ctx: &self.ctx,
             to: &*self.sender,
             folder: self.left_in.as_deref(),
             kinds: &["otlphttp", "otlp_http"],
         };
-        unsent.beside(self.sender.run(stop)).await
+        Ok(unsent.beside(self.sender.run(stop)).await?)
     }
 }
 

@@ -135,7 +135,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             options: arguments.options(),
             outputs: fanout(&arguments.forward_to).of(&ctx),
@@ -160,7 +160,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),

@@ -147,7 +147,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Validate certificates and auth handlers now, so that a bad reload is rejected.
         arguments.source.remote()?;
         if let Some(http) = &arguments.http {
@@ -165,7 +165,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let source = &self.arguments.source;
         let provider = match source.remote()? {
             Some(remote) => StrategyProvider::Remote(Box::new(remote)),
@@ -185,7 +185,7 @@ impl graph::Component for Component {
             )
         };
         tokio::select! {
-            served = serve => served.map(drop),
+            served = serve => Ok(served.map(drop)?),
             () = follow => Ok(()),
         }
     }

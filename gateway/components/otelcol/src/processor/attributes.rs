@@ -37,7 +37,7 @@ use std::sync::Arc;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Context, Effects, Refusal},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use protos::{
     Resource, Scope, Signal,
@@ -112,8 +112,8 @@ impl Processor for Editor {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
-        Self::compile(&arguments)
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
+        Ok(Self::compile(&arguments)?)
     }
 
     fn exports(&self, input: Arc<Port>) -> Exports {

@@ -193,9 +193,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let outputs: Outputs = arguments.output.outputs(&ctx);
-        Self::new(&arguments, ctx, Arc::new(outputs))
+        Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
 
     fn exports(&self) -> Exports {
@@ -208,7 +208,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let age = Some(self.max_staleness).filter(|age| !age.is_zero());
         let journals = self.state.journals.merge(&self.ctx, age, stop.clone());
         let sweep = async {

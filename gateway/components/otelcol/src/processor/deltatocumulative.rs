@@ -84,7 +84,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let outputs: Outputs = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
@@ -99,7 +99,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         self.tenants.sweep(self.max_stale, stop).await;
         Ok(())
     }

@@ -21,7 +21,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
     discovery::Target,
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use protos::{
     AttributeValue, Signal, count_items,
@@ -105,7 +105,7 @@ impl Processor for Labels {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self::of(&arguments, ctx.id()))
     }
 

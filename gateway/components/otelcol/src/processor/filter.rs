@@ -31,7 +31,7 @@ use std::sync::Arc;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use ottl::{Client, Conditions, EvalError, Filter, Level, StatementError};
 use protos::{Signal, count_items};
@@ -277,7 +277,7 @@ impl Processor for Filterer {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let rules = Rules::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
             rules: Arc::new(rules),

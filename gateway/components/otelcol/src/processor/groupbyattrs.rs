@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use protos::count_items;
 
@@ -75,7 +75,7 @@ impl Processor for Grouper {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             keys: arguments.keys,
         })

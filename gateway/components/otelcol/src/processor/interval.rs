@@ -152,7 +152,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let outputs: Outputs = arguments.output.outputs(&ctx);
         Ok(Self::new(&arguments, ctx, Arc::new(outputs)))
     }
@@ -167,9 +167,9 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let work = |key, queue| Worker::run(self.shared.clone(), key, queue, stop.clone());
-        self.backlog.run(stop.clone(), work).await
+        Ok(self.backlog.run(stop.clone(), work).await?)
     }
 }
 

@@ -48,7 +48,7 @@ use std::{
 use common::meters;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, Health, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Health, Port, Processing, Processor},
 };
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{sync::watch, time::timeout};
@@ -166,7 +166,7 @@ impl Processor for Pods {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let misses = meters::counter(
             ctx,
             "otelcol_otelsvc_k8s_ip_lookup_miss",
@@ -203,7 +203,11 @@ impl Processor for Pods {
         }
     }
 
-    async fn run(&self, _: &ComponentContext, stop: CancellationToken) -> Result<(), String> {
+    async fn run(
+        &self,
+        _: &ComponentContext,
+        stop: CancellationToken,
+    ) -> Result<(), ComponentError> {
         let ended = if self.arguments.passthrough {
             self.keep(None);
             self.state.send_replace(State::Ready);
@@ -220,7 +224,7 @@ impl Processor for Pods {
             Err(_) => State::Waiting,
             Ok(()) => State::Ended,
         });
-        ended
+        Ok(ended?)
     }
 }
 

@@ -113,9 +113,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let outputs: Outputs = arguments.output.outputs(&ctx);
-        Self::new(&arguments, ctx, Arc::new(outputs))
+        Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
 
     fn exports(&self) -> Exports {
@@ -128,7 +128,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         self.tenants.sweep(self.gc_interval, stop).await;
         Ok(())
     }

@@ -29,7 +29,7 @@ use std::{borrow::Cow, sync::Arc};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use protos::{
     AttributeValue, LogRecord, Signal, Span,
@@ -162,7 +162,7 @@ impl Processor for Sampler {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self::of(&arguments))
     }
 

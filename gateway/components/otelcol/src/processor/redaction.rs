@@ -46,7 +46,7 @@ use std::sync::Arc;
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use syntax::Secret;
 
@@ -145,7 +145,7 @@ impl Processor for Redactor {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let rules = Rules::new(&arguments);
         let rules = rules.map_err(|(argument, reason)| format!("{argument} {reason}"))?;
         Ok(Self {

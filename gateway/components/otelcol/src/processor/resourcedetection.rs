@@ -39,7 +39,7 @@ use std::{sync::Arc, time::Duration};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, Health, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Health, Port, Processing, Processor},
 };
 use protos::{Resource, Signal, edit::edit};
 use tokio::sync::SetOnce;
@@ -186,7 +186,7 @@ impl Processor for Detection {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             host_env: HostEnvironment::new(arguments.timeout)?,
             arguments,
@@ -217,7 +217,11 @@ impl Processor for Detection {
         })
     }
 
-    async fn run(&self, ctx: &ComponentContext, stop: CancellationToken) -> Result<(), String> {
+    async fn run(
+        &self,
+        ctx: &ComponentContext,
+        stop: CancellationToken,
+    ) -> Result<(), ComponentError> {
         let looked = stop
             .run_until_cancelled(self.arguments.detect(&self.host_env))
             .await;

@@ -24,7 +24,7 @@ use std::{borrow::Cow, sync::Arc};
 use common::ArgumentError;
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
     relabel::search,
 };
 use protos::{
@@ -199,8 +199,8 @@ impl Processor for Editor {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
-        Self::compile(arguments)
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
+        Ok(Self::compile(arguments)?)
     }
 
     fn exports(&self, input: Arc<Port>) -> Exports {

@@ -220,9 +220,9 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
-        Self::new(&arguments, ctx, Arc::new(outputs))
+        Ok(Self::new(&arguments, ctx, Arc::new(outputs))?)
     }
 
     fn exports(&self) -> Exports {
@@ -235,7 +235,7 @@ impl graph::Component for Component {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
         self.common.tenants.store(0, Ordering::Relaxed);
@@ -246,7 +246,7 @@ impl graph::Component for Component {
             let (common, stop) = (self.common.clone(), stop.clone());
             async move { Worker::new(common, key, queue, stop).await?.run().await }
         };
-        self.backlog.run(stop.clone(), work).await
+        Ok(self.backlog.run(stop.clone(), work).await?)
     }
 }
 

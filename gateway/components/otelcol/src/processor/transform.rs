@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Effects, Refusal, offload},
-    graph::{ComponentContext, Port, Processing, Processor},
+    graph::{ComponentContext, ComponentError, Port, Processing, Processor},
 };
 use ottl::{Client, EvalError, Level, StatementError, Statements};
 use protos::{Signal, count_items};
@@ -188,7 +188,7 @@ impl Processor for Transformer {
         Box::new(arguments.output.outputs(ctx))
     }
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let program = Program::new(&arguments, ctx.id()).map_err(|wrong| sentence(&wrong))?;
         Ok(Self {
             program: Arc::new(program),

@@ -325,7 +325,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         if let Some(storage) = &arguments.storage {
             let storage = storage.storage();
             storage.map_err(|why| format!("storage cannot be used: {why}"))?;
@@ -338,7 +338,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (mut search, exclude) = Files::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;

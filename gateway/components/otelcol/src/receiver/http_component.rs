@@ -53,7 +53,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let component = Self { arguments, ctx };
         // Check certificates and auth handlers now, so that an invalid one fails the reload.
         component.arguments.settings().server()?;
@@ -65,7 +65,7 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let listeners = self.ctx.services().listeners();
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;

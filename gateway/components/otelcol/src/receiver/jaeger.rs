@@ -198,7 +198,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let component = Self { arguments, ctx };
         // Load certificates and handlers now, so that an invalid one fails the reload.
         let protocols = &component.arguments.protocols;
@@ -221,7 +221,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let Protocols {
             grpc,
             thrift_http,

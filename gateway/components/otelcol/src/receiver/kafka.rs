@@ -448,7 +448,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         arguments.access()?;
         Ok(Self { arguments, ctx })
@@ -458,7 +458,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let read = || {
             let (component, stop) = (self.clone(), stop.clone());
             async move { component.read(&stop).await }

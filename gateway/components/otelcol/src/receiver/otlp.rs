@@ -76,7 +76,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let component = Self { arguments, ctx };
         // Check certificates, handlers and header names now, so that an invalid one fails the
         // reload.
@@ -89,7 +89,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let listeners = self.ctx.services().listeners();
         let sharing = self.sharing(&self.outputs()).map(Arc::new);
         let tier = self.ctx.services().tier();

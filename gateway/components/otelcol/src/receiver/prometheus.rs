@@ -53,7 +53,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = ReceiverExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let outputs = arguments.output.outputs(&ctx);
         Ok(Self { ctx, outputs })
     }

@@ -300,7 +300,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         let tls = arguments.tcp.as_ref().and_then(|tcp| tcp.tls.as_ref());
         encryption(tls)?;
@@ -311,7 +311,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (arguments, ctx) = (&self.arguments, &self.ctx);
         let open = async |address| ctx.services().listeners().open(&address).await;
         let tcp = match &arguments.tcp {

@@ -137,7 +137,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
         encryption(arguments.tls.as_ref())?;
         arguments.settings()?;
@@ -148,7 +148,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (arguments, ctx) = (&self.arguments, &self.ctx);
         let address = Address::Tcp(arguments.listen_address.clone());
         let (settings, encryption) = (arguments.settings()?, encryption(arguments.tls.as_ref())?);

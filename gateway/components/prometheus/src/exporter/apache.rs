@@ -28,7 +28,10 @@ use std::{
 
 use collectors::apache;
 use common::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::HOST};
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
@@ -102,7 +105,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "apache";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.scrape_uri)?;
         let mut headers = HeaderMap::new();
         if !arguments.host_override.is_empty() {
@@ -122,7 +125,7 @@ impl MetricsSource for Server {
         place.map_or_else(String::new, |place| place.as_str().to_owned())
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let status = self.fetch_status().await;
         apache::write(status.as_deref().ok(), page);
         let failures = self.record_failure(status.err());

@@ -39,7 +39,11 @@ use std::{
 };
 
 use collectors::blackbox::{DEFAULT_MODULE, Modules, Request};
-use engine::{discovery::Target, graph::ComponentContext, telemetry::Query};
+use engine::{
+    discovery::Target,
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::OptionalSecret;
 
@@ -248,7 +252,7 @@ impl MetricsSource for Blackbox {
 
     const JOB: &'static str = "blackbox";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let loaded = match &*arguments.config_file {
             "" => {
                 let modules = arguments.inline();
@@ -282,7 +286,7 @@ impl MetricsSource for Blackbox {
         self.arguments.targets(&own)
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let text = |name| query.get(name).unwrap_or_default();
         let request = Request {
             module: text("module"),

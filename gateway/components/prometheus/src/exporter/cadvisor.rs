@@ -39,7 +39,11 @@ use collectors::{
     unix::Paths,
 };
 use common::{blocks::http_client::HttpClient, docker::Host};
-use engine::{graph::ComponentContext, net::dial::sentence, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::dial::sentence,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
@@ -211,7 +215,7 @@ impl MetricsSource for Cadvisor {
 
     const JOB: &'static str = "cadvisor";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let given = |texts: &[String]| {
             texts
                 .iter()
@@ -236,7 +240,7 @@ impl MetricsSource for Cadvisor {
         })
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let asked = tokio::time::timeout(ENGINE_TIMEOUT, self.list_containers()).await;
         let known = asked.unwrap_or_else(|_| Err(format!("no response within {ENGINE_TIMEOUT:?}")));
         let known = self.metadata_or_cached(known);

@@ -46,7 +46,10 @@ use std::{
 };
 
 use collectors::cloudwatch::{self, CloudWatch, Job, Kind, Service};
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 
@@ -412,7 +415,7 @@ impl MetricsSource for Metrics {
 
     const JOB: &'static str = "cloudwatch";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let jobs = arguments
             .jobs()
             .map_err(|(name, why)| format!("{name} {why}"))?;
@@ -433,7 +436,7 @@ impl MetricsSource for Metrics {
         self.instance.clone()
     }
 
-    async fn run(&self, _: &ComponentContext) -> Result<(), String> {
+    async fn run(&self, _: &ComponentContext) -> Result<(), ComponentError> {
         if !self.decoupled.enabled {
             return std::future::pending().await;
         }
@@ -446,7 +449,7 @@ impl MetricsSource for Metrics {
         }
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         if !self.decoupled.enabled {
             self.cloudwatch.collect(page).await;
             return Ok(());

@@ -27,7 +27,11 @@ use std::{env, time::Duration};
 
 use collectors::consul::{Consul, Options};
 use common::blocks::http_client::{HttpClientArguments, TlsConfig};
-use engine::{graph::ComponentContext, relabel::search, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    relabel::search,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -137,7 +141,7 @@ impl MetricsSource for Cluster {
 
     const JOB: &'static str = "consul";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
         let mut client = arguments.client();
         match variable("CONSUL_HTTP_TOKEN") {
@@ -169,7 +173,7 @@ impl MetricsSource for Cluster {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.consul.collect(page).await;
         Ok(())
     }

@@ -21,7 +21,11 @@
 //! Corten adds the metric `dnsmasq_up`, which is 0 while the server does not respond.
 
 use collectors::dnsmasq::Dnsmasq;
-use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::listener::has_port,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;
@@ -64,7 +68,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "dnsmasq";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (address, leases) = (arguments.address, arguments.leases_file.into());
         let dnsmasq = Dnsmasq::new(address.clone(), leases, arguments.expose_leases);
         Ok(Self { address, dnsmasq })
@@ -74,7 +78,7 @@ impl MetricsSource for Server {
         self.address.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.dnsmasq.collect(page).await;
         Ok(())
     }

@@ -29,7 +29,10 @@ use std::time::Duration;
 
 use collectors::elasticsearch::{Elasticsearch, Options};
 use common::blocks::http_client::{BasicAuth, HttpClientArguments, TlsConfig};
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 
 use super::{
@@ -147,7 +150,7 @@ impl MetricsSource for Cluster {
 
     const JOB: &'static str = "elasticsearch";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.address)?;
         let web = web(&url, &client, arguments.timeout, MAX_RESPONSE_BYTES)?;
         let options = Options {
@@ -177,7 +180,7 @@ impl MetricsSource for Cluster {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.server.collect(page).await;
         Ok(())
     }

@@ -28,7 +28,10 @@ use std::{fs, time::Duration};
 
 use collectors::github::{App, GitHub, Options};
 use common::blocks::http_client::{Authorization, HttpClientArguments};
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -168,7 +171,7 @@ impl MetricsSource for Repositories {
 
     const JOB: &'static str = "github";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let (url, client) = arguments.client().at(&arguments.api_url)?;
         let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
         let options = Options {
@@ -187,7 +190,7 @@ impl MetricsSource for Repositories {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
-        self.github.collect(page).await
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+        Ok(self.github.collect(page).await?)
     }
 }

@@ -29,7 +29,11 @@ use common::{
     blocks::http_client::TlsConfig,
     kafka::{Access, check_brokers, with_password},
 };
-use engine::{graph::ComponentContext, relabel::search, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    relabel::search,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use syntax::Secret;
@@ -264,7 +268,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "kafka";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let options = Options {
             topics: matches(
                 &arguments.topics_filter_regex,
@@ -294,8 +298,8 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
-        self.kafka.collect(page).await
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+        Ok(self.kafka.collect(page).await?)
     }
 }
 

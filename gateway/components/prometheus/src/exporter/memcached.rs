@@ -24,7 +24,11 @@ use std::time::Duration;
 
 use collectors::memcached::Memcached;
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::listener::has_port,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 
 use super::{MetricsSource, dial::dialer};
@@ -71,7 +75,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "memcached";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let dialer = dialer(arguments.tls_config.as_ref())?;
         let address = arguments.address;
         let memcached = Memcached::new(dialer, address.clone(), arguments.timeout);
@@ -82,7 +86,7 @@ impl MetricsSource for Server {
         self.address.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.memcached.collect(page).await;
         Ok(())
     }

@@ -34,7 +34,10 @@ use std::time::Duration;
 
 use collectors::mongodb::{Address, MongoDb, Options};
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -165,7 +168,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "mongodb";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let text = arguments.mongodb_uri.expose();
         let address = Address::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
         let tls = address.tls.as_ref().map(|tls| TlsConfig {
@@ -187,7 +190,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.mongodb.collect(page).await;
         Ok(())
     }

@@ -46,7 +46,10 @@ use std::time::Duration;
 
 use collectors::mssql::{Encryption, Options, Queries, Source, SqlServer};
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::{OptionalSecret, Secret};
 
@@ -125,7 +128,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "mssql";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let said = |(name, why): ArgumentError| format!("{name} {why}");
         let text = arguments.connection_string.expose();
         let source = Source::parse(text).map_err(|why| said(("connection_string", why)))?;
@@ -158,7 +161,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
-        self.server.collect(page).await
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
+        Ok(self.server.collect(page).await?)
     }
 }

@@ -32,7 +32,10 @@
 use std::{collections::BTreeSet, env};
 
 use collectors::mysql::{Mysql, Options, Source, collectors, default_collectors};
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -284,7 +287,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "mysql";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let said = |(name, why): ArgumentError| format!("{name} {why}");
         let mut source = arguments.source().map_err(said)?;
         // As in Alloy, the environment variable does not affect the `instance` label.
@@ -307,7 +310,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.mysql.collect(page).await;
         Ok(())
     }

@@ -61,7 +61,10 @@ use std::{
 };
 
 use collectors::oracledb::{Database, Login, Options, Oracle, Source};
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -229,7 +232,7 @@ impl MetricsSource for Databases {
 
     const JOB: &'static str = "oracledb";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let databases = arguments.databases();
         let databases = databases.map_err(|(name, why)| format!("{name} {why}"))?;
         let instance = match &*databases {
@@ -251,7 +254,7 @@ impl MetricsSource for Databases {
         self.instance.clone()
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let patience = query.patience.filter(|patience| !patience.is_zero());
         let patience = patience
             .unwrap_or(SCRAPE_TIMEOUT)

@@ -39,7 +39,10 @@
 use std::{collections::BTreeSet, env, path::PathBuf};
 
 use collectors::postgres::{Options, Postgres, Source, Statements, collector, default_collectors};
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -250,7 +253,7 @@ impl MetricsSource for Servers {
 
     const JOB: &'static str = "postgres";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let options = arguments
             .options()
             .map_err(|(name, why)| format!("{name} {why}"))?;
@@ -268,7 +271,7 @@ impl MetricsSource for Servers {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.postgres.collect(page).await;
         Ok(())
     }

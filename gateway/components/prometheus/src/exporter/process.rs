@@ -34,7 +34,11 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use collectors::processes::{Matcher, Name, Options, ProcessAttributes, Processes};
 use common::template::{Datum, Template};
-use engine::{graph::ComponentContext, relabel, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    relabel,
+    telemetry::Query,
+};
 use jiff::{Timestamp, tz::TimeZone};
 use protos::prometheus::exposition::Exposition;
 
@@ -182,7 +186,7 @@ impl MetricsSource for ProcessSource {
 
     const JOB: &'static str = "process";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let matchers = arguments.matcher.iter().map(Group::matcher);
         let matchers: Result<_, _> = matchers.collect();
         let processes = Processes::new(Options {
@@ -199,7 +203,7 @@ impl MetricsSource for ProcessSource {
         })
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let processes = self.processes.clone();
         // Reads from procfs can block.
         let look = tokio::task::spawn_blocking(move || {

@@ -26,7 +26,10 @@ use std::{fs, time::Duration};
 
 use collectors::redis::{Address, Key, Options, Password, Redis, account};
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -282,7 +285,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "redis";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let options = arguments.options()?;
         Ok(Self {
             instance: options.address.to_string(),
@@ -294,7 +297,7 @@ impl MetricsSource for Server {
         self.instance.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.redis.collect(page).await;
         Ok(())
     }

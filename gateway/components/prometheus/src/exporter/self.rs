@@ -39,7 +39,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(_: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self { ctx })
     }
 
@@ -47,7 +47,7 @@ impl graph::Component for Component {
         Exports::of(&self.ctx, "self", &host())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let services = self.ctx.services().clone();
         let _open = self
             .ctx

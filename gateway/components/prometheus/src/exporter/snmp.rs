@@ -46,7 +46,12 @@
 use std::{collections::BTreeMap, fs, time::Duration};
 
 use collectors::snmp::{Config, Request, Settings, Snmp};
-use engine::{discovery::Target, graph::ComponentContext, relabel, telemetry::Query};
+use engine::{
+    discovery::Target,
+    graph::{ComponentContext, ComponentError},
+    relabel,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use syntax::OptionalSecret;
@@ -350,7 +355,7 @@ impl MetricsSource for Network {
 
     const JOB: &'static str = "snmp";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             devices: arguments.devices(),
             id: ctx.id().to_string(),
@@ -381,9 +386,9 @@ impl MetricsSource for Network {
         targets.collect()
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let request = self.request(query)?;
-        self.snmp.collect(&request, page).await
+        Ok(self.snmp.collect(&request, page).await?)
     }
 }
 

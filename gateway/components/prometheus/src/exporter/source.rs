@@ -37,7 +37,10 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the arguments are invalid.
-    fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, String>;
+    fn new(
+        arguments: Self::Arguments,
+        ctx: &ComponentContext,
+    ) -> Result<Self, graph::ComponentError>;
 
     /// Value of the `instance` label. Defaults to the host name.
     fn instance(&self) -> String {
@@ -55,7 +58,10 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     /// The engine restarts the component after a backoff.
-    fn run(&self, _: &ComponentContext) -> impl Future<Output = Result<(), String>> + Send {
+    fn run(
+        &self,
+        _: &ComponentContext,
+    ) -> impl Future<Output = Result<(), graph::ComponentError>> + Send {
         std::future::pending()
     }
 
@@ -68,7 +74,7 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
         &self,
         query: &Query,
         page: &mut Exposition,
-    ) -> impl Future<Output = Result<(), String>> + Send;
+    ) -> impl Future<Output = Result<(), graph::ComponentError>> + Send;
 }
 
 /// The exporter component for a [`MetricsSource`].
@@ -99,7 +105,10 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
     type Arguments = S::Arguments;
     type Exports = Exports;
 
-    fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(
+        arguments: S::Arguments,
+        ctx: ComponentContext,
+    ) -> Result<Self, graph::ComponentError> {
         let shared = Arc::new(Collections {
             source: S::new(arguments, &ctx)?,
             under_way: Mutex::default(),
@@ -129,7 +138,7 @@ impl<S: MetricsSource> graph::Component for Exporter<S> {
         vec![("exporter", shown)]
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (ctx, shared) = (self.ctx.clone(), self.shared.clone());
         let metrics_endpoints = self.ctx.services().metrics_endpoints();
         let _open = metrics_endpoints.open(self.ctx.id(), move |query| shared.look(query, &ctx));
@@ -167,6 +176,7 @@ impl<S: MetricsSource> Collections<S> {
         let (at, begun) = (SystemTime::now(), Instant::now());
         let mut page = Exposition::new();
         let result = self.source.collect(query, &mut page).await;
+        let result = result.map_err(|error| error.to_string());
         let error = result.as_ref().err().cloned();
         ctx.report(match &error {
             Some(error) => Health::unhealthy(error.clone()),

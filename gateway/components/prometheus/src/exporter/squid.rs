@@ -32,7 +32,11 @@ use std::time::Duration;
 
 use collectors::squid::Squid;
 use common::blocks::http_client::{BasicAuth, HttpClientArguments};
-use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::listener::has_port,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::Secret;
 
@@ -100,7 +104,7 @@ impl MetricsSource for Proxy {
 
     const JOB: &'static str = "squid";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let client = arguments.client();
         let (url, client) = client.at(&format!("http://{}", arguments.address))?;
         let web = web(&url, &client, TIMEOUT, MAX_RESPONSE_BYTES)?;
@@ -115,7 +119,7 @@ impl MetricsSource for Proxy {
         self.address.clone()
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.squid.collect(page).await;
         Ok(())
     }

@@ -67,7 +67,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         Ok(Self {
             text: arguments.text.into(),
             ctx,
@@ -78,7 +78,7 @@ impl graph::Component for Component {
         Exports::of(&self.ctx, "static", self.ctx.id())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let exhibit = MetricsEndpoint {
             content_type: "text/plain; version=0.0.4; charset=utf-8",
             body: self.text.clone(),

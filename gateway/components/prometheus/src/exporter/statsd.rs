@@ -29,7 +29,11 @@ use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use collectors::statsd::{Mappings, Statsd, Tags};
 use common::watch::{Detector, Watch};
-use engine::{graph::ComponentContext, net::listener::has_port, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    net::listener::has_port,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 
 use super::MetricsSource;
@@ -170,7 +174,7 @@ impl MetricsSource for Server {
 
     const JOB: &'static str = "statsd";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let tags = Tags {
             dogstatsd: arguments.parse_dogstatsd_tags,
             influxdb: arguments.parse_influxdb_tags,
@@ -193,14 +197,14 @@ impl MetricsSource for Server {
         self.id.to_string()
     }
 
-    async fn run(&self, ctx: &ComponentContext) -> Result<(), String> {
+    async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
         tokio::select! {
-            ended = receive::run(&self.arguments, &self.statsd, ctx) => ended,
+            ended = receive::run(&self.arguments, &self.statsd, ctx) => Ok(ended?),
             () = self.follow_mappings() => Ok(()),
         }
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         self.statsd.collect(page);
         Ok(())
     }

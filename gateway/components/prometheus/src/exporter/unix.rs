@@ -27,7 +27,11 @@ use collectors::unix::{
     default_collectors,
 };
 use common::blocks::http_client::TlsConfig;
-use engine::{graph::ComponentContext, relabel, telemetry::Query};
+use engine::{
+    graph::{ComponentContext, ComponentError},
+    relabel,
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 
@@ -721,7 +725,7 @@ impl MetricsSource for HostSource {
 
     const JOB: &'static str = "unix";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let options = arguments
             .options(&mut Vec::new())
             .map_err(|(name, why)| format!("{name} {why}"))?;
@@ -729,7 +733,7 @@ impl MetricsSource for HostSource {
         Ok(Self { unix })
     }
 
-    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, _: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let unix = self.unix.clone();
         // Reads from procfs and sysfs can block.
         let look = tokio::task::spawn_blocking(move || {

@@ -67,7 +67,10 @@ impl<M: Monitor> graph::Component for Operator<M> {
     type Arguments = M::Arguments;
     type Exports = Exports;
 
-    fn build(arguments: M::Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(
+        arguments: M::Arguments,
+        ctx: ComponentContext,
+    ) -> Result<Self, graph::ComponentError> {
         let common = M::common(&arguments);
         // Fail early on invalid client settings. Their files are read again in `run`.
         common.client.access()?;
@@ -101,7 +104,7 @@ impl<M: Monitor> graph::Component for Operator<M> {
         self.statuses.down()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let common = M::common(&self.arguments);
         let kept: Arc<Kept> = self.ctx.reload_state();
         let board = Arc::new(WatchStatus::default());

@@ -172,7 +172,7 @@ async fn follow(list: List, said: DiscoverySink) {
 async fn ask<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> String {
     let source = match S::new(arguments) {
         Ok(source) => source,
-        Err(why) => return why,
+        Err(error) => return error.to_string(),
     };
     let mut timer = tokio::time::interval(source.refresh_interval());
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -180,7 +180,7 @@ async fn ask<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> 
         timer.tick().await;
         match source.ask().await {
             Ok(targets) => said.take(targets, None),
-            Err(why) => said.set(None, Some(why)),
+            Err(error) => said.set(None, Some(error.to_string())),
         }
     }
 }

@@ -9,6 +9,7 @@ use syntax::Value;
 
 use super::{Draft, Live, Prepared};
 use crate::graph::{
+    ComponentError,
     definition::{Arguments, Instance, Open, Opened},
     node::{ComponentSlot, Node, Work},
     plan::{Kind, PlannedNode},
@@ -28,7 +29,7 @@ pub(in crate::graph) struct Fetched {
     place: ComponentSlot,
     number: u64,
     arguments: Box<dyn Arguments>,
-    result: Result<Arc<dyn Instance>, String>,
+    result: Result<Arc<dyn Instance>, ComponentError>,
 }
 
 /// Fetch results by component ID.
@@ -83,8 +84,8 @@ impl Draft<'_> {
     ) -> Option<Value> {
         let instance = match &fetched.result {
             Ok(instance) => instance.clone(),
-            Err(reason) => {
-                self.report_fetch_error(&node, reason);
+            Err(error) => {
+                self.report_fetch_error(&node, error);
                 return None;
             }
         };
@@ -102,12 +103,12 @@ impl Draft<'_> {
     }
 
     /// Reports a failed fetch.
-    pub(super) fn report_fetch_error(&mut self, node: &PlannedNode, reason: &str) {
+    pub(super) fn report_fetch_error(&mut self, node: &PlannedNode, error: &ComponentError) {
         let verb = match node.kind {
             Kind::Import(_) => "import",
             _ => "fetch",
         };
-        let message = format!("failed to {verb} {}: {reason}", node.block.id());
+        let message = format!("failed to {verb} {}: {error}", node.block.id());
         self.diagnostics.push(node.error(message));
     }
 }

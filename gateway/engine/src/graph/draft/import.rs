@@ -94,7 +94,7 @@ impl Draft<'_> {
                  \"module.alloy\"}}",
                 node.id
             );
-            self.report_fetch_error(&node, &why);
+            self.report_fetch_error(&node, &why.into());
             return None;
         }
         let exports = self.fetched(live, node, open, arguments)?;

@@ -10,7 +10,7 @@ use super::{Draft, Live, Prepared};
 use crate::{
     batch::Consumer,
     graph::{
-        ComponentContext, Definition, Part,
+        ComponentContext, ComponentError, Definition, Part,
         definition::{Arguments, Instance},
         node::{ComponentSlot, Node, Work},
         plan::PlannedNode,
@@ -46,7 +46,7 @@ impl Draft<'_> {
             None => {
                 let why = "tests do not fetch data, and this test does not specify the component's \
                      exports";
-                self.report_fetch_error(&node, why);
+                self.report_fetch_error(&node, &why.into());
             }
         }
     }
@@ -101,7 +101,7 @@ impl Arguments for Placeholder {
         false
     }
 
-    fn build(&self, _: ComponentContext) -> Result<Arc<dyn Instance>, String> {
+    fn build(&self, _: ComponentContext) -> Result<Arc<dyn Instance>, ComponentError> {
         Ok(Arc::new(Self))
     }
 
@@ -130,7 +130,7 @@ impl Instance for Placeholder {
     fn run(
         &self,
         _: CancellationToken,
-    ) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>> {
         Box::pin(async { Ok(()) })
     }
 }

@@ -170,7 +170,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let (url, client) = arguments.client.at(&arguments.address)?;
         let url = url.to_string();
         let strategy = arguments.alertmanagerconfig_matcher.read();
@@ -201,10 +201,10 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let access = Access::usual();
         let elsewhere = "another node of the cluster writes the configuration";
-        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        Ok(Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await?)
     }
 }
 

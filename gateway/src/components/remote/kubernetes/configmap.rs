@@ -31,22 +31,22 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
-        Polled::new(arguments, ctx).map(Self)
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
+        Ok(Polled::new(arguments, ctx).map(Self)?)
     }
 
     fn exports(&self) -> Exports {
         self.0.exports()
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         self.0.run::<ConfigMap>(&stop).await;
         Ok(())
     }
 }
 
 impl graph::Fetch for Component {
-    async fn fetch(&self) -> Result<(), String> {
-        self.0.fetch::<ConfigMap>().await
+    async fn fetch(&self) -> Result<(), graph::ComponentError> {
+        Ok(self.0.fetch::<ConfigMap>().await?)
     }
 }

@@ -56,7 +56,7 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
     type Arguments = A;
     type Exports = Exports;
 
-    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: A, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         let output = arguments.output().outputs(&ctx);
         let output = Arc::new(output.of(Signal::Metrics).clone());
         let (settings, interval) = (arguments.settings(&ctx), arguments.interval());
@@ -76,8 +76,8 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
         Some(self.clone())
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
-        self.aggregation.run(stop).await
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
+        Ok(self.aggregation.run(stop).await?)
     }
 }
 

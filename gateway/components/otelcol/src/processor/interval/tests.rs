@@ -16,7 +16,7 @@ struct Fixture {
     intake: Intake,
     component: Arc<Component>,
     stop: CancellationToken,
-    running: tokio::task::JoinHandle<Result<(), String>>,
+    running: tokio::task::JoinHandle<Result<(), graph::ComponentError>>,
 }
 
 impl Fixture {

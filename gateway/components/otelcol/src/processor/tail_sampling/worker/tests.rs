@@ -62,7 +62,7 @@ struct Fixture {
     component: Arc<Component>,
     output: Arc<Output>,
     stop: CancellationToken,
-    running: JoinHandle<Result<(), String>>,
+    running: JoinHandle<Result<(), graph::ComponentError>>,
     /// A blocking task stops the paused clock from auto-advancing.
     _stands_still: mpsc::Sender<()>,
 }
