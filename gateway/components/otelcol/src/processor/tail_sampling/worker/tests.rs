@@ -8,7 +8,7 @@ use std::{
 use common::testing::decode;
 use engine::{
     batch::{ConsumeFuture, MemoryBudget, Staged},
-    graph::Component as _,
+    graph::{Component as _, ComponentError},
     services::Services,
     telemetry::Logs,
 };
@@ -62,7 +62,7 @@ struct Fixture {
     component: Arc<Component>,
     output: Arc<Output>,
     stop: CancellationToken,
-    running: JoinHandle<Result<(), graph::ComponentError>>,
+    running: JoinHandle<Result<(), ComponentError>>,
     /// A blocking task stops the paused clock from auto-advancing.
     _stands_still: mpsc::Sender<()>,
 }
