@@ -26,11 +26,12 @@ use syntax::{Diagnostics, SourceFile};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    alloy,
     batch::{Batch, QueueKey},
     cluster::Load,
-    components,
     graph::{Definition, Engine, Port, Reloaded, Stability, checking_library},
     ledger::FillForecast,
+    registry,
     services::{LoadRemoteConfig, Services},
     usage::Usage,
 };
@@ -67,7 +68,7 @@ pub struct App {
 impl App {
     /// Creates a gateway without a configuration.
     pub fn new(services: Services, stability: Stability, sources: ReadSources) -> Self {
-        let engine = Engine::new(*components::VOCABULARY, stability, services.clone());
+        let engine = Engine::new(*registry::VOCABULARY, stability, services.clone());
         let loads = Arc::new(Loads::new(services.tier().cluster()));
         services.metrics().collect(Box::new(loads.clone()));
         services
@@ -186,12 +187,12 @@ impl App {
 
     /// The definition of a component type.
     pub fn definition(name: &str) -> Option<&'static Definition> {
-        components::VOCABULARY.definition(name)
+        registry::VOCABULARY.definition(name)
     }
 
     /// Formats a batch for live debugging.
     pub fn describe(batch: &Batch) -> String {
-        components::describe(batch)
+        registry::describe(batch)
     }
 
     /// The WAL's problems: why it refuses writes, and corruption found since the start. Corruption
@@ -262,7 +263,7 @@ impl App {
     async fn read_and_load(&self) -> Result<String, LoadError> {
         let files = (self.sources)().map_err(LoadError::Unreadable)?;
         let loaded = self.engine.load(&files).await.map_err(|mut diagnostics| {
-            diagnostics = components::alloy::note(&files, diagnostics);
+            diagnostics = alloy::note(&files, diagnostics);
             diagnostics.sort();
             LoadError::Wrong(diagnostics)
         })?;
@@ -342,8 +343,8 @@ impl App {
 /// Validates a configuration and returns its diagnostics in source order.
 pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
     let library = checking_library();
-    let found = Engine::check(*components::VOCABULARY, stability, &library, files);
-    let mut diagnostics = components::alloy::note(files, found);
+    let found = Engine::check(*registry::VOCABULARY, stability, &library, files);
+    let mut diagnostics = alloy::note(files, found);
     diagnostics.sort();
     diagnostics
 }
@@ -414,7 +415,7 @@ fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
                     Ok(())
                 }
                 Err(diagnostics) => {
-                    let mut diagnostics = components::alloy::note(&files, diagnostics);
+                    let mut diagnostics = alloy::note(&files, diagnostics);
                     diagnostics.sort();
                     Err(mistakes(&diagnostics))
                 }
@@ -443,9 +444,7 @@ impl fmt::Display for LoadError {
             Self::Unreadable(reason) => formatter.write_str(reason),
             Self::Wrong(diagnostics) => {
                 let secrets = |text: &str| {
-                    let named = components::TABLE
-                        .iter()
-                        .filter(|row| text.contains(row.name));
+                    let named = registry::TABLE.iter().filter(|row| text.contains(row.name));
                     named.flat_map(|row| App::secrets(row.name)).collect()
                 };
                 let shown = crate::telemetry::redact::diagnostics(diagnostics, secrets);

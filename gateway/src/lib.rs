@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! main -> cli -> commands::run: load -> build -> run -> drain
-//!                                `-> graph (engine) -> components -> net, delivery
+//!                                `-> graph (engine) -> registry -> components -> net, delivery
 //! ```
 
 pub use engine::{
@@ -10,10 +10,12 @@ pub use engine::{
 };
 
 pub mod admin;
+pub mod alloy;
 pub mod app;
 pub mod cli;
 pub mod commands;
-pub mod components;
 pub mod lsp;
 pub mod reference;
+pub mod registry;
+mod test_mode;
 pub mod usage;

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, fs};
 use convert::{Conversion, Format};
 use corten::{
     app,
-    components::{TABLE, VOCABULARY},
     graph::Stability,
+    registry::{TABLE, VOCABULARY},
 };
 use syntax::{Severity, SourceFile};
 

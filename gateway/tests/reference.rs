@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use corten::{components::TABLE, reference};
+use corten::{reference, registry::TABLE};
 use syntax::{FieldKind, Schema, SourceFile};
 
 #[test]

@@ -1,6 +1,6 @@
 //! Diagnostics from validating configurations with the real components.
 
-use corten::{app, components::alloy, graph::Stability};
+use corten::{alloy, app, graph::Stability};
 use syntax::{Severity, SourceFile};
 
 /// The diagnostics, each as `line severity message`.

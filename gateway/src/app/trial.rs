@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use syntax::{FieldKind, Schema, SourceFile};
 
 use super::{App, check};
-use crate::{batch::Batch, components::test_mode, graph::Stability};
+use crate::{batch::Batch, graph::Stability, test_mode};
 
 impl App {
     /// Whether a component of this type can run on its own.

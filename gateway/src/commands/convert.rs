@@ -11,7 +11,7 @@ use ::convert::{Diagnostic, Level};
 use syntax::SourceFile;
 
 use super::{fail, sources::Sources, write_out};
-use crate::{cli::ConvertOptions, components, graph::Stability};
+use crate::{cli::ConvertOptions, graph::Stability, registry};
 
 /// Converts a file. Exits 0 only if a configuration was written.
 pub fn convert(options: &ConvertOptions) -> ExitCode {
@@ -54,14 +54,14 @@ fn run(options: &ConvertOptions) -> Result<(), String> {
 
 /// Whether Corten implements this component.
 pub(super) fn exists(component: &str) -> bool {
-    components::VOCABULARY.has(component)
+    registry::VOCABULARY.has(component)
 }
 
 /// Returns a warning if the configuration requires `--stability.level`.
 fn needed_flag(text: &str) -> Option<Diagnostic> {
     let (file, _) = syntax::parse(&SourceFile::new("", text));
     let blocks = file.body.blocks().map(|block| block.name.dotted());
-    let definitions = blocks.filter_map(|name| components::VOCABULARY.definition(&name));
+    let definitions = blocks.filter_map(|name| registry::VOCABULARY.definition(&name));
     let least = definitions.min_by_key(|definition| definition.stability)?;
     let (name, level) = (least.name, least.stability.as_str());
     (least.stability < Stability::GenerallyAvailable).then(|| Diagnostic {

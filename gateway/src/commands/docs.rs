@@ -12,8 +12,8 @@ use syntax::did_you_mean;
 use super::{fail, write_out};
 use crate::{
     cli::{self, DocsOptions},
-    components::{TABLE, VOCABULARY},
     reference,
+    registry::{TABLE, VOCABULARY},
 };
 
 /// Prints a page, or writes all pages to a directory.

@@ -7,6 +7,7 @@ use std::{
     process::ExitCode,
 };
 
+use otelcol::statements::pattern;
 use ottl::{Client, Conditions, ErrorMode, EvalError, Filter, Level, StatementError, Statements};
 use protos::{Budget, Signal, json};
 use serde_json::Value;
@@ -15,10 +16,7 @@ use super::{
     diff::{Line, lines},
     fail, write_out,
 };
-use crate::{
-    cli::OttlOptions,
-    components::{otelcol::statements::pattern, test_mode::text::signal},
-};
+use crate::{cli::OttlOptions, test_mode::text::signal};
 
 /// Applies a statement to a file and prints the diff.
 pub fn ottl(options: &OttlOptions) -> ExitCode {

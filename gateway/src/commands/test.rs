@@ -19,9 +19,11 @@ use std::{
 use tokio::time::Instant;
 
 pub use self::rehearse::rehearse;
+use otelcol::statements::pattern;
+
 use self::{file::TestFile, report::TestResult};
 use super::write_out;
-use crate::{cli::TestOptions, components::otelcol::statements::pattern};
+use crate::cli::TestOptions;
 
 /// File extension of test files.
 const EXTENSION: &str = "test";

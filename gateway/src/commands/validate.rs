@@ -11,9 +11,8 @@ use syntax::{Diagnostic, Diagnostics, SourceFile};
 
 use super::{fail, sources::Sources};
 use crate::{
-    app,
+    alloy, app,
     cli::{Output, ValidateOptions},
-    components::alloy,
 };
 
 /// The suffix of Alloy's error for a reference to an unknown component.

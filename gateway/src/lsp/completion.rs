@@ -13,9 +13,9 @@ use super::{
     scope::{self, ScopeNames},
 };
 use crate::{
-    components::{TABLE, VOCABULARY},
     graph::{Definition, Label, STRUCTURAL, standard_library},
     reference,
+    registry::{TABLE, VOCABULARY},
 };
 
 /// Returns the LSP completion items at an offset.

@@ -3,7 +3,7 @@
 
 use syntax::{FieldKind, Schema, SourceFile, Span, Token, TokenKind, lex};
 
-use crate::{components::VOCABULARY, graph::structural};
+use crate::{graph::structural, registry::VOCABULARY};
 
 /// The block in a `foreach` that holds the repeated components.
 pub(super) const TEMPLATE: &str = "template";

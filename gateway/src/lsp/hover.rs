@@ -4,7 +4,7 @@ use lsp_types::{Hover, HoverContents, MarkupContent, MarkupKind};
 use syntax::Field;
 
 use super::{context::Context, definition::resolve, documents::Configuration, position};
-use crate::{components::VOCABULARY, graph::Definition, reference};
+use crate::{graph::Definition, reference, registry::VOCABULARY};
 
 /// Returns the hover text at an offset.
 pub(super) fn at(unit: &Configuration, offset: u32) -> Option<Hover> {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use super::{MARK, file_name, markdown};
-use crate::components::{TABLE, VOCABULARY};
+use crate::registry::{TABLE, VOCABULARY};
 
 /// Renders the index page.
 pub(super) fn page() -> String {

@@ -11,7 +11,7 @@ mod usage;
 pub use markdown::summary;
 pub use page::{component, describe, field_summary};
 
-use crate::{components::TABLE, graph::Definition};
+use crate::{graph::Definition, registry::TABLE};
 
 /// The footer of each generated page. It discourages manual edits and identifies stale pages.
 pub const MARK: &str = "<!-- Written by `make docs` from the source. -->\n";

@@ -6,8 +6,9 @@ use syntax::{Field, FieldKind, Schema};
 
 use super::{MARK, markdown, usage};
 use crate::{
-    components::{VOCABULARY, alloy},
+    alloy,
     graph::{Definition, Known, Label},
+    registry::VOCABULARY,
 };
 
 /// Renders the page.

@@ -5,8 +5,8 @@ use std::fmt::Write;
 use syntax::{Field, FieldKind, Schema, SourceFile};
 
 use crate::{
-    components::TABLE,
     graph::{Definition, Label},
+    registry::TABLE,
 };
 
 /// Maximum nesting depth of required blocks. No component exceeds it.

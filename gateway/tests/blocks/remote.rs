@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing,
 };
-use corten::components::remotecfg::messages::{
+use other::remotecfg::messages::{
     GetConfigRequest, GetConfigResponse, RegisterCollectorRequest, Status,
     UnregisterCollectorRequest,
 };

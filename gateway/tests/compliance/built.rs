@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use corten::{app, components::TABLE, graph::Stability};
+use corten::{app, graph::Stability, registry::TABLE};
 use syntax::{FieldKind, Schema, SourceFile, Value};
 use tokio::runtime::Handle;
 

@@ -4,9 +4,9 @@ use std::{fs, path::Path};
 
 use corten::{
     app,
-    components::TABLE,
     graph::{Definition, Stability},
     reference,
+    registry::TABLE,
 };
 use syntax::{Field, FieldKind, Schema, SourceFile, ast::Body};
 

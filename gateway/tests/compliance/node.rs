@@ -4,8 +4,8 @@ use std::{fs, path::Path, time::Duration};
 
 use corten::{
     batch::MemoryBudget,
-    components::VOCABULARY,
     graph::{Engine, Reloaded, Stability},
+    registry::VOCABULARY,
     services::Services,
     telemetry::Logs,
 };

@@ -13,7 +13,6 @@ use axum::{
 };
 use corten::{
     batch::MemoryBudget,
-    components::discovery,
     graph::{Component, ComponentContext, Definition, Engine, HealthState, Stability},
     services::Services,
     telemetry::Logs,

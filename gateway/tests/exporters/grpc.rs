@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use corten::{
     batch::Codec,
-    components::otelcol::exporter::otlp,
     delivery::{Destination, Verdict},
 };
 use http::Version;
+use otelcol::exporter::otlp;
 use protos::{Signal, response::PartialSuccess, status};
 use tonic::{Code, Status};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use corten::{
     batch::{Codec, Frame},
-    components::otelcol::exporter::otlphttp,
     delivery::{Destination, Request, Verdict},
 };
 use http::Version;
+use otelcol::exporter::otlphttp;
 use protos::{Signal, otlp::Message, response::PartialSuccess};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

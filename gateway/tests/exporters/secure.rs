@@ -4,10 +4,6 @@ use std::sync::Arc;
 
 use corten::{
     batch::{Codec, Metadata},
-    components::otelcol::{
-        ClientAuth, Handler,
-        exporter::{otlp, otlphttp},
-    },
     delivery::{Destination, Request, Verdict},
     net::{
         client_certificates::ClientCertificates,
@@ -15,6 +11,10 @@ use corten::{
     },
 };
 use http::{HeaderMap, Version};
+use otelcol::{
+    ClientAuth, Handler,
+    exporter::{otlp, otlphttp},
+};
 use protos::Signal;
 use syntax::{Object, ToValue};
 

@@ -11,7 +11,6 @@ use corten::{
     batch::{
         Batch, ConsumeFuture, Consumer, Context, MemoryBudget, Otlp, Payload, Refusal, Staged,
     },
-    components::{import, remote},
     graph::{
         Component, ComponentContext, ConsumerHandle, Definition, Engine, HealthState, Reloaded,
         Stability, standard_library,
@@ -19,6 +18,7 @@ use corten::{
     services::Services,
     telemetry::Logs,
 };
+use other::{import, remote};
 use protos::Signal;
 use syntax::SourceFile;
 use tokio::time::Instant;

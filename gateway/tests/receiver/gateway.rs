@@ -9,17 +9,17 @@ use std::{
 
 use corten::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind, Staged},
-    components::otelcol::{
-        auth::{basic, bearer, headers},
-        exporter::debug,
-        processor::{batch, memory_limiter},
-        receiver::otlp,
-    },
     graph::{
         Component, ComponentContext, ConsumerHandle, Definition, Engine, HealthState, Stability,
     },
     services::Services,
     telemetry::Logs,
+};
+use otelcol::{
+    auth::{basic, bearer, headers},
+    exporter::debug,
+    processor::{batch, memory_limiter},
+    receiver::otlp,
 };
 use protos::Signal;
 use syntax::SourceFile;

@@ -8,15 +8,15 @@ use std::{
 use axum::{Router, body::Body, extract::Request, http::HeaderMap, response::Response};
 use corten::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, Staged},
-    components::otelcol::{exporter::prometheus as from_otlp, receiver::prometheus as to_otlp},
-    components::prometheus::{
-        MetricsReceiver, ReceiverExports,
-        exporter::{self, Exporter},
-        operator, relabel, scrape,
-    },
     graph::{Component, ComponentContext, Definition, Engine, Stability},
     services::Services,
     telemetry::Logs,
+};
+use otelcol::{exporter::prometheus as from_otlp, receiver::prometheus as to_otlp};
+use prometheus::{
+    MetricsReceiver, ReceiverExports,
+    exporter::{self, Exporter},
+    operator, relabel, scrape,
 };
 use protos::prometheus::{is_stale, series};
 use syntax::SourceFile;

@@ -1,11 +1,10 @@
-//! Code shared by the component families, and the discovery and local components.
+//! Code shared by the component families. This crate defines no components.
 
 pub mod azure;
 pub mod blocks;
 pub mod bucket;
 pub mod charset;
 pub mod clock;
-pub mod discovery;
 pub mod docker;
 pub mod duration;
 pub mod enrich;
@@ -17,12 +16,10 @@ pub mod go_text;
 pub mod google;
 pub mod handler;
 pub mod hmac;
-pub mod http;
 pub mod identity;
 pub mod kafka;
 pub mod kubernetes;
 pub mod labels;
-pub mod local;
 pub mod logfmt;
 pub mod meters;
 pub mod outlet;
@@ -34,7 +31,6 @@ pub mod scrape;
 pub mod senders;
 pub mod sharding;
 pub mod sigv4;
-pub mod table;
 pub mod template;
 pub mod tenant;
 pub mod testing;

@@ -31,28 +31,28 @@ const MARGIN: Duration = Duration::from_secs(300);
 pub struct Sigv4 {
     /// AWS access key ID.
     #[attr(default)]
-    pub(crate) access_key: String,
+    pub access_key: String,
     /// External ID to send when assuming `role_arn`.
     #[attr(default)]
-    pub(crate) external_id: String,
+    pub external_id: String,
     /// Profile in the shared AWS configuration files. Defaults to `AWS_PROFILE`.
     #[attr(default)]
-    pub(crate) profile: String,
+    pub profile: String,
     /// AWS region. Defaults to `AWS_REGION`, `AWS_DEFAULT_REGION` or the profile's region.
     #[attr(default)]
-    pub(crate) region: String,
+    pub region: String,
     /// ARN of a role to assume.
     #[attr(default)]
-    pub(crate) role_arn: String,
+    pub role_arn: String,
     /// AWS secret access key.
     #[attr]
-    pub(crate) secret_key: Option<Secret>,
+    pub secret_key: Option<Secret>,
     /// The AWS service name to sign requests for.
     #[attr(default = "aps")]
-    pub(crate) service_name: String,
+    pub service_name: String,
     /// Whether to use a FIPS 140 STS endpoint to assume roles.
     #[attr(default = false)]
-    pub(crate) use_fips_sts_endpoint: bool,
+    pub use_fips_sts_endpoint: bool,
 }
 
 impl Sigv4 {

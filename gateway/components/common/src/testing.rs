@@ -43,29 +43,30 @@ fn read<A: Arguments>(text: &str) -> (Option<A>, Diagnostics) {
 
 /// Starts an HTTP server on loopback that sends these statuses and bodies in order, one per
 /// connection, and then stops listening.
-#[cfg(test)]
-pub(crate) async fn mock_server(responses: Vec<(u16, String)>) -> std::net::SocketAddr {
+pub async fn mock_server(responses: Vec<(u16, String)>) -> std::net::SocketAddr {
     use http_body_util::{BodyExt, Full};
     use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("a free loopback port");
+    let address = listener.local_addr().expect("the bound address");
     tokio::spawn(async move {
         for (status, body) in responses {
             let respond = |request: http::Request<Incoming>| {
                 let body = Full::new(bytes::Bytes::from(body.clone()));
                 async move {
-                    request.into_body().collect().await.unwrap();
+                    request.into_body().collect().await.expect("a request body");
                     http::Response::builder().status(status).body(body)
                 }
             };
-            let (stream, _) = listener.accept().await.unwrap();
+            let (stream, _) = listener.accept().await.expect("a connection");
             let stream = hyper_util::rt::TokioIo::new(stream);
             let mut server = http1::Builder::new();
             let served = server
                 .keep_alive(false)
                 .serve_connection(stream, service_fn(respond));
-            served.await.unwrap();
+            served.await.expect("a valid request");
         }
     });
     address

@@ -83,16 +83,19 @@ pub struct LogSettings {
 pub const SHOWN: &str = "corten::shown";
 
 /// Corten's own crates, to which the level applies. Dependencies log less.
-const OWN: [&str; 12] = [
+const OWN: [&str; 15] = [
     "collectors",
     "common",
     "corten",
+    "discovery",
     "engine",
     "loadtest",
     "loki",
     "otelcol",
+    "other",
     "profiler",
     "prometheus",
+    "pyroscope",
     "ring",
     "tail",
     "wal",

@@ -3,6 +3,7 @@
 use std::{collections::HashSet, fmt::Write, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use otelcol::statements::pattern;
 use ottl::{Client, Conditions, ErrorMode, EvalError, Filter};
 use protos::{Signal, count_items};
 use syntax::{Object, Value};
@@ -18,10 +19,7 @@ use super::{
 };
 use crate::{
     batch::{Batch, Labels, Payload, Tenant},
-    components::{
-        otelcol::statements::pattern,
-        test_mode::text::{self, Shown, Sides},
-    },
+    test_mode::text::{self, Shown, Sides},
 };
 
 /// Number of rechecks before output counts as missing, to tolerate a busy host.

@@ -19,17 +19,16 @@ use syntax::{Object, SourceFile, Value, did_you_mean};
 use tokio::{sync::broadcast::error::RecvError, task::spawn_blocking, time::sleep};
 
 use crate::{
+    alloy,
     batch::{
         Batch, Context, MemoryBudget, Payload, Prometheus, QueueKey, RefusalKind, Signal, Tenant,
     },
-    components::{
-        self,
-        test_mode::{self, Family, StandIn, text},
-    },
     delivery::{Intake, body_of},
     graph::{ComponentContext, Engine, Part, Stability, Tap, TestMode},
+    registry,
     services::Services,
     telemetry::{Level, LogSettings, Logs},
+    test_mode::{self, Family, StandIn, text},
 };
 
 /// Memory budget for in-flight data.
@@ -104,11 +103,11 @@ impl TestHarness {
         });
         let services = Services::new(MemoryBudget::new(MEMORY_BYTES), logs);
         services.open(log);
-        let engine = Engine::new(*components::VOCABULARY, stability, services.clone());
+        let engine = Engine::new(*registry::VOCABULARY, stability, services.clone());
         let given = test_mode.exports.clone();
         let engine = engine.with_test_mode(test_mode);
         engine.load(files).await.map_err(|found| {
-            let mut found = components::alloy::note(files, found);
+            let mut found = alloy::note(files, found);
             found.sort();
             found.render()
         })?;
@@ -146,7 +145,7 @@ impl TestHarness {
 
     /// Checks that the component has all of these exports.
     fn check_exports(&self, id: &str, exports: &Object) -> Result<(), String> {
-        let definition = components::VOCABULARY.definition(self.part(id)?.0);
+        let definition = registry::VOCABULARY.definition(self.part(id)?.0);
         let schema = definition.map(|definition| (definition.exports)());
         let has = |name: &&str| schema.is_some_and(|schema| schema.field(name).is_some());
         match exports.keys().find(|name| !has(name)) {
@@ -182,7 +181,7 @@ impl TestHarness {
         texts: &[String],
         tenant: &str,
     ) -> Result<(), String> {
-        let definition = components::VOCABULARY.definition(self.part(id)?.0);
+        let definition = registry::VOCABULARY.definition(self.part(id)?.0);
         let family = definition.and_then(Family::of);
         let port = self.engine.port(id).await;
         let (Some(family), Some(port)) = (family, port) else {
@@ -329,7 +328,7 @@ impl TestHarness {
     /// Whether this data should be compared as targets.
     pub(super) fn has_targets(&self, id: &str, data: &[Value]) -> bool {
         let kind = self.part(id).ok().map(|(kind, _)| kind);
-        let definition = kind.and_then(|it| components::VOCABULARY.definition(it));
+        let definition = kind.and_then(|it| registry::VOCABULARY.definition(it));
         are_targets(data) || definition.is_some_and(|it| Family::of(it).is_none())
     }
 

@@ -17,11 +17,11 @@ use crate::{
     admin::{Answer, Finding, Task},
     app::trial::{alone, faults},
     commands::write_out,
-    components::test_mode::{
+    graph::{Stability, TestMode, standard_library},
+    test_mode::{
         self,
         text::{Shown, items},
     },
-    graph::{Stability, TestMode, standard_library},
 };
 
 /// The process's data segment limit.

@@ -10,6 +10,7 @@ use std::{
 };
 
 use common::clock;
+use other::import;
 use syntax::{
     Object, SourceFile, Value,
     ast::Statement,
@@ -27,8 +28,8 @@ use super::{
 };
 use crate::{
     cli::ConfigOptions,
-    components::{import, test_mode},
     graph::{Module, Stability, TestMode},
+    test_mode,
 };
 
 /// How long to wait for tasks to finish after a test.

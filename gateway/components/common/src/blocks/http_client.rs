@@ -151,7 +151,7 @@ impl HttpClientArguments {
     }
 
     /// Returns a copy without authentication, for requests that carry their own credentials.
-    pub(crate) fn without_credentials(&self) -> Self {
+    pub fn without_credentials(&self) -> Self {
         Self {
             authorization: None,
             basic_auth: None,
@@ -163,7 +163,7 @@ impl HttpClientArguments {
     }
 
     /// Returns the names of the authentication arguments that are set.
-    pub(crate) fn credentials(&self) -> impl Iterator<Item = &'static str> {
+    pub fn credentials(&self) -> impl Iterator<Item = &'static str> {
         let given = [
             ("authorization", self.authorization.is_some()),
             ("basic_auth", self.basic_auth.is_some()),

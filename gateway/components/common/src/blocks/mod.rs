@@ -5,4 +5,5 @@ pub mod http_server;
 pub mod polled_url;
 pub mod push_endpoint;
 pub mod rule;
+pub mod server_tls;
 pub mod user;

@@ -3,7 +3,9 @@
 //! The component ([`Source`]) decides which files to read, where to start and what to do with the
 //! lines. Polling and reading are shared.
 
+mod glob;
 mod logs;
+mod pattern;
 mod places;
 mod reader;
 mod search;
@@ -13,7 +15,9 @@ use std::{future::Future, time::Duration};
 use tail::{Line, ReadPosition, Start};
 use tokio::sync::Semaphore;
 
+pub use glob::Glob;
 pub use logs::Logs;
+pub use pattern::Pattern;
 pub use places::{FilePositions, numbers};
 pub use search::Search;
 

@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use crate::local::file_match::Pattern;
+use super::Pattern;
 
 /// Searching may use one CPU divided by this number.
 const SHARE: u32 = 100;

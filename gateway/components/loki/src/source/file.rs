@@ -25,8 +25,7 @@ use common::{
     ArgumentError,
     charset::Charset,
     clock,
-    files::{FilePositions, Logs, Search, Source, StartPosition, TailContext},
-    local::file_match::Pattern,
+    files::{FilePositions, Logs, Pattern, Search, Source, StartPosition, TailContext},
 };
 use encoding_rs::UTF_8;
 use engine::{

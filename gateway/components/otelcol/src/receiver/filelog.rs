@@ -33,8 +33,7 @@ use std::{
 
 use common::{
     clock,
-    files::{FilePositions, Logs, Search, Source, StartPosition, TailContext},
-    local::glob::Glob,
+    files::{FilePositions, Glob, Logs, Search, Source, StartPosition, TailContext},
     outlet::Outlet,
     positions::Position,
 };

@@ -8,16 +8,14 @@ use std::{
     sync::Arc,
 };
 
-use common::{
-    discovery::kubernetes::{ClusterObjects, Role},
-    kubernetes::{
-        Connection,
-        pod::Pod,
-        watch::{
-            self, Cacheable, Events, Selector, StatusListener, WatchStatus, WatchedObjects, Watches,
-        },
+use common::kubernetes::{
+    Connection,
+    pod::Pod,
+    watch::{
+        self, Cacheable, Events, Selector, StatusListener, WatchStatus, WatchedObjects, Watches,
     },
 };
+use discovery::kubernetes::{ClusterObjects, Role};
 use k8s_openapi::{
     NamespaceResourceScope,
     api::{

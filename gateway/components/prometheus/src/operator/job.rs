@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use common::{
-    discovery::kubernetes::Role,
     duration,
     kubernetes::{Relabeling, references::Reader},
 };
+use discovery::kubernetes::Role;
 use engine::{discovery::Target, relabel::Rules};
 use serde::Deserialize;
 use syntax::{FromValue, Value};

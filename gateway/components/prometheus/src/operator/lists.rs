@@ -2,10 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use common::{
-    discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail},
-    kubernetes::watch::{Events, WatchStatus},
-};
+use common::kubernetes::watch::{Events, WatchStatus};
+use discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail};
 use engine::discovery::Target;
 use prometheus_client::metrics::counter::Counter;
 use tokio::task::JoinSet;

@@ -7,10 +7,10 @@ use std::{
 
 use common::{
     blocks::http_client::{HttpClient, HttpClientArguments},
-    discovery::kubernetes::ClusterObjects,
     duration,
     scrape::{schedule::Plan, target::Resolved},
 };
+use discovery::kubernetes::ClusterObjects;
 use engine::{discovery::Target, graph::ComponentContext, relabel::Scratch};
 use protos::prometheus::LabelSet;
 

@@ -16,7 +16,8 @@
 //! }
 //! ```
 
-use common::{discovery::kubernetes::Role, kubernetes::Relabeling};
+use common::kubernetes::Relabeling;
+use discovery::kubernetes::Role;
 use engine::discovery::sanitize;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;

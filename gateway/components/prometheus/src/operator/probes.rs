@@ -19,7 +19,8 @@
 
 use std::collections::BTreeMap;
 
-use common::{discovery::kubernetes::Role, kubernetes::Relabeling};
+use common::kubernetes::Relabeling;
+use discovery::kubernetes::Role;
 use engine::relabel::Settings;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;

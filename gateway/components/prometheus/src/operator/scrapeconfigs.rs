@@ -24,10 +24,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{
-    discovery::{file, http},
-    kubernetes::Relabeling,
-};
+use common::kubernetes::Relabeling;
+use discovery::{file, http};
 use serde::Deserialize;
 
 use super::{

@@ -1,9 +1,7 @@
 //! Converts `kubernetesSDConfigs` to discovery arguments.
 
-use common::{
-    discovery::kubernetes::{self, Role, SelectorArguments},
-    kubernetes::ServerArguments,
-};
+use common::kubernetes::ServerArguments;
+use discovery::kubernetes::{self, Role, SelectorArguments};
 use serde::Deserialize;
 use syntax::{FromValue, Value};
 

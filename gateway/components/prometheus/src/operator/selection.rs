@@ -1,7 +1,7 @@
 //! Converts a label selector to relabel rules, which decide, and to a prefilter on object labels,
 //! which avoids building targets that would be dropped.
 
-use common::discovery::kubernetes::LabelLookup;
+use discovery::kubernetes::LabelLookup;
 use engine::{
     discovery::sanitize,
     relabel::{Action, Pattern, Settings},

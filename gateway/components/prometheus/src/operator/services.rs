@@ -3,10 +3,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{
-    discovery::{aws::Account, consul, dns, ec2, lightsail},
-    kubernetes::references::Key,
-};
+use common::kubernetes::references::Key;
+use discovery::{aws::Account, consul, dns, ec2, lightsail};
 use serde::Deserialize;
 
 use super::{

@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use common::{
-    discovery::kubernetes::Role,
     kubernetes::references::{Known, Reader, Reference},
     testing::decode,
 };
+use discovery::kubernetes::Role;
 use engine::{
     discovery::Target,
     relabel::{Action, Rules, Scratch, Settings},

@@ -5,7 +5,7 @@ use syntax::Secret;
 
 use crate::{
     ArgumentError,
-    http::{self, ClientAuthType},
+    blocks::server_tls::{self, ClientAuthType},
 };
 
 /// TLS settings of a server.
@@ -68,14 +68,14 @@ impl Tls {
     }
 
     /// Converts to the equivalent block of the admin server.
-    fn common(&self) -> http::Tls {
+    fn common(&self) -> server_tls::Tls {
         let suites = self.cipher_suites.split(',').map(str::trim);
         let suites = suites.filter(|name| !name.is_empty()).map(str::to_owned);
         let min_version = match self.min_version.trim_start_matches("Version") {
             "" => "TLS12",
             version => version,
         };
-        http::Tls {
+        server_tls::Tls {
             cert_pem: self.cert_pem.clone(),
             cert_file: self.cert_file.clone(),
             key_pem: self.key_pem.clone(),

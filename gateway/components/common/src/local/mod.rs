@@ -1,5 +1,0 @@
-//! The `local.*` components.
-
-pub mod file;
-pub mod file_match;
-pub mod glob;

@@ -1,0 +1,287 @@
+//! Discovers targets by polling Consul for service instances.
+//!
+//! ```alloy
+//! discovery.consul "services" {
+//!     server   = "consul:8500"
+//!     services = ["web", "api"]
+//! }
+//! ```
+
+use std::{collections::BTreeMap, time::Duration};
+
+use common::{
+    ArgumentError,
+    blocks::http_client::{BasicAuth, HttpClient, HttpClientArguments},
+};
+use engine::discovery::Target;
+use futures::{StreamExt, TryStreamExt, stream};
+use http::Uri;
+use serde_json::Value;
+use syntax::Secret;
+
+use super::{
+    json::{Labels, ask, below, joined, list, text},
+    source::{PollingDiscovery, TargetSource},
+};
+
+/// Maximum number of services queried concurrently.
+const CONCURRENT_REQUESTS_MAX: usize = 16;
+
+/// The header that carries the ACL token.
+const TOKEN: &str = "X-Consul-Token";
+
+/// Arguments of `discovery.consul`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// Address of the Consul server, as `host:port` or as a URL with a scheme and an optional path
+    /// prefix.
+    #[attr(default = "localhost:8500")]
+    pub server: String,
+    /// Consul ACL token.
+    #[attr]
+    pub token: Option<Secret>,
+    /// Datacenter to query. Defaults to the server's.
+    #[attr(default)]
+    pub datacenter: String,
+    /// Namespace to query. Consul Enterprise only.
+    #[attr(default)]
+    pub namespace: String,
+    /// Admin partition to query. Consul Enterprise only.
+    #[attr(default)]
+    pub partition: String,
+    /// Separator that joins and surrounds the tags in their label.
+    #[attr(default = ",")]
+    pub tag_separator: String,
+    /// URL scheme: `http` or `https`. A scheme in `server` overrides it, except that `https` is
+    /// never downgraded.
+    #[attr(default = "http")]
+    pub scheme: String,
+    /// Username for basic authentication, if no other authentication is configured.
+    #[attr(default)]
+    pub username: String,
+    /// Password for `username`.
+    #[attr]
+    pub password: Option<Secret>,
+    /// Whether to allow responses from servers other than the leader. They are much cheaper for
+    /// Consul, but may be slightly stale.
+    #[attr(default = true)]
+    pub allow_stale: bool,
+    /// Services to discover. If empty, all services are discovered.
+    #[attr(default)]
+    pub services: Vec<String>,
+    /// Tags that a service must have. All are required.
+    #[attr(default)]
+    pub tags: Vec<String>,
+    /// Node metadata that must match.
+    #[attr(default)]
+    pub node_meta: BTreeMap<String, String>,
+    /// How often to refresh the targets.
+    #[attr(default = "30s")]
+    pub refresh_interval: Duration,
+    #[squash]
+    pub client: HttpClientArguments,
+}
+
+impl Arguments {
+    /// # Errors
+    /// Fails if an argument is invalid.
+    pub fn check(&self) -> Result<(), ArgumentError> {
+        if self.refresh_interval.is_zero() {
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+        }
+        let place = self.client.at(&self.url());
+        place.map(drop).map_err(|why| ("server", why))
+    }
+
+    /// Like Consul's Go client, accepts a scheme in `server` but never downgrades to HTTP.
+    fn url(&self) -> String {
+        match self.server.split_once("://") {
+            Some(("http", rest)) => format!("{}://{rest}", self.scheme),
+            Some(_) => self.server.clone(),
+            None => format!("{}://{}", self.scheme, self.server),
+        }
+    }
+}
+
+/// A Consul client.
+#[derive(Debug)]
+pub struct Consul {
+    arguments: Arguments,
+    url: Uri,
+    client: HttpClient,
+}
+
+/// The `discovery.consul` component.
+pub type Component = PollingDiscovery<Consul>;
+
+impl TargetSource for Consul {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_consul_rpc_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, String> {
+        let place = arguments.client.at(&arguments.url());
+        let (url, mut client) = place.map_err(|why| format!("server {why}"))?;
+        if !client.has_credentials() && !arguments.username.is_empty() {
+            client.basic_auth = Some(BasicAuth {
+                password: arguments.password.clone(),
+                password_file: String::new(),
+                username: arguments.username.clone(),
+            });
+        }
+        // As a client header, the token is not sent to other hosts after a redirect.
+        if let Some(token) = arguments
+            .token
+            .clone()
+            .filter(|token| !token.expose().is_empty())
+        {
+            client.http_headers.insert(TOKEN.to_owned(), vec![token]);
+        }
+        Ok(Self {
+            client: HttpClient::new(&client)?,
+            arguments,
+            url,
+        })
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.arguments.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, String> {
+        let datacenter = match self.arguments.datacenter.as_str() {
+            "" => text(&self.ask("/v1/agent/self", &[]).await?["Config"]["Datacenter"]),
+            datacenter => datacenter.to_owned(),
+        };
+        let found = stream::iter(self.services().await?)
+            .map(|name| self.instances(name, &datacenter))
+            .buffer_unordered(CONCURRENT_REQUESTS_MAX);
+        let found: Vec<Vec<Target>> = found.try_collect().await?;
+        Ok(found.into_iter().flatten().collect())
+    }
+}
+
+impl Consul {
+    async fn ask(&self, path: &str, tags: &[String]) -> Result<Value, String> {
+        let arguments = &self.arguments;
+        let nodes: Vec<String> = arguments
+            .node_meta
+            .iter()
+            .map(|(name, value)| format!("{name}:{value}"))
+            .collect();
+        let single = [
+            ("dc", &arguments.datacenter),
+            ("ns", &arguments.namespace),
+            ("partition", &arguments.partition),
+        ];
+        let single = single.into_iter().filter(|(_, value)| !value.is_empty());
+        let all = single
+            .chain(nodes.iter().map(|node| ("node-meta", node)))
+            .chain(tags.iter().map(|tag| ("tag", tag)));
+        let mut parameters: Vec<_> = all.map(|(name, value)| (name, value.as_str())).collect();
+        if arguments.allow_stale {
+            parameters.push(("stale", ""));
+        }
+        let url = below(&self.url, path, &parameters)?;
+        ask(&self.client, &url).await
+    }
+
+    /// Returns the names of the matching services.
+    async fn services(&self) -> Result<Vec<String>, String> {
+        let Arguments { services, tags, .. } = &self.arguments;
+        if !services.is_empty() && tags.is_empty() {
+            return Ok(services.clone());
+        }
+        let catalog = self.ask("/v1/catalog/services", &[]).await?;
+        let known = catalog.as_object().into_iter().flatten();
+        let wanted = known.filter(|(name, its)| {
+            let has = |tag: &String| list(its).iter().any(|its| its == tag.as_str());
+            (services.is_empty() || services.contains(name)) && tags.iter().all(has)
+        });
+        Ok(wanted.map(|(name, _)| name.clone()).collect())
+    }
+
+    async fn instances(&self, name: String, datacenter: &str) -> Result<Vec<Target>, String> {
+        let encoded =
+            percent_encoding::utf8_percent_encode(&name, percent_encoding::NON_ALPHANUMERIC);
+        let path = format!("/v1/health/service/{encoded}");
+        let found = self.ask(&path, &self.arguments.tags).await?;
+        let target =
+            |found: &Value| target(found, &name, datacenter, &self.arguments.tag_separator);
+        Ok(list(&found).iter().map(target).collect())
+    }
+}
+
+/// Converts a service instance to a target.
+fn target(found: &Value, name: &str, datacenter: &str, tag_separator: &str) -> Target {
+    let (node, service) = (&found["Node"], &found["Service"]);
+    let mut labels = Labels::new("__meta_consul_");
+    labels.set_text("service", name);
+    labels.set_text("dc", datacenter);
+    labels.set_text("health", health(&found["Checks"]));
+    labels.set_text("tags", joined(&service["Tags"], tag_separator));
+    for (name, value) in [
+        ("address", &node["Address"]),
+        ("node", &node["Node"]),
+        ("namespace", &service["Namespace"]),
+        ("partition", &service["Partition"]),
+        ("service_address", &service["Address"]),
+        ("service_port", &service["Port"]),
+        ("service_id", &service["ID"]),
+    ] {
+        labels.set(name, value);
+    }
+    labels.set_each("metadata_", &node["Meta"]);
+    labels.set_each("service_metadata_", &service["Meta"]);
+    labels.set_each("tagged_address_", &node["TaggedAddresses"]);
+    // A service may have a different address than the node it is registered on.
+    let own = text(&service["Address"]);
+    let host = if own.is_empty() {
+        text(&node["Address"])
+    } else {
+        own
+    };
+    labels.at(&host, text(&service["Port"]))
+}
+
+/// Returns the worst status of an instance's health checks.
+fn health(checks: &Value) -> &'static str {
+    let is = |word: &str| list(checks).iter().any(|check| check["Status"] == word);
+    let is_maintained = list(checks).iter().any(|check| {
+        let id = text(&check["CheckID"]);
+        id == "_node_maintenance" || id.starts_with("_service_maintenance:")
+    });
+    match () {
+        () if is_maintained => "maintenance",
+        () if is("critical") => "critical",
+        () if is("warning") => "warning",
+        () => "passing",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::testing::decode;
+
+    use super::*;
+
+    #[test]
+    fn server_may_have_a_scheme_and_a_path_prefix() {
+        for (server, scheme, expected) in [
+            ("consul:8500", "http", "http://consul:8500/v1/agent"),
+            ("http://consul:8500", "http", "http://consul:8500/v1/agent"),
+            ("https://consul/api/", "http", "https://consul/api/v1/agent"),
+            (
+                "http://consul:8501",
+                "https",
+                "https://consul:8501/v1/agent",
+            ),
+        ] {
+            let arguments = decode(&format!("server = {server:?}\nscheme = {scheme:?}"));
+            let consul = Consul::new(arguments.unwrap()).unwrap();
+            assert_eq!(below(&consul.url, "/v1/agent", &[]).unwrap(), expected);
+        }
+        let error = decode::<Arguments>("server = \"unix://consul/socket\"").unwrap_err();
+        assert!(error.contains("must start with http://"), "{error}");
+    }
+}

@@ -1,0 +1,136 @@
+//! Discovers targets by polling a Docker daemon for containers.
+//!
+//! ```alloy
+//! discovery.docker "containers" {
+//!     host = "unix:///var/run/docker.sock"
+//! }
+//! ```
+
+mod labels;
+
+use std::{collections::HashMap, time::Duration};
+
+use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOptions};
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    docker::{Host, unused},
+};
+use engine::{discovery::Target, net::dial::sentence};
+
+use super::source::{PollingDiscovery, TargetSource};
+
+/// Arguments of `discovery.docker`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
+pub struct Arguments {
+    /// Address of the Docker daemon: `unix:///var/run/docker.sock`, `tcp://host:2375`,
+    /// `http://host:port` or `https://host:port`. The HTTP client settings apply only to the last
+    /// two.
+    #[attr]
+    host: String,
+    /// Port to use for containers that expose none.
+    #[attr(default = 80)]
+    port: u16,
+    /// Host to use for containers in host networking mode.
+    #[attr(default = "localhost")]
+    host_networking_host: String,
+    /// Whether to use only the alphabetically first network of a container that is in several.
+    #[attr(default = true)]
+    match_first_network: bool,
+    /// How often to refresh the targets. Also the request timeout.
+    #[attr(default = "1m")]
+    refresh_interval: Duration,
+    #[squash]
+    client: HttpClientArguments,
+    /// Filters the list of containers.
+    #[block]
+    filter: Vec<Filter>,
+}
+
+/// A Docker API filter.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Filter {
+    /// Name of the filter in the Docker API.
+    #[attr]
+    pub(super) name: String,
+    /// Values to filter by. Any of them matches.
+    #[attr]
+    pub(super) values: Vec<String>,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.refresh_interval.is_zero() {
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+        }
+        let host = Host::parse(&self.host);
+        host.map(drop).map_err(|why| ("host", why))
+    }
+
+    fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        unused(&self.host, self.client.set())
+    }
+
+    fn filters(&self) -> HashMap<String, Vec<String>> {
+        let mut filters: HashMap<String, Vec<String>> = HashMap::new();
+        for filter in &self.filter {
+            let values = filters.entry(filter.name.clone()).or_default();
+            values.extend(filter.values.iter().cloned());
+        }
+        filters
+    }
+}
+
+/// A Docker daemon client.
+#[derive(Debug)]
+pub struct Engine {
+    host: Host,
+    client: HttpClient,
+    arguments: Arguments,
+}
+
+/// The `discovery.docker` component.
+pub type Component = PollingDiscovery<Engine>;
+
+impl TargetSource for Engine {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_docker_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, String> {
+        Ok(Self {
+            host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
+            client: HttpClient::new(&arguments.client)?,
+            arguments,
+        })
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.arguments.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, String> {
+        let place = &self.arguments.host;
+        let failed =
+            |why| format!("failed to list containers from the Docker daemon at {place}: {why}");
+        self.ask().await.map_err(failed)
+    }
+}
+
+impl Engine {
+    async fn ask(&self) -> Result<Vec<Target>, String> {
+        let engine = self
+            .host
+            .connect(&self.client, self.arguments.refresh_interval)?;
+        let containers = ListContainersOptionsBuilder::new().filters(&self.arguments.filters());
+        let containers = engine.list_containers(Some(containers.build())).await;
+        let containers = containers.map_err(sentence)?;
+        let networks = engine.list_networks(None::<ListNetworksOptions>).await;
+        let networks =
+            networks.map_err(|error| format!("failed to list networks: {}", sentence(error)))?;
+        Ok(labels::targets(&self.arguments, &containers, &networks))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,370 @@
+//! Discovers targets by polling a Docker Swarm manager for services, tasks or nodes.
+//!
+//! ```alloy
+//! discovery.dockerswarm "tasks" {
+//!     host = "unix:///var/run/docker.sock"
+//!     role = "tasks"
+//! }
+//! ```
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
+
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    docker::{Host, unused},
+};
+use engine::discovery::{SOURCE_BYTES_MAX, Target};
+use http_body_util::{BodyExt, Limited};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+
+use super::{
+    docker::Filter,
+    json::{Labels, list, text},
+    source::{PollingDiscovery, TargetSource},
+};
+
+/// Arguments of `discovery.dockerswarm`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
+pub struct Arguments {
+    /// Address of the Docker daemon: `unix:///var/run/docker.sock`, `tcp://host:2375`,
+    /// `http://host:port` or `https://host:port`. The HTTP client settings apply only to the last
+    /// two.
+    #[attr]
+    host: String,
+    /// Type of target to discover: `services`, `tasks` or `nodes`.
+    #[attr]
+    role: Role,
+    /// Port to use for nodes, and for services and tasks without published ports.
+    #[attr(default = 80)]
+    port: u16,
+    /// How often to refresh the targets.
+    #[attr(default = "60s")]
+    refresh_interval: Duration,
+    #[squash]
+    client: HttpClientArguments,
+    /// Filters the list of services, tasks or nodes.
+    #[block]
+    filter: Vec<Filter>,
+}
+
+/// The type of target to discover.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// One target per published port and virtual IP of each service.
+    #[keyword("services")]
+    Services,
+    /// One target per published port of each task.
+    #[keyword("tasks")]
+    Tasks,
+    /// One target per node.
+    #[keyword("nodes")]
+    Nodes,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.refresh_interval.is_zero() {
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+        }
+        let host = Host::parse(&self.host);
+        host.map(drop).map_err(|why| ("host", why))
+    }
+
+    fn warnings(&self) -> Vec<(&'static str, &'static str)> {
+        unused(&self.host, self.client.set())
+    }
+}
+
+/// A client for a Swarm manager.
+#[derive(Debug)]
+pub struct Swarm {
+    arguments: Arguments,
+    host: Host,
+    client: HttpClient,
+}
+
+/// The `discovery.dockerswarm` component.
+pub type Component = PollingDiscovery<Swarm>;
+
+impl TargetSource for Swarm {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_dockerswarm_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, String> {
+        Ok(Self {
+            host: Host::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
+            client: HttpClient::new(&arguments.client)?,
+            arguments,
+        })
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.arguments.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, String> {
+        let wanted = self.ask(self.arguments.role.as_str(), true).await?;
+        let port = self.arguments.port;
+        match self.arguments.role {
+            Role::Nodes => {
+                let nodes = list(&wanted).iter();
+                Ok(nodes
+                    .map(|node| manager(node).at(&address(node), port))
+                    .collect())
+            }
+            Role::Services => {
+                let networks = self.networks().await?;
+                let services = list(&wanted).iter();
+                Ok(services
+                    .flat_map(|found| service_targets(found, &networks, port))
+                    .collect())
+            }
+            Role::Tasks => {
+                let context = TaskContext {
+                    services: by_id(&self.ask("services", false).await?),
+                    nodes: by_id(&self.ask("nodes", false).await?),
+                    networks: self.networks().await?,
+                };
+                let tasks = list(&wanted).iter();
+                Ok(tasks.flat_map(|task| context.targets(task, port)).collect())
+            }
+        }
+    }
+}
+
+impl Swarm {
+    async fn ask(&self, what: &str, is_filtered: bool) -> Result<Value, String> {
+        let mut filters: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
+        for filter in self.arguments.filter.iter().filter(|_| is_filtered) {
+            filters
+                .entry(&filter.name)
+                .or_default()
+                .extend(&filter.values);
+        }
+        let filters = json!(filters).to_string();
+        let filters = utf8_percent_encode(&filters, NON_ALPHANUMERIC);
+        let path = format!("/{what}?filters={filters}");
+        let failed = |why: String| {
+            format!(
+                "failed to list Swarm {what} at {}: {why}",
+                self.arguments.host
+            )
+        };
+        let answer = self
+            .host
+            .open(&self.client, &path, self.arguments.refresh_interval);
+        let (head, body) = answer.await.map_err(failed)?.into_parts();
+        let body = Limited::new(body, SOURCE_BYTES_MAX).collect().await;
+        let body = body.map_err(|error| failed(error.to_string()))?.to_bytes();
+        let answer = serde_json::from_slice::<Value>(&body);
+        match (head.status.is_success(), answer) {
+            (true, Ok(answer)) => Ok(answer),
+            (true, Err(error)) => Err(failed(error.to_string())),
+            (false, answer) => {
+                let why = answer
+                    .map(|answer| text(&answer["message"]))
+                    .unwrap_or_default();
+                Err(failed(format!("daemon returned {} {why}", head.status)))
+            }
+        }
+    }
+
+    /// Returns the labels of each network by ID.
+    async fn networks(&self) -> Result<HashMap<String, Labels>, String> {
+        let networks = self.ask("networks", false).await?;
+        let labels = |network: &Value| {
+            let mut labels = labels();
+            for (name, field) in [("id", "Id"), ("name", "Name"), ("scope", "Scope")] {
+                labels.set(&format!("network_{name}"), &network[field]);
+            }
+            for (name, field) in [("internal", "Internal"), ("ingress", "Ingress")] {
+                labels.set_text(
+                    &format!("network_{name}"),
+                    (network[field] == true).to_string(),
+                );
+            }
+            labels.set_each("network_label_", &network["Labels"]);
+            (text(&network["Id"]), labels)
+        };
+        Ok(list(&networks).iter().map(labels).collect())
+    }
+}
+
+fn labels() -> Labels {
+    Labels::new("__meta_dockerswarm_")
+}
+
+fn by_id(found: &Value) -> HashMap<String, Value> {
+    let found = list(found).iter();
+    found.map(|one| (text(&one["ID"]), one.clone())).collect()
+}
+
+/// Strips the prefix length from a CIDR address.
+fn bare(address: &Value) -> String {
+    let address = text(address);
+    address.split('/').next().unwrap_or_default().to_owned()
+}
+
+/// Returns the published TCP ports of a service or task.
+fn published(ports: &Value) -> impl Iterator<Item = &Value> {
+    list(ports).iter().filter(|port| port["Protocol"] == "tcp")
+}
+
+// === nodes ===
+
+fn address(node: &Value) -> String {
+    text(&node["Status"]["Addr"])
+}
+
+fn node(node: &Value) -> Labels {
+    let mut labels = labels();
+    let (spec, about) = (&node["Spec"], &node["Description"]);
+    for (name, value) in [
+        ("id", &node["ID"]),
+        ("role", &spec["Role"]),
+        ("availability", &spec["Availability"]),
+        ("hostname", &about["Hostname"]),
+        ("platform_architecture", &about["Platform"]["Architecture"]),
+        ("platform_os", &about["Platform"]["OS"]),
+        ("status", &node["Status"]["State"]),
+        ("address", &node["Status"]["Addr"]),
+    ] {
+        labels.set(&format!("node_{name}"), value);
+    }
+    labels.set_each("node_label_", &spec["Labels"]);
+    labels
+}
+
+/// Returns a node's labels plus those that only the `nodes` role has.
+fn manager(found: &Value) -> Labels {
+    let mut labels = node(found);
+    let version = &found["Description"]["Engine"]["EngineVersion"];
+    labels.set("node_engine_version", version);
+    let status = &found["ManagerStatus"];
+    if !status.is_null() {
+        labels.set_text(
+            "node_manager_leader",
+            (status["Leader"] == true).to_string(),
+        );
+        labels.set("node_manager_reachability", &status["Reachability"]);
+        labels.set("node_manager_address", &status["Addr"]);
+    }
+    labels
+}
+
+// === services ===
+
+fn service(service: &Value) -> Labels {
+    let mut labels = labels();
+    let spec = &service["Spec"];
+    labels.set("service_id", &service["ID"]);
+    labels.set("service_name", &spec["Name"]);
+    let mode = |name: &&str| !spec["Mode"][*name].is_null();
+    let mode = ["Global", "Replicated"].into_iter().find(mode);
+    labels.set_text(
+        "service_mode",
+        mode.unwrap_or_default().to_ascii_lowercase(),
+    );
+    labels.set_each("service_label_", &spec["Labels"]);
+    labels
+}
+
+fn service_targets(found: &Value, networks: &HashMap<String, Labels>, port: u16) -> Vec<Target> {
+    let mut common = service(found);
+    let container = &found["Spec"]["TaskTemplate"]["ContainerSpec"];
+    if !container.is_null() {
+        common.set("service_task_container_hostname", &container["Hostname"]);
+        common.set("service_task_container_image", &container["Image"]);
+    }
+    let update = &found["UpdateStatus"];
+    if !update.is_null() {
+        common.set("service_updating_status", &update["State"]);
+    }
+    let endpoint = &found["Endpoint"];
+    let mut targets = Vec::new();
+    for place in list(&endpoint["VirtualIPs"]) {
+        let (host, mut of_place) = (bare(&place["Addr"]), common.clone());
+        if let Some(network) = networks.get(&text(&place["NetworkID"])) {
+            of_place.extend(network);
+        }
+        let before = targets.len();
+        targets.extend(published(&endpoint["Ports"]).map(|port| {
+            let mut labels = of_place.clone();
+            labels.set("service_endpoint_port_name", &port["Name"]);
+            labels.set("service_endpoint_port_publish_mode", &port["PublishMode"]);
+            labels.at(&host, text(&port["PublishedPort"]))
+        }));
+        if targets.len() == before {
+            targets.push(of_place.at(&host, port));
+        }
+    }
+    targets
+}
+
+// === tasks ===
+
+/// The objects that tasks refer to.
+struct TaskContext {
+    services: HashMap<String, Value>,
+    nodes: HashMap<String, Value>,
+    networks: HashMap<String, Labels>,
+}
+
+impl TaskContext {
+    fn targets(&self, task: &Value, port: u16) -> Vec<Target> {
+        let status = &task["Status"];
+        let mut common = labels();
+        common.set("task_id", &task["ID"]);
+        common.set("task_desired_state", &task["DesiredState"]);
+        common.set("task_state", &status["State"]);
+        // Tasks of global services have no slot, which is reported as 0.
+        common.set_text(
+            "task_slot",
+            task["Slot"].as_i64().unwrap_or_default().to_string(),
+        );
+        let container = &status["ContainerStatus"];
+        if !container.is_null() {
+            common.set("task_container_id", &container["ContainerID"]);
+        }
+        common.set_each("container_label_", &task["Spec"]["ContainerSpec"]["Labels"]);
+        let its_service = self.services.get(&text(&task["ServiceID"]));
+        let its_node = self.nodes.get(&text(&task["NodeID"]));
+        its_service
+            .into_iter()
+            .for_each(|found| common.extend(&service(found)));
+        its_node
+            .into_iter()
+            .for_each(|found| common.extend(&node(found)));
+
+        let at = |common: &Labels, host: &str, port: &Value| {
+            let mut labels = common.clone();
+            labels.set("task_port_publish_mode", &port["PublishMode"]);
+            labels.at(host, text(&port["PublishedPort"]))
+        };
+        let host = its_node.map(address).unwrap_or_default();
+        let own = published(&status["PortStatus"]["Ports"]);
+        let mut targets: Vec<Target> = own.map(|port| at(&common, &host, port)).collect();
+        let nothing = Value::Null;
+        let ports = its_service.map_or(&nothing, |service| &service["Endpoint"]["Ports"]);
+        for attachment in list(&task["NetworksAttachments"]) {
+            let mut of_network = common.clone();
+            if let Some(network) = self.networks.get(&text(&attachment["Network"]["ID"])) {
+                of_network.extend(network);
+            }
+            for address in list(&attachment["Addresses"]) {
+                let (host, before) = (bare(address), targets.len());
+                targets.extend(published(ports).map(|port| at(&of_network, &host, port)));
+                if targets.len() == before {
+                    targets.push(of_network.clone().at(&host, port));
+                }
+            }
+        }
+        targets
+    }
+}

@@ -1,0 +1,288 @@
+//! Discovers targets by polling Amazon EC2 for instances.
+//!
+//! The credentials need the `ec2:DescribeInstances` permission. With
+//! `ec2:DescribeAvailabilityZones`, targets also get their availability zone ID.
+//!
+//! ```alloy
+//! discovery.ec2 "instances" {
+//!     region = "eu-central-1"
+//!     port   = 9100
+//!
+//!     filter {
+//!         name   = "tag:env"
+//!         values = ["prod"]
+//!     }
+//! }
+//! ```
+
+mod xml;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use common::ArgumentError;
+use engine::discovery::{TARGETS_MAX, Target, sanitize};
+use http::HeaderMap;
+use serde_json::Value;
+
+use super::{
+    aws::{Account, Aws, Service, Session},
+    json::{Labels, list, text},
+    source::{PollingDiscovery, TargetSource},
+};
+
+/// The maximum page size. Without one, EC2 tries to return all instances at once and fails in large
+/// accounts.
+const PAGE: &str = "1000";
+
+/// The EC2 API version.
+const VERSION: &str = "2016-11-15";
+
+/// Maximum network interface index, far above any real one.
+const CARDS_MAX: usize = 1000;
+
+const EC2: Service = Service {
+    name: "EC2",
+    host: "ec2",
+};
+
+/// Arguments of `discovery.ec2`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    #[squash]
+    pub account: Account,
+    /// Filters the list of instances. All filters must match.
+    #[block]
+    pub filter: Vec<Filter>,
+}
+
+/// An EC2 API filter.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Filter {
+    /// Name of the filter in the EC2 API, such as `tag:team` or `instance-state-name`.
+    #[attr]
+    pub name: String,
+    /// Values to filter by. Any of them matches.
+    #[attr]
+    pub values: Vec<String>,
+}
+
+impl Filter {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.values.is_empty() {
+            Err(("values", "must not be empty".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Availability zone IDs by name. Names differ between accounts.
+type Zones = BTreeMap<String, String>;
+
+/// An EC2 client for one region.
+#[derive(Debug)]
+pub struct Ec2 {
+    aws: Aws,
+    filter: Vec<Filter>,
+    /// Cached after the first success, because zones do not change.
+    zones: Mutex<Option<Arc<Zones>>>,
+}
+
+/// The `discovery.ec2` component.
+pub type Component = PollingDiscovery<Ec2>;
+
+impl TargetSource for Ec2 {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_ec2_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, String> {
+        Ok(Self {
+            aws: Aws::new(arguments.account, EC2)?,
+            filter: arguments.filter,
+            zones: Mutex::default(),
+        })
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.aws.account.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, String> {
+        let session = self.aws.session().await?;
+        let zones = self.zones(&session).await;
+        let found = self.instances(&session, &zones).await;
+        found.inspect_err(|_| self.aws.forget())
+    }
+}
+
+impl Ec2 {
+    async fn instances(&self, session: &Session, zones: &Zones) -> Result<Vec<Target>, String> {
+        let mut targets = Vec::new();
+        let mut next = String::new();
+        while targets.len() <= TARGETS_MAX {
+            let mut parameters = vec![("MaxResults".to_owned(), PAGE)];
+            for (at, filter) in self.filter.iter().enumerate() {
+                let filter_name = format!("Filter.{}", at + 1);
+                parameters.push((format!("{filter_name}.Name"), &filter.name));
+                let values = filter.values.iter().enumerate();
+                parameters.extend(values.map(|(at, value)| {
+                    (format!("{filter_name}.Value.{}", at + 1), value.as_str())
+                }));
+            }
+            if !next.is_empty() {
+                parameters.push(("NextToken".to_owned(), &next));
+            }
+            let page = self.ask(session, "DescribeInstances", parameters).await?;
+            for reservation in list(&page["reservationSet"]) {
+                let instances = list(&reservation["instancesSet"]).iter();
+                targets.extend(instances.filter_map(|instance| {
+                    let mut labels = Labels::new("__meta_ec2_");
+                    labels.set_text("region", session.region());
+                    labels.set_some("owner_id", &reservation["ownerId"]);
+                    target(labels, instance, zones, self.aws.account.port)
+                }));
+            }
+            next = text(&page["nextToken"]);
+            if next.is_empty() {
+                break;
+            }
+        }
+        Ok(targets)
+    }
+
+    /// Returns the zones, or an empty map if the request fails, for example for lack of permission.
+    async fn zones(&self, session: &Session) -> Arc<Zones> {
+        let lock = || self.zones.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = lock().clone();
+        if let Some(kept) = kept {
+            return kept;
+        }
+        let found = self.ask(session, "DescribeAvailabilityZones", Vec::new());
+        match found.await {
+            Ok(found) => {
+                let zones = list(&found["availabilityZoneInfo"]).iter();
+                let zones = zones.map(|zone| (text(&zone["zoneName"]), text(&zone["zoneId"])));
+                let zones: Arc<Zones> = Arc::new(zones.collect());
+                *lock() = Some(zones.clone());
+                zones
+            }
+            Err(why) => {
+                tracing::debug!("failed to get availability zone IDs: {why}");
+                Arc::default()
+            }
+        }
+    }
+
+    async fn ask(
+        &self,
+        session: &Session,
+        action: &str,
+        parameters: Vec<(String, &str)>,
+    ) -> Result<Value, String> {
+        let question = url::form_urlencoded::Serializer::new(String::new())
+            .append_pair("Action", action)
+            .append_pair("Version", VERSION)
+            .extend_pairs(parameters)
+            .finish();
+        let kind = "application/x-www-form-urlencoded; charset=utf-8";
+        let asked = self.aws.ask(session, (kind, HeaderMap::new()), question);
+        let answer = asked.await?;
+        let said = xml::read(&String::from_utf8_lossy(answer.body()));
+        if !answer.status().is_success() {
+            let error = &said.unwrap_or_default()["Errors"]["Error"];
+            return Err(format!(
+                "EC2 returned {} for {action}: {} {}",
+                answer.status(),
+                text(&error["Code"]),
+                text(&error["Message"])
+            ));
+        }
+        said.map_err(|why| format!("invalid EC2 response to {action}: {why}"))
+    }
+}
+
+/// Returns an instance's primary IPv6 addresses by interface index, and all its IPv6 addresses.
+fn ipv6_addresses(cards: &[Value]) -> (Vec<String>, Vec<String>) {
+    let (mut main, mut all) = (Vec::new(), Vec::new());
+    for card in cards {
+        for address in list(&card["ipv6AddressesSet"]) {
+            let number = text(&card["attachment"]["deviceIndex"])
+                .parse()
+                .unwrap_or(0);
+            let text_of_address = text(&address["ipv6Address"]);
+            if address["isPrimaryIpv6"] == "true" && number < CARDS_MAX {
+                main.resize(main.len().max(number + 1), String::new());
+                main[number].clone_from(&text_of_address);
+            }
+            all.push(text_of_address);
+        }
+    }
+    (main, all)
+}
+
+/// Converts an instance to a target. Returns `None` for terminated instances, which have no
+/// address.
+fn target(mut labels: Labels, instance: &Value, zones: &Zones, port: u16) -> Option<Target> {
+    let cards = match &instance["vpcId"] {
+        Value::Null => &[],
+        _ => list(&instance["networkInterfaceSet"]),
+    };
+    let (main, all) = ipv6_addresses(cards);
+    let mut any = main.iter().chain(&all);
+    let ipv6 = any.find(|address| !address.is_empty()).cloned();
+    let private = Some(text(&instance["privateIpAddress"])).filter(|address| !address.is_empty());
+    let host = private.or_else(|| ipv6.clone())?;
+    for (name, value) in [
+        ("ami", &instance["imageId"]),
+        ("architecture", &instance["architecture"]),
+        (
+            "availability_zone",
+            &instance["placement"]["availabilityZone"],
+        ),
+        ("instance_id", &instance["instanceId"]),
+        ("instance_lifecycle", &instance["instanceLifecycle"]),
+        ("instance_state", &instance["instanceState"]["name"]),
+        ("instance_type", &instance["instanceType"]),
+        ("platform", &instance["platform"]),
+        ("primary_subnet_id", &instance["subnetId"]),
+        ("private_dns_name", &instance["privateDnsName"]),
+        ("private_ip", &instance["privateIpAddress"]),
+        ("public_dns_name", &instance["dnsName"]),
+        ("public_ip", &instance["ipAddress"]),
+        ("vpc_id", &instance["vpcId"]),
+    ] {
+        labels.set_some(name, value);
+    }
+    let zone = zones.get(&text(&instance["placement"]["availabilityZone"]));
+    if let Some(id) = zone {
+        labels.set_text("availability_zone_id", id);
+    }
+    if let Some(address) = ipv6 {
+        labels.set_text("default_ipv6_address", address);
+    }
+    let mut subnets: Vec<String> = Vec::new();
+    for subnet in cards.iter().map(|card| text(&card["subnetId"])) {
+        if !subnet.is_empty() && !subnets.contains(&subnet) {
+            subnets.push(subnet);
+        }
+    }
+    for (name, values) in [
+        ("ipv6_addresses", all),
+        ("primary_ipv6_addresses", main),
+        ("subnet_id", subnets),
+    ] {
+        if !values.is_empty() {
+            labels.set_text(name, format!(",{},", values.join(",")));
+        }
+    }
+    for tag in list(&instance["tagSet"]) {
+        let name = format!("tag_{}", sanitize(&text(&tag["key"])));
+        labels.set_some(&name, &tag["value"]);
+    }
+    Some(labels.at(&host, port))
+}

@@ -1,0 +1,139 @@
+//! Discovers targets by polling Eureka for application instances.
+//!
+//! ```alloy
+//! discovery.eureka "apps" {
+//!     server = "http://eureka:8761/eureka"
+//! }
+//! ```
+
+use std::time::Duration;
+
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
+use engine::discovery::Target;
+use http::Uri;
+use serde_json::Value;
+
+use super::{
+    json::{Labels, ask, below, text},
+    source::{PollingDiscovery, TargetSource},
+};
+
+/// Arguments of `discovery.eureka`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// URL of the Eureka server. It usually ends with `/eureka` or `/eureka/v2`.
+    #[attr]
+    server: String,
+    /// How often to refresh the targets.
+    #[attr(default = "30s")]
+    refresh_interval: Duration,
+    #[squash]
+    client: HttpClientArguments,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.refresh_interval.is_zero() {
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+        }
+        let place = self.client.at(&self.server);
+        place.map(drop).map_err(|why| ("server", why))
+    }
+}
+
+/// A Eureka client.
+#[derive(Debug)]
+pub struct Eureka {
+    interval: Duration,
+    url: Uri,
+    client: HttpClient,
+}
+
+/// The `discovery.eureka` component.
+pub type Component = PollingDiscovery<Eureka>;
+
+impl TargetSource for Eureka {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_eureka_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, String> {
+        let place = arguments.client.at(&arguments.server);
+        let (url, client) = place.map_err(|why| format!("server {why}"))?;
+        Ok(Self {
+            client: HttpClient::new(&client)?,
+            url: below(&url, "/apps", &[])?,
+            interval: arguments.refresh_interval,
+        })
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, String> {
+        let found = ask(&self.client, &self.url).await?;
+        let apps = some(&found["applications"]["application"]);
+        let instances = apps.flat_map(|app| {
+            let instances = some(&app["instance"]);
+            instances.map(|instance| target(&app["name"], instance))
+        });
+        Ok(instances.collect())
+    }
+}
+
+/// Iterates over a single value or an array. Eureka derives its JSON from XML, so either can occur.
+fn some(value: &Value) -> impl Iterator<Item = &Value> {
+    match value {
+        Value::Array(values) => values.iter(),
+        Value::Null => [].iter(),
+        one => std::slice::from_ref(one).iter(),
+    }
+}
+
+/// Converts an instance to a target.
+fn target(app: &Value, instance: &Value) -> Target {
+    let mut labels = Labels::new("__meta_eureka_app_");
+    labels.set("name", app);
+    for (name, field) in [
+        ("country_id", "countryId"),
+        ("healthcheck_url", "healthCheckUrl"),
+        ("homepage_url", "homePageUrl"),
+        ("hostname", "hostName"),
+        ("id", "instanceId"),
+        ("ip_addr", "ipAddr"),
+        ("secure_vip_address", "secureVipAddress"),
+        ("status", "status"),
+        ("statuspage_url", "statusPageUrl"),
+        ("vip_address", "vipAddress"),
+    ] {
+        labels.set(&format!("instance_{name}"), &instance[field]);
+    }
+    for (name, field) in [("port", "port"), ("secure_port", "securePort")] {
+        let port = &instance[field];
+        if !port.is_null() {
+            labels.set(&format!("instance_{name}"), &port["$"]);
+            labels.set(&format!("instance_{name}_enabled"), &port["@enabled"]);
+        }
+    }
+    let center = &instance["dataCenterInfo"];
+    if !center.is_null() {
+        labels.set("instance_datacenterinfo_name", &center["name"]);
+        labels.set_each("instance_datacenterinfo_metadata_", &center["metadata"]);
+    }
+    let mut metadata = instance["metadata"].clone();
+    // Skip attributes such as the `@class` of an empty element.
+    if let Some(fields) = metadata.as_object_mut() {
+        fields.retain(|name, _| !name.starts_with('@'));
+    }
+    labels.set_each("instance_metadata_", &metadata);
+    let port = match text(&instance["port"]["$"]) {
+        port if port.is_empty() => "80".to_owned(),
+        port => port,
+    };
+    let labels = labels.with("instance", text(&instance["instanceId"]));
+    labels.at(&text(&instance["hostName"]), port)
+}

@@ -1,0 +1,341 @@
+//! Reads targets from files and reloads them when they change.
+//!
+//! The parent directories are watched, because files are usually replaced rather than rewritten.
+//! All files are also reread at every refresh interval. An unreadable file keeps its previous
+//! targets; a deleted file loses them.
+//!
+//! ```alloy
+//! discovery.file "hosts" {
+//!     files = ["/etc/corten/targets/*.json"]
+//! }
+//! ```
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    io::Read,
+    path::{Path, PathBuf, absolute},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use common::{
+    ArgumentError,
+    files::Glob,
+    meters::counter,
+    watch::{Detector, Watch},
+};
+use engine::{
+    discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json, parse_yaml},
+    graph::{self, ComponentContext},
+};
+use prometheus_client::metrics::counter::Counter;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Exports,
+    finder::{DiscoveryState, TargetSink},
+};
+
+/// Maximum number of files per component.
+const FILES_MAX: usize = 10_000;
+
+/// Arguments of `discovery.file`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// Files with target groups, in JSON, or in YAML if they end with `.yml` or `.yaml`. Paths may
+    /// contain the globs `*`, `?` and `[ab]`, which never match a slash.
+    #[attr]
+    files: Vec<String>,
+    /// How often to reread the files even if no change was detected.
+    #[attr(default = "5m")]
+    refresh_interval: Duration,
+}
+
+impl Arguments {
+    /// Creates validated arguments.
+    ///
+    /// # Errors
+    /// Fails if a path or the interval is invalid.
+    pub fn new(files: Vec<String>, refresh_interval: Duration) -> Result<Self, String> {
+        let arguments = Self {
+            files,
+            refresh_interval,
+        };
+        let checked = arguments.check();
+        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        Ok(arguments)
+    }
+
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.refresh_interval.is_zero() {
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+        }
+        for file in &self.files {
+            Pattern::new(file).map_err(|why| ("files", format!("contains {file:?}, {why}")))?;
+        }
+        Ok(())
+    }
+}
+
+/// A path or glob.
+#[derive(Clone, Debug)]
+struct Pattern {
+    path: PathBuf,
+    glob: Glob,
+    /// The directory that contains all matches.
+    folder: PathBuf,
+}
+
+impl Pattern {
+    fn new(text: &str) -> Result<Self, String> {
+        if !is_json(text) && !is_yaml(text) {
+            return Err("which does not end with .json, .yml or .yaml".to_owned());
+        }
+        let known = text.split(['*', '?', '[', '{', '\\']).next();
+        let folder = match known.and_then(|known| known.rsplit_once('/')) {
+            None => ".",
+            Some(("", _)) => "/",
+            Some((folder, _)) => folder,
+        };
+        Ok(Self {
+            path: PathBuf::from(text),
+            glob: Glob::new(text)?,
+            folder: PathBuf::from(folder),
+        })
+    }
+
+    /// Adds the matching files to `paths`.
+    fn expand(&self, paths: &mut BTreeSet<PathBuf>) -> Result<(), String> {
+        if self.path.exists() {
+            paths.insert(self.path.clone());
+            return Ok(());
+        }
+        match std::fs::read_dir(&self.folder) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                let folder = self.folder.display();
+                return Err(format!("failed to list {folder}: {error}"));
+            }
+            _ => paths.extend(self.glob.files()),
+        }
+        if paths.len() > FILES_MAX {
+            Err(format!("more than {FILES_MAX} files match"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Reads the files and keeps each one's last valid targets.
+#[derive(Debug)]
+pub struct Search {
+    arguments: Arguments,
+    patterns: Vec<Pattern>,
+    found: Mutex<BTreeMap<PathBuf, Vec<Target>>>,
+    errors: Counter,
+    /// The ID of the owning component.
+    id: Arc<str>,
+}
+
+/// The `discovery.file` component.
+#[derive(Debug)]
+pub struct Component {
+    search: Arc<Search>,
+    finder: DiscoveryState,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let errors = counter(
+            &ctx,
+            "prometheus_sd_file_read_errors",
+            "Target files that could not be read",
+        );
+        Ok(Self {
+            search: Arc::new(Search::new(arguments, ctx.id().clone(), errors)?),
+            finder: DiscoveryState::new(ctx),
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        self.finder.exports()
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        tokio::select! {
+            () = stop.cancelled() => Ok(()),
+            never = self.search.follow(&self.finder) => match never {},
+        }
+    }
+}
+
+/// Waits for a change in any directory, or for the refresh interval.
+async fn any_changed(watches: &mut [Watch]) {
+    if watches.is_empty() {
+        return std::future::pending().await;
+    }
+    let all = watches.iter_mut().map(|watch| Box::pin(watch.changed()));
+    futures::future::select_all(all).await;
+}
+
+impl Search {
+    /// Creates a discoverer without reading.
+    ///
+    /// # Errors
+    /// Fails if a path is invalid.
+    pub fn new(arguments: Arguments, id: Arc<str>, errors: Counter) -> Result<Self, String> {
+        let patterns = arguments.files.iter().map(|file| Pattern::new(file));
+        let patterns: Result<Vec<Pattern>, String> = patterns.collect();
+        Ok(Self {
+            patterns: patterns.map_err(|why| format!("files: a path {why}"))?,
+            found: Mutex::default(),
+            errors,
+            arguments,
+            id,
+        })
+    }
+
+    /// Reports all targets now and after every change.
+    pub async fn follow(self: &Arc<Self>, taker: &impl TargetSink) -> Infallible {
+        let interval = self.arguments.refresh_interval;
+        let folders: BTreeSet<&Path> = self.patterns.iter().map(|one| &*one.folder).collect();
+        let watch = |folder: &Path| Watch::new(&self.id, folder, Detector::FileSystem, interval);
+        let mut watches: Vec<Watch> = folders.into_iter().map(watch).collect();
+        loop {
+            let this = self.clone();
+            let read = tokio::task::spawn_blocking(move || this.read()).await;
+            let problems =
+                read.unwrap_or_else(|error| vec![format!("failed to read target files: {error}")]);
+            let targets = self.lock().values().flatten().cloned().collect();
+            taker.take(targets, problems.into_iter().next());
+            any_changed(&mut watches).await;
+        }
+    }
+
+    /// Reads all files and returns the errors.
+    fn read(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        let mut paths = BTreeSet::new();
+        for pattern in &self.patterns {
+            problems.extend(pattern.expand(&mut paths).err());
+        }
+        // Without a complete listing, deleted files cannot be detected.
+        let is_complete = problems.is_empty();
+        let mut fresh = BTreeMap::new();
+        for path in &paths {
+            match read(path) {
+                Ok(targets) => {
+                    fresh.insert(path.clone(), targets);
+                }
+                Err(message) => problems.push(message),
+            }
+        }
+        self.errors.inc_by(problems.len() as u64);
+        let mut found = self.lock();
+        if is_complete {
+            found.retain(|path, _| paths.contains(path));
+        }
+        found.extend(fresh);
+        problems
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Vec<Target>>> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reads the targets in one file.
+fn read(path: &Path) -> Result<Vec<Target>, String> {
+    let failed = |why: String| format!("failed to read targets from {}: {why}", path.display());
+    let file = std::fs::File::open(path).map_err(|error| failed(error.to_string()))?;
+    let mut text = Vec::new();
+    file.take(SOURCE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut text)
+        .map_err(|error| failed(error.to_string()))?;
+    if text.len() > SOURCE_BYTES_MAX {
+        return Err(failed(format!(
+            "file is larger than {SOURCE_BYTES_MAX} bytes"
+        )));
+    }
+    let place = absolute(path).unwrap_or_else(|_| path.to_owned());
+    let source = Source {
+        label: "__meta_filepath",
+        value: &place.to_string_lossy(),
+    };
+    let targets = if is_yaml(&path.to_string_lossy()) {
+        parse_yaml(&text, source)
+    } else {
+        parse_json(&text, source)
+    };
+    targets.map_err(|error| failed(error.to_string()))
+}
+
+fn is_json(name: &str) -> bool {
+    name.to_ascii_lowercase().ends_with(".json")
+}
+
+fn is_yaml(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    name.ends_with(".yml") || name.ends_with(".yaml")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn globs_match_like_go() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = ["a_1.json", "a_2.json", "b.YAML", "team/a_1.yml", "x[1].yml"];
+        std::fs::create_dir(folder.path().join("team")).unwrap();
+        for file in files {
+            std::fs::write(folder.path().join(file), "").unwrap();
+        }
+        let root = folder.path().to_str().unwrap();
+        for (pattern, expected) in [
+            ("a_*.json", &["a_1.json", "a_2.json"][..]),
+            ("*_*.json", &["a_1.json", "a_2.json"]),
+            ("a_[2-9].json", &["a_2.json"]),
+            ("*.YAML", &["b.YAML"]),
+            ("*/a_?.yml", &["team/a_1.yml"]),
+            ("x[1].yml", &["x[1].yml"]),
+            ("none/*.json", &[]),
+        ] {
+            let mut found = BTreeSet::new();
+            let pattern = Pattern::new(&format!("{root}/{pattern}")).unwrap();
+            pattern.expand(&mut found).unwrap();
+            let expected = expected.iter().map(|name| folder.path().join(name));
+            assert_eq!(found, expected.collect(), "{pattern:?}");
+        }
+        for (text, folder) in [("/*/x.json", "/"), ("x.json", "."), ("/a/b*/c.yml", "/a")] {
+            assert_eq!(Pattern::new(text).unwrap().folder, Path::new(folder));
+        }
+        for bad in ["a.txt", "a", "yml", "[a.json"] {
+            assert!(Pattern::new(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn read_returns_targets_or_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("t.json");
+        assert!(read(&path).unwrap_err().contains("t.json"));
+        std::fs::write(&path, r#"[{"targets": ["a:1"], "labels": {"x": "y"}}]"#).unwrap();
+        let targets = read(&path).unwrap();
+        assert_eq!(targets.len(), 1);
+        assert_eq!(targets[0].get("__meta_filepath"), path.to_str());
+        std::fs::write(&path, "{").unwrap();
+        assert!(
+            read(&path)
+                .unwrap_err()
+                .contains("invalid list of target groups")
+        );
+        let path = folder.path().join("t.yml");
+        std::fs::write(&path, "- targets: [a:1]\n").unwrap();
+        assert_eq!(read(&path).unwrap()[0].get("__address__"), Some("a:1"));
+    }
+}

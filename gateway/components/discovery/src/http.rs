@@ -1,0 +1,193 @@
+//! Discovers targets by polling an HTTP endpoint.
+//!
+//! ```alloy
+//! discovery.http "inventory" {
+//!     url              = "http://inventory/targets"
+//!     refresh_interval = "1m"
+//! }
+//! ```
+
+use std::time::Duration;
+
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
+use engine::discovery::{SOURCE_BYTES_MAX, Source, Target, parse_json};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
+
+use super::source::{PollingDiscovery, TargetSource};
+
+/// The header with which Prometheus announces its refresh interval.
+const INTERVAL_HEADER: HeaderName =
+    HeaderName::from_static("x-prometheus-refresh-interval-seconds");
+
+/// Arguments of `discovery.http`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
+pub struct Arguments {
+    #[squash]
+    client: HttpClientArguments,
+    /// How often to refresh the targets.
+    #[attr(default = "60s")]
+    refresh_interval: Duration,
+    /// URL that returns a JSON list of target groups.
+    #[attr]
+    url: String,
+}
+
+impl Arguments {
+    /// Creates validated arguments.
+    ///
+    /// # Errors
+    /// Fails if the URL or the interval is invalid.
+    pub fn new(
+        url: String,
+        refresh_interval: Duration,
+        client: HttpClientArguments,
+    ) -> Result<Self, String> {
+        let arguments = Self {
+            client,
+            refresh_interval,
+            url,
+        };
+        let checked = arguments.check().and(arguments.place().map(drop));
+        checked.map_err(|(argument, why)| format!("{argument} {why}"))?;
+        Ok(arguments)
+    }
+
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.refresh_interval.is_zero() {
+            Err(("refresh_interval", "must be greater than 0".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// An invalid URL is only a warning, so that an unset environment variable does not break the
+    /// rest of the configuration.
+    fn warnings(&self) -> Option<(&'static str, String)> {
+        let (argument, why) = self.place().err()?;
+        Some((
+            argument,
+            format!("{why}; no targets are discovered until the URL is fixed"),
+        ))
+    }
+
+    fn place(&self) -> Result<(Uri, HttpClientArguments), ArgumentError> {
+        self.client.at(&self.url).map_err(|why| ("url", why))
+    }
+}
+
+/// A client for an HTTP discovery endpoint.
+#[derive(Debug)]
+pub struct Http {
+    arguments: Arguments,
+    url: Result<Uri, String>,
+    client: HttpClient,
+}
+
+/// The `discovery.http` component.
+pub type Component = PollingDiscovery<Http>;
+
+impl TargetSource for Http {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_http_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, String> {
+        let (url, client) = match arguments.place() {
+            Ok((url, client)) => (Ok(url), client),
+            Err((argument, why)) => (Err(format!("{argument} {why}")), arguments.client.clone()),
+        };
+        Ok(Self {
+            client: HttpClient::new(&client)?,
+            arguments,
+            url,
+        })
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.arguments.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, String> {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
+        let seconds = self.arguments.refresh_interval.as_secs_f64().to_string();
+        if let Ok(value) = HeaderValue::from_str(&seconds) {
+            headers.insert(INTERVAL_HEADER, value);
+        }
+        let url = self.url.as_ref().map_err(String::clone)?;
+        let answer = self
+            .client
+            .get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
+        let answer = answer.await?;
+        if answer.status() != StatusCode::OK {
+            return Err(format!("{url} returned {}", answer.status()));
+        }
+        let kind = answer.headers().get(header::CONTENT_TYPE);
+        let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+        if !is_json(kind) {
+            return Err(format!(
+                "{url} returned the content type {kind:?}, expected application/json"
+            ));
+        }
+        // Use the URL as configured, unless it may contain a password.
+        let label = if self.arguments.url.contains('@') {
+            url.to_string()
+        } else {
+            self.arguments.url.clone()
+        };
+        let source = Source {
+            label: "__meta_url",
+            value: &label,
+        };
+        parse_json(answer.body(), source)
+            .map_err(|error| format!("invalid response from {url}: {error}"))
+    }
+}
+
+/// Whether a content type is JSON with no charset or with UTF-8.
+fn is_json(kind: &str) -> bool {
+    let mut parts = kind.split(';').map(|part| part.trim().to_ascii_lowercase());
+    parts.next().as_deref() == Some("application/json")
+        && parts.all(|part| matches!(part.as_str(), "" | "charset=utf-8" | "charset=\"utf-8\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_url_warns_and_yields_no_targets() {
+        for (url, why) in [
+            ("", "is not a valid URL"),
+            ("ftp://h", "must start with http"),
+        ] {
+            let text = format!("url = {url:?}");
+            let said = common::testing::warnings::<Arguments>(&text);
+            assert!(said[0].contains(why), "{said:?}");
+            let server = Http::new(common::testing::decode(&text).unwrap()).unwrap();
+            assert!(server.url.unwrap_err().contains(why));
+        }
+    }
+
+    #[test]
+    fn only_json_content_type_is_accepted() {
+        for kind in [
+            "application/json",
+            "application/JSON; charset=UTF-8",
+            "application/json;",
+        ] {
+            assert!(is_json(kind), "{kind}");
+        }
+        for kind in [
+            "",
+            "text/html",
+            "application/json; charset=latin1",
+            "application/jsonp",
+        ] {
+            assert!(!is_json(kind), "{kind}");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Helpers for discoverers that turn JSON responses into labels.
+
+use std::time::Duration;
+
+use common::blocks::http_client::HttpClient;
+use engine::discovery::{SOURCE_BYTES_MAX, Target, join_host_port, sanitize};
+use http::{HeaderMap, HeaderValue, Uri, header};
+use serde_json::Value;
+
+/// Fetches JSON from a URL. The caller applies the timeout.
+///
+/// # Errors
+/// Fails if the request fails or the response is not JSON.
+pub(super) async fn ask(client: &HttpClient, url: &Uri) -> Result<Value, String> {
+    let json = HeaderValue::from_static("application/json");
+    let headers = HeaderMap::from_iter([(header::ACCEPT, json)]);
+    let answer = client.get_whole(url, &headers, Duration::MAX, SOURCE_BYTES_MAX);
+    read(url, &answer.await?)
+}
+
+/// Parses a JSON response.
+///
+/// # Errors
+/// Fails on an error status or invalid JSON.
+pub(super) fn read(url: &Uri, answer: &http::Response<bytes::Bytes>) -> Result<Value, String> {
+    if !answer.status().is_success() {
+        return Err(format!("{url} returned {}", answer.status()));
+    }
+    serde_json::from_slice(answer.body())
+        .map_err(|error| format!("invalid response from {url}: {error}"))
+}
+
+/// Appends a path and query parameters to a base URL.
+///
+/// # Errors
+/// Fails if the result is invalid.
+pub(super) fn below(base: &Uri, path: &str, parameters: &[(&str, &str)]) -> Result<Uri, String> {
+    let encode = |text: &str| {
+        percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+    };
+    let pairs = parameters.iter();
+    let pairs = pairs.map(|(name, value)| format!("{name}={}", encode(value)));
+    let query = pairs.collect::<Vec<_>>().join("&");
+    let base = base.to_string();
+    let mark = if query.is_empty() { "" } else { "?" };
+    let text = format!("{}{path}{mark}{query}", base.trim_end_matches('/'));
+    text.parse()
+        .map_err(|_| format!("{text} is not a valid URL"))
+}
+
+/// Returns an array's elements, or none for other values.
+pub(super) fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Converts a value to a string. Null becomes empty.
+pub(super) fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// Joins values and also surrounds them with the separator, so that a regular expression can match
+/// any of them regardless of position.
+pub(super) fn joined(values: &Value, separator: &str) -> String {
+    let texts: Vec<_> = list(values).iter().map(text).collect();
+    format!("{separator}{}{separator}", texts.join(separator))
+}
+
+/// Builds a target's labels, which share a prefix.
+#[derive(Clone, Debug)]
+pub(super) struct Labels {
+    beginning: &'static str,
+    all: Vec<(String, String)>,
+}
+
+impl Labels {
+    pub(super) fn new(beginning: &'static str) -> Self {
+        let all = Vec::new();
+        Self { beginning, all }
+    }
+
+    /// Sets a label to a JSON value.
+    pub(super) fn set(&mut self, name: &str, value: &Value) {
+        self.set_text(name, text(value));
+    }
+
+    /// Sets a label unless the value is empty.
+    pub(super) fn set_some(&mut self, name: &str, value: &Value) {
+        let text = text(value);
+        if !text.is_empty() {
+            self.set_text(name, text);
+        }
+    }
+
+    pub(super) fn set_text(&mut self, name: &str, value: impl Into<String>) {
+        let name = format!("{}{name}", self.beginning);
+        self.all.push((name, value.into()));
+    }
+
+    /// Sets one label per field of an object.
+    pub(super) fn set_each(&mut self, name: &str, fields: &Value) {
+        for (field, value) in fields.as_object().into_iter().flatten() {
+            self.set(&format!("{name}{}", sanitize(field)), value);
+        }
+    }
+
+    /// Adds other labels, which take precedence.
+    pub(super) fn extend(&mut self, others: &Self) {
+        self.all.extend(others.all.iter().cloned());
+    }
+
+    /// Builds the target with the given address.
+    pub(super) fn at(mut self, host: &str, port: impl std::fmt::Display) -> Target {
+        let address = join_host_port(host, port);
+        self.all.push(("__address__".to_owned(), address));
+        Target::new(self.all)
+    }
+
+    /// Adds a label without the prefix.
+    pub(super) fn with(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.all.push((name.to_owned(), value.into()));
+        self
+    }
+}

@@ -1,0 +1,59 @@
+//! The `ingress` role: one target per host and path.
+
+use common::kubernetes::labels::{Labels, namespace, text};
+use engine::discovery::Target;
+use k8s_openapi::api::networking::v1::{Ingress, IngressRule, IngressSpec};
+
+use super::super::world::ClusterObjects;
+
+/// Adds a target for each path.
+pub(super) fn add(world: &ClusterObjects, ingress: &Ingress, targets: &mut Vec<Target>) {
+    let Some(spec) = &ingress.spec else {
+        return;
+    };
+    let mut common = Labels::default();
+    let namespace = namespace(&ingress.metadata);
+    common.set("namespace", namespace);
+    common.set_some("ingress_class_name", spec.ingress_class_name.as_deref());
+    common.set_object("ingress", &ingress.metadata);
+    world.attach_namespace(&mut common, namespace);
+    for rule in spec.rules.iter().flatten() {
+        let host = text(&rule.host);
+        let mut of_host = common.clone();
+        of_host.set_address(host);
+        of_host.set("ingress_host", host);
+        of_host.set("ingress_scheme", scheme(spec, host));
+        for path in paths(rule) {
+            let mut labels = of_host.clone();
+            labels.set("ingress_path", path);
+            targets.push(labels.into_target());
+        }
+    }
+}
+
+fn scheme(spec: &IngressSpec, host: &str) -> &'static str {
+    let encrypted = spec.tls.iter().flatten().flat_map(|tls| &tls.hosts);
+    if encrypted.flatten().any(|pattern| matches(pattern, host)) {
+        "https"
+    } else {
+        "http"
+    }
+}
+
+/// Returns the paths of a rule. A rule without paths matches `/`.
+fn paths(rule: &IngressRule) -> Vec<&str> {
+    let Some(http) = &rule.http else {
+        return vec!["/"];
+    };
+    let paths = http.paths.iter().map(|path| text(&path.path));
+    paths
+        .map(|path| if path.is_empty() { "/" } else { path })
+        .collect()
+}
+
+/// Whether a host matches a TLS host pattern. `*` matches the first label.
+fn matches(pattern: &str, host: &str) -> bool {
+    let (mut wanted, mut found) = (pattern.split('.'), host.split('.'));
+    let is_wild = wanted.next() == Some("*") && found.next().is_some();
+    pattern == host || (is_wild && wanted.eq(found))
+}

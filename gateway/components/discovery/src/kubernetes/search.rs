@@ -1,0 +1,197 @@
+//! The Kubernetes discoverer, which other components also embed.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use common::kubernetes::{
+    Access, Connection, own_namespace,
+    pod::Pod,
+    watch::{Cacheable, Events, Objects, Selector, WatchStatus, WatchedObjects, Watches},
+};
+use engine::boxed;
+use k8s_openapi::api::{
+    core::v1::{Endpoints, Namespace, Node, Service},
+    discovery::v1::EndpointSlice,
+    networking::v1::Ingress,
+};
+use prometheus_client::metrics::counter::Counter;
+use tokio::{task::JoinSet, time::Instant};
+
+use super::{Arguments, ClusterObjects, Role, role::Memory};
+use crate::TargetSink;
+
+/// Minimum and maximum delay between rebuilds of the targets. Each update is expensive for
+/// downstream components, so the delay grows with the cost.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// The delay is this multiple of the time that the last rebuild took.
+const PAUSE_FACTOR: u32 = 100;
+
+/// The minimum delay per target, because downstream components process all targets on every update.
+const PAUSE_BY_TARGET: Duration = Duration::from_micros(500);
+
+/// Discovers targets in a Kubernetes cluster.
+#[derive(Debug)]
+pub struct Search {
+    arguments: Arguments,
+    access: Access,
+}
+
+/// Watch metrics.
+pub struct Meters<'a> {
+    /// Lists and watches that failed.
+    pub failures: Counter,
+    pub events: &'a EventCounters<'a>,
+}
+
+/// Returns the event counters for a kind of object.
+type EventCounters<'a> = dyn Fn(Role) -> Events + Send + Sync + 'a;
+
+/// The watches that the role needs.
+struct Cluster {
+    role: Role,
+    nodes: Option<WatchedObjects<Node>>,
+    namespaces: Option<WatchedObjects<Namespace>>,
+    pods: Option<WatchedObjects<Pod>>,
+    services: Option<WatchedObjects<Service>>,
+    endpoints: Option<WatchedObjects<Endpoints>>,
+    slices: Option<WatchedObjects<EndpointSlice>>,
+    ingresses: Option<WatchedObjects<Ingress>>,
+}
+
+impl Cluster {
+    /// Waits for the initial lists and returns a snapshot.
+    async fn world(&self) -> ClusterObjects {
+        async fn of<K: Cacheable>(seen: &Option<WatchedObjects<K>>) -> Option<Objects<K>> {
+            match seen {
+                Some(seen) => Some(seen.objects().await),
+                None => None,
+            }
+        }
+        ClusterObjects {
+            nodes: of(&self.nodes).await,
+            namespaces: of(&self.namespaces).await,
+            pods: of(&self.pods).await.unwrap_or_default(),
+            services: of(&self.services).await.unwrap_or_default(),
+            endpoints: of(&self.endpoints).await.unwrap_or_default(),
+            slices: of(&self.slices).await.unwrap_or_default(),
+            ingresses: of(&self.ingresses).await.unwrap_or_default(),
+        }
+    }
+}
+
+impl Search {
+    /// Creates a discoverer without connecting.
+    ///
+    /// # Errors
+    /// Fails if the API server settings are invalid.
+    pub fn new(arguments: Arguments) -> Result<Self, String> {
+        Ok(Self {
+            access: arguments.server.access()?,
+            arguments,
+        })
+    }
+
+    /// Reports all targets after every change. Returns only on a fatal error.
+    pub async fn follow(&self, taker: &impl TargetSink, meters: Meters<'_>) -> String {
+        let board = Arc::new(WatchStatus::new(meters.failures));
+        let mut tasks = JoinSet::new();
+        let cluster = match self.watch(&board, &mut tasks, meters.events).await {
+            Ok(cluster) => cluster,
+            Err(why) => return why,
+        };
+        tokio::select! {
+            never = self.publish(&cluster, &board, taker) => match never {},
+            Some(ended) = tasks.join_next() => match ended {
+                Ok(()) => "a Kubernetes watch ended unexpectedly".to_owned(),
+                Err(error) => format!("a Kubernetes watch failed: {error}"),
+            },
+        }
+    }
+
+    /// Starts the watches that the role needs.
+    #[boxed]
+    async fn watch(
+        &self,
+        board: &Arc<WatchStatus>,
+        tasks: &mut JoinSet<()>,
+        events: &EventCounters<'_>,
+    ) -> Result<Cluster, String> {
+        let arguments = &self.arguments;
+        let mut namespaces = arguments.namespaces.names.clone();
+        if arguments.namespaces.own_namespace {
+            match own_namespace() {
+                Ok(own) => namespaces.push(own),
+                Err(why) if namespaces.is_empty() => return Err(why),
+                Err(why) => tracing::warn!("{why}"),
+            }
+        }
+        // An empty name means all namespaces.
+        if namespaces.iter().any(String::is_empty) {
+            namespaces.clear();
+        }
+        namespaces.sort();
+        namespaces.dedup();
+        let connection = &Connection::to(&self.access).await?;
+        let mut watches = Watches {
+            connection,
+            board,
+            tasks,
+        };
+        let kind = |kind: Role| {
+            let is_wanted = arguments.watches_role(kind);
+            is_wanted.then(|| (arguments.selector(kind), events(kind)))
+        };
+        let is_attached = arguments.attach_metadata.namespace;
+        let all = &namespaces;
+        Ok(Cluster {
+            role: arguments.role,
+            nodes: kind(Role::Node).map(|(which, events)| watches.everywhere(&which, &events)),
+            namespaces: is_attached
+                .then(|| watches.everywhere(&Selector::default(), &Events::default())),
+            pods: kind(Role::Pod).map(|(which, events)| watches.namespaced(all, &which, &events)),
+            services: kind(Role::Service)
+                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+            endpoints: kind(Role::Endpoints)
+                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+            slices: kind(Role::EndpointSlice)
+                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+            ingresses: kind(Role::Ingress)
+                .map(|(which, events)| watches.namespaced(all, &which, &events)),
+        })
+    }
+
+    /// Rebuilds and reports the targets after every change.
+    async fn publish(
+        &self,
+        cluster: &Cluster,
+        board: &WatchStatus,
+        taker: &impl TargetSink,
+    ) -> Infallible {
+        let mut memory = Memory::default();
+        loop {
+            let world = tokio::select! {
+                biased;
+                world = cluster.world() => world,
+                () = board.changed() => {
+                    // A watch failed before the initial lists completed.
+                    if let Some(message) = board.problem() {
+                        taker.failed(message);
+                    }
+                    continue;
+                }
+            };
+            let began = Instant::now();
+            let targets = match cluster.role {
+                Role::Pod => memory.targets(&world),
+                role => role.targets(&world),
+            };
+            let count = u32::try_from(targets.len()).unwrap_or(u32::MAX);
+            taker.take(targets, board.problem());
+            drop(world);
+            let pause = began.elapsed() * PAUSE_FACTOR;
+            let pause = pause.max(PAUSE_BY_TARGET.saturating_mul(count));
+            tokio::time::sleep(pause.clamp(PAUSES.0, PAUSES.1)).await;
+            board.changed().await;
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The `discovery.*` and `local.*` components.
+
+pub mod aws;
+pub mod consul;
+pub mod dns;
+pub mod docker;
+pub mod dockerswarm;
+pub mod ec2;
+pub mod eureka;
+pub mod file;
+mod finder;
+pub mod http;
+mod json;
+pub mod kubelet;
+pub mod kubernetes;
+pub mod lightsail;
+pub mod local;
+pub mod marathon;
+pub mod nomad;
+pub mod process;
+pub mod puppetdb;
+pub mod relabel;
+mod source;
+pub mod table;
+
+pub use finder::TargetSink;
+pub use source::TargetSource;
+
+use engine::discovery::Target;
+
+/// Exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {
+    /// The discovered targets. If a refresh fails, the previous targets remain.
+    #[attr]
+    targets: Vec<Target>,
+}

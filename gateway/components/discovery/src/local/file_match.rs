@@ -1,0 +1,116 @@
+//! Discovers files by glob patterns and exports them as targets.
+//!
+//! ```alloy
+//! local.file_match "logs" {
+//!     path_targets = [{__path__ = "/var/log/shop/**/*.log", job = "shop"}]
+//! }
+//! ```
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use common::{ArgumentError, files::Pattern};
+use engine::{
+    discovery::Target,
+    graph::{self, ComponentContext},
+};
+use tokio_util::sync::CancellationToken;
+
+/// Arguments of `local.file_match`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
+pub struct Arguments {
+    /// Ignores files that were last modified longer ago than this. `"0s"` disables the check.
+    #[attr(default = "0s")]
+    ignore_older_than: Duration,
+    /// Targets to expand. `__path__` is a glob pattern of files to include, and `__path_exclude__`
+    /// a pattern of files to skip. Other labels are copied to each file's target.
+    #[attr]
+    path_targets: Vec<Target>,
+    /// How often to search for files.
+    #[attr(default = "10s")]
+    sync_period: Duration,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.sync_period.is_zero() {
+            return Err(("sync_period", "must be greater than 0".to_owned()));
+        }
+        let patterns = Pattern::all(&self.path_targets);
+        patterns.map(drop).map_err(|error| ("path_targets", error))
+    }
+
+    fn warnings(&self) -> Option<(&'static str, &'static str)> {
+        let mut targets = self.path_targets.iter();
+        let why = "has a target without __path__, which matches nothing; to exclude files, set \
+             __path_exclude__ on the target that has the __path__";
+        targets
+            .any(|target| Pattern::path(target).is_none())
+            .then_some(("path_targets", why))
+    }
+}
+
+/// Exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {
+    /// One target for each matching file.
+    #[attr]
+    targets: Vec<Target>,
+}
+
+/// The `local.file_match` component.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    patterns: Arc<[Pattern]>,
+    ctx: ComponentContext,
+    targets: Mutex<Vec<Target>>,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let patterns = Pattern::all(&arguments.path_targets)?;
+        let targets = Pattern::find(&patterns, arguments.ignore_older_than);
+        Ok(Self {
+            arguments,
+            patterns,
+            ctx,
+            targets: Mutex::new(targets),
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        let targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        Exports {
+            targets: targets.clone(),
+        }
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let mut interval = tokio::time::interval(self.arguments.sync_period);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                _ = interval.tick() => {}
+            }
+            let (patterns, age) = (self.patterns.clone(), self.arguments.ignore_older_than);
+            let work = tokio::task::spawn_blocking(move || Pattern::find(&patterns, age));
+            let found = work.await.map_err(|error| error.to_string())?;
+            let changed = {
+                let mut targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+                let changed = *targets != found;
+                *targets = found;
+                changed
+            };
+            if changed {
+                self.ctx.publish(&graph::Component::exports(&*self));
+            }
+        }
+    }
+}

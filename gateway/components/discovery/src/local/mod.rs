@@ -1,0 +1,4 @@
+//! The `local.*` components.
+
+pub mod file;
+pub mod file_match;

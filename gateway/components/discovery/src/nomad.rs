@@ -1,0 +1,145 @@
+//! Discovers targets by polling Nomad for service instances.
+//!
+//! ```alloy
+//! discovery.nomad "services" {
+//!     server = "http://nomad:4646"
+//! }
+//! ```
+
+use std::time::Duration;
+
+use common::{
+    ArgumentError,
+    blocks::http_client::{HttpClient, HttpClientArguments},
+};
+use engine::discovery::Target;
+use http::Uri;
+use serde_json::Value;
+
+use super::{
+    json::{Labels, ask, below, joined, list, text},
+    source::{PollingDiscovery, TargetSource},
+};
+
+/// Arguments of `discovery.nomad`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// URL of the Nomad server.
+    #[attr(default = "http://localhost:4646")]
+    server: String,
+    /// Whether to allow responses from servers other than the leader.
+    #[attr(default = true)]
+    allow_stale: bool,
+    /// Namespace to query. `*` means all.
+    #[attr(default = "default")]
+    namespace: String,
+    /// Region to query.
+    #[attr(default = "global")]
+    region: String,
+    /// Separator that joins and surrounds the tags in their label.
+    #[attr(default = ",")]
+    tag_separator: String,
+    /// How often to refresh the targets.
+    #[attr(default = "60s")]
+    refresh_interval: Duration,
+    #[squash]
+    client: HttpClientArguments,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        if self.refresh_interval.is_zero() {
+            return Err(("refresh_interval", "must be greater than 0".to_owned()));
+        }
+        let place = self.client.at(&self.server);
+        place.map(drop).map_err(|why| ("server", why))
+    }
+}
+
+/// A Nomad client.
+#[derive(Debug)]
+pub struct Nomad {
+    arguments: Arguments,
+    url: Uri,
+    client: HttpClient,
+}
+
+/// The `discovery.nomad` component.
+pub type Component = PollingDiscovery<Nomad>;
+
+impl TargetSource for Nomad {
+    type Arguments = Arguments;
+    const FAILURES: &'static str = "prometheus_sd_nomad_failures";
+
+    fn new(arguments: Arguments) -> Result<Self, String> {
+        let place = arguments.client.at(&arguments.server);
+        let (url, client) = place.map_err(|why| format!("server {why}"))?;
+        Ok(Self {
+            client: HttpClient::new(&client)?,
+            arguments,
+            url,
+        })
+    }
+
+    fn refresh_interval(&self) -> Duration {
+        self.arguments.refresh_interval
+    }
+
+    async fn targets(&self) -> Result<Vec<Target>, String> {
+        let mut targets = Vec::new();
+        let found = self.ask("/v1/services", &self.arguments.namespace).await?;
+        for space in list(&found) {
+            let namespace = text(&space["Namespace"]);
+            for service in list(&space["Services"]) {
+                let name = text(&service["ServiceName"]);
+                let name = percent_encoding::utf8_percent_encode(
+                    &name,
+                    percent_encoding::NON_ALPHANUMERIC,
+                );
+                let instances = self.ask(&format!("/v1/service/{name}"), &namespace).await?;
+                targets.extend(
+                    list(&instances)
+                        .iter()
+                        .map(|instance| self.target(instance)),
+                );
+            }
+        }
+        Ok(targets)
+    }
+}
+
+impl Nomad {
+    async fn ask(&self, path: &str, namespace: &str) -> Result<Value, String> {
+        let mut parameters = vec![
+            ("namespace", namespace),
+            ("region", &*self.arguments.region),
+        ];
+        if self.arguments.allow_stale {
+            parameters.push(("stale", ""));
+        }
+        let url = below(&self.url, path, &parameters)?;
+        ask(&self.client, &url).await
+    }
+
+    fn target(&self, instance: &Value) -> Target {
+        let mut labels = Labels::new("__meta_nomad_");
+        for (name, field) in [
+            ("address", "Address"),
+            ("dc", "Datacenter"),
+            ("node_id", "NodeID"),
+            ("namespace", "Namespace"),
+            ("service", "ServiceName"),
+            ("service_address", "Address"),
+            ("service_id", "ID"),
+            ("service_port", "Port"),
+        ] {
+            labels.set(name, &instance[field]);
+        }
+        let tags = &instance["Tags"];
+        if !list(tags).is_empty() {
+            labels.set_text("tags", joined(tags, &self.arguments.tag_separator));
+        }
+        labels.at(&text(&instance["Address"]), text(&instance["Port"]))
+    }
+}

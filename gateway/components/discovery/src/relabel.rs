@@ -1,0 +1,160 @@
+//! Rewrites and filters targets with relabeling rules.
+//!
+//! ```alloy
+//! discovery.relabel "prod" {
+//!     targets = [{__address__ = "web-1:9100", __meta_env = "prod"}]
+//!
+//!     rule {
+//!         source_labels = ["__meta_env"]
+//!         target_label  = "env"
+//!     }
+//! }
+//! ```
+
+use std::{
+    collections::HashMap,
+    sync::{Mutex, PoisonError},
+};
+
+use common::blocks::rule::{self, RuleBlock};
+use engine::{
+    discovery::Target,
+    graph::{self, ComponentContext},
+    relabel::{Rules, Scratch},
+};
+use protos::prometheus::LabelSet;
+
+/// Arguments of `discovery.relabel`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    /// Targets to relabel.
+    #[attr]
+    targets: Vec<Target>,
+    /// Relabeling rules to apply to each target, in order.
+    #[block(name = "rule")]
+    rules: Vec<RuleBlock>,
+}
+
+/// Exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {
+    /// The relabeled targets, excluding dropped ones.
+    #[attr]
+    output: Vec<Target>,
+    /// The rules, for use in other components.
+    #[attr]
+    rules: Rules,
+}
+
+/// The `discovery.relabel` component. It does its work when it is built, because new targets
+/// rebuild it.
+#[derive(Debug)]
+pub struct Component {
+    output: Vec<Target>,
+    rules: Rules,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let rules = rule::compile(&arguments.rules)?;
+        let memory = ctx.reload_state::<Mutex<Cache>>();
+        let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
+        if memory.rules != arguments.rules {
+            *memory = Cache {
+                rules: arguments.rules,
+                known: HashMap::new(),
+            };
+        }
+        Ok(Self {
+            output: apply(&rules, &arguments.targets, &mut memory.known),
+            rules,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {
+            output: self.output.clone(),
+            rules: self.rules.clone(),
+        }
+    }
+}
+
+/// Caches results across rebuilds, because most targets do not change.
+#[derive(Debug, Default)]
+struct Cache {
+    rules: Vec<RuleBlock>,
+    known: CachedResults,
+}
+
+/// Each input target and its result, keyed by the target's allocation.
+type CachedResults = HashMap<usize, (Target, Option<Target>)>;
+
+/// Relabels the targets and returns those that are kept.
+fn apply(rules: &Rules, targets: &[Target], known: &mut CachedResults) -> Vec<Target> {
+    if rules.is_empty() {
+        return targets.to_vec();
+    }
+    let mut set = LabelSet::new();
+    let mut scratch = Scratch::default();
+    let mut make = |target: &Target| {
+        target.fill(&mut set);
+        let stays = rules.apply(&mut set, &mut scratch);
+        stays.then(|| Target::from_set(&set))
+    };
+    let mut last = std::mem::take(known);
+    let mut output = Vec::new();
+    for target in targets {
+        let place = target.place();
+        let made = last.remove(&place);
+        let made = made.or_else(|| known.get(&place).cloned());
+        let made = made.unwrap_or_else(|| (target.clone(), make(target)));
+        output.extend(made.1.clone());
+        known.insert(place, made);
+    }
+    output
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::relabel::{Action, Rule, Settings};
+
+    use super::*;
+
+    #[test]
+    fn targets_are_relabeled_and_dropped() {
+        let target =
+            |address: &str, app: &str| Target::new([("__address__", address), ("app", app)]);
+        let rules = Rules::new([
+            Rule::new(Settings {
+                action: Action::Keep,
+                source_labels: vec!["app".to_owned()],
+                regex: "shop".to_owned(),
+                ..Settings::default()
+            })
+            .unwrap(),
+            Rule::new(Settings {
+                target_label: "cluster".to_owned(),
+                replacement: "eu".to_owned(),
+                ..Settings::default()
+            })
+            .unwrap(),
+        ]);
+        let targets = [target("a", "shop"), target("b", "other")];
+        let expected = Target::new([("__address__", "a"), ("app", "shop"), ("cluster", "eu")]);
+        let mut known = CachedResults::new();
+        let first = apply(&rules, &targets, &mut known);
+        assert_eq!(first, [expected]);
+        // An unchanged target comes from the cache.
+        let again = apply(
+            &rules,
+            &[targets[0].clone(), target("c", "other")],
+            &mut known,
+        );
+        assert_eq!((again.len(), again[0].place()), (1, first[0].place()));
+        assert_eq!(known.len(), 2);
+        assert_eq!(apply(&Rules::default(), &targets, &mut known), targets);
+    }
+}

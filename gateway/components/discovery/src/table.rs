@@ -1,0 +1,30 @@
+//! The components that this crate registers.
+
+use engine::graph::{Definition, component};
+
+use crate::{
+    consul, dns, docker, dockerswarm, ec2, eureka, file, http, kubelet, kubernetes, lightsail,
+    local, marathon, nomad, process, puppetdb, relabel,
+};
+
+/// One definition per component.
+pub static TABLE: &[Definition] = &[
+    component::<consul::Component>("discovery.consul"),
+    component::<dns::Component>("discovery.dns"),
+    component::<docker::Component>("discovery.docker"),
+    component::<dockerswarm::Component>("discovery.dockerswarm"),
+    component::<ec2::Component>("discovery.ec2"),
+    component::<eureka::Component>("discovery.eureka"),
+    component::<file::Component>("discovery.file"),
+    component::<http::Component>("discovery.http"),
+    component::<kubelet::Component>("discovery.kubelet"),
+    component::<kubernetes::Component>("discovery.kubernetes"),
+    component::<lightsail::Component>("discovery.lightsail"),
+    component::<marathon::Component>("discovery.marathon"),
+    component::<nomad::Component>("discovery.nomad"),
+    component::<process::Component>("discovery.process"),
+    component::<puppetdb::Component>("discovery.puppetdb"),
+    component::<relabel::Component>("discovery.relabel").runs_in_tests(),
+    component::<local::file::Component>("local.file").serves_in_tests(),
+    component::<local::file_match::Component>("local.file_match"),
+];

@@ -1,0 +1,399 @@
+//! Runs database observers: forwards their log entries, labels their targets and exposes their
+//! metrics.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use collectors::observability::{
+    CONNECTION_INFO, EventSender, Identity, Line, Observer, ObserverEvent, Provider,
+};
+use common::{
+    outlet::{Attached, Outlet, Refused},
+    receivers::loki::LogsReceiver,
+    sharding::{Clustering, Shard},
+    time::now,
+};
+use engine::{
+    batch::{Entry, Labels, Loki},
+    cluster::RingKey,
+    discovery::Target,
+    graph::{ComponentContext, Health},
+    telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints},
+};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared, WeakShared, join_all},
+};
+use protos::prometheus::exposition::Exposition;
+use tokio::{
+    sync::{mpsc::Receiver, watch},
+    time::sleep,
+};
+use tokio_util::sync::CancellationToken;
+
+/// The `job` label of all logs and metrics.
+const JOB: &str = "integrations/db-o11y";
+
+/// Delay before retrying an unreachable server.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// Maximum number of failures in the health message.
+const SHOWN: usize = 3;
+
+/// Databases of one component.
+#[derive(Debug)]
+pub(super) struct Watch<O> {
+    ctx: ComponentContext,
+    forward_to: Vec<LogsReceiver>,
+    clustering: Option<Clustering>,
+    databases: Vec<Arc<Database<O>>>,
+    /// Server identities by instance. Kept across reloads so that scraping continues.
+    identities: Arc<Identities>,
+    /// Collector errors by database and collector name.
+    failures: Mutex<BTreeMap<(String, &'static str), String>>,
+}
+
+#[derive(Debug, Default)]
+struct Identities(Mutex<BTreeMap<String, Identity>>);
+
+/// A database.
+pub(super) struct Database<O> {
+    /// Empty if the component has only one database.
+    pub(super) name: String,
+    /// The value of the `instance` label.
+    pub(super) instance: String,
+    pub(super) provider: Option<Provider>,
+    /// Targets of external exporters for this database.
+    pub(super) targets: Vec<Target>,
+    pub(super) observer: O,
+    /// The metrics collection in flight, shared by concurrent scrapes.
+    pub(super) look: Mutex<Option<WeakShared<Looking>>>,
+}
+
+type Looking = BoxFuture<'static, Result<MetricsEndpoint, String>>;
+
+impl<O: Observer> Watch<O> {
+    pub(super) fn new(
+        ctx: ComponentContext,
+        forward_to: Vec<LogsReceiver>,
+        clustering: Option<Clustering>,
+        databases: Vec<Database<O>>,
+    ) -> Self {
+        Self {
+            identities: ctx.reload_state(),
+            ctx,
+            forward_to,
+            clustering,
+            databases: databases.into_iter().map(Arc::new).collect(),
+            failures: Mutex::default(),
+        }
+    }
+
+    pub(super) fn ctx(&self) -> &ComponentContext {
+        &self.ctx
+    }
+
+    pub(super) fn observers(&self) -> impl Iterator<Item = &O> {
+        self.databases.iter().map(|database| &database.observer)
+    }
+
+    /// Returns the scrape targets of all identified servers.
+    pub(super) fn targets(&self) -> Vec<Target> {
+        let identities = lock(&self.identities.0);
+        let known = self.databases.iter().filter_map(|database| {
+            let identity = identities.get(&database.instance)?;
+            Some(database.labelled(&self.path(database), identity))
+        });
+        known.flatten().collect()
+    }
+
+    /// Monitors the databases until stopped. `publish` exports changed targets.
+    pub(super) async fn run(&self, stop: &CancellationToken, publish: impl Fn() + Sync) {
+        let metrics_endpoints = self.ctx.services().metrics_endpoints();
+        let _open: Vec<_> = self
+            .databases
+            .iter()
+            .map(|database| {
+                let (shown, identities) = (database.clone(), self.identities.clone());
+                metrics_endpoints.open(&self.path(database), move |_| shown.look(&identities))
+            })
+            .collect();
+        let outlet = Outlet::new(&self.ctx, &self.forward_to);
+        let (mine, others): (Vec<_>, Vec<_>) =
+            self.databases.iter().map(|_| watch::channel(false)).unzip();
+        let followed = self.databases.iter().zip(others);
+        let followed = followed.map(|(database, is_mine)| {
+            let followed = self.follow(database, is_mine, &outlet, &publish);
+            followed.boxed()
+        });
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = self.share(&mine) => {}
+            _ = join_all(followed) => {}
+        }
+    }
+
+    /// Publishes which databases this node owns whenever that changes.
+    async fn share(&self, mine: &[watch::Sender<bool>]) {
+        let mut share = Shard::new(&self.ctx, self.clustering.as_ref());
+        let keys = self.databases.iter();
+        let keys: Vec<_> = keys
+            .map(|database| RingKey::of(database.instance.as_bytes()))
+            .collect();
+        loop {
+            let owned = share.take(&keys).await;
+            for (mine, is_mine) in mine.iter().zip(&owned) {
+                mine.send_replace(*is_mine);
+            }
+            if !owned.contains(&true) {
+                self.ctx
+                    .report(Health::healthy("other nodes watch the databases"));
+            }
+            share.changed().await;
+        }
+    }
+
+    /// Monitors a database while this node owns it.
+    async fn follow(
+        &self,
+        database: &Database<O>,
+        mut is_mine: watch::Receiver<bool>,
+        outlet: &Outlet,
+        publish: &(impl Fn() + Sync),
+    ) {
+        while is_mine.wait_for(|is_mine| *is_mine).await.is_ok() {
+            tokio::select! {
+                _ = is_mine.wait_for(|is_mine| !is_mine) => {}
+                () = self.watch(database, outlet, publish) => {}
+            }
+            lock(&self.identities.0).remove(&database.instance);
+            lock(&self.failures).retain(|(instance, _), _| *instance != database.instance);
+            publish();
+        }
+    }
+
+    async fn watch(&self, database: &Database<O>, outlet: &Outlet, publish: &(impl Fn() + Sync)) {
+        loop {
+            let identity = database.observer.identify().await;
+            self.note(database, "connection", identity.as_ref().err().cloned());
+            if let Ok(identity) = identity {
+                let instance = database.instance.clone();
+                let before = lock(&self.identities.0).insert(instance, identity.clone());
+                if before.as_ref() != Some(&identity) {
+                    publish();
+                }
+                let (teller, told) = EventSender::new();
+                tokio::select! {
+                    () = database.observer.run(&identity, teller) => {}
+                    () = self.listen(database, &identity, told, outlet) => {}
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Handles observer events until the server's identity changes.
+    async fn listen(
+        &self,
+        database: &Database<O>,
+        identity: &Identity,
+        mut told: Receiver<ObserverEvent>,
+        outlet: &Outlet,
+    ) {
+        let mut was_away = false;
+        while let Some(told) = told.recv().await {
+            let (collector, error) = match told {
+                ObserverEvent::Lines(lines) => {
+                    let lines = database.streams(identity, lines);
+                    let forwarded = outlet.forward(lines, Attached::default()).await;
+                    forwarded.unwrap_or_else(Refused::skip);
+                    continue;
+                }
+                ObserverEvent::Looked { collector, error } => (collector, error),
+            };
+            if collector == CONNECTION_INFO {
+                let is_back = was_away && error.is_none();
+                was_away = error.is_some();
+                let now = database.observer.identify();
+                if is_back && now.await.is_ok_and(|now| now != *identity) {
+                    return;
+                }
+            }
+            self.note(database, collector, error);
+        }
+    }
+
+    /// Records a collector's result and reports any change.
+    fn note(&self, database: &Database<O>, collector: &'static str, error: Option<String>) {
+        let mut failures = lock(&self.failures);
+        let key = (database.instance.clone(), collector);
+        let changed = match error {
+            Some(why) if failures.get(&key) != Some(&why) => {
+                let component = &**self.ctx.id();
+                tracing::warn!(component, "{collector} of {}: {why}", database.instance);
+                failures.insert(key, why);
+                true
+            }
+            Some(_) => false,
+            None => failures.remove(&key).is_some() || failures.is_empty(),
+        };
+        if changed {
+            self.ctx.report(if failures.is_empty() {
+                Health::healthy("watches the database")
+            } else {
+                let some = failures.iter().take(SHOWN);
+                let some =
+                    some.map(|((instance, name), why)| format!("{name} of {instance}: {why}"));
+                Health::unhealthy(some.collect::<Vec<_>>().join("; "))
+            });
+        }
+    }
+
+    /// Returns the URL path segment of a database.
+    fn path(&self, database: &Database<O>) -> String {
+        match &*database.name {
+            "" => self.ctx.id().to_string(),
+            name => format!("{}/db/{name}", self.ctx.id()),
+        }
+    }
+}
+
+impl<O: Observer> Database<O> {
+    /// Returns the internal and external targets, with labels that identify the server.
+    fn labelled(&self, path: &str, identity: &Identity) -> Vec<Target> {
+        let own = Target::new([
+            ("__address__", IN_PROCESS_ADDRESS),
+            ("__scheme__", "http"),
+            ("__metrics_path__", &*MetricsEndpoints::path_of(path)),
+            ("instance", &*self.instance),
+            ("job", JOB),
+        ]);
+        let provider = self.provider.iter().flat_map(Provider::labels);
+        let server: Vec<_> = provider.chain([("server_id", &*identity.id)]).collect();
+        let targets = std::iter::once(&own).chain(&self.targets);
+        let labelled =
+            targets.map(|target| Target::new(target.iter().chain(server.iter().copied())));
+        labelled.collect()
+    }
+
+    fn streams(&self, identity: &Identity, lines: Vec<Line>) -> Loki {
+        let labels = |op: &'static str| {
+            let labels = [
+                ("instance", &*self.instance),
+                ("job", JOB),
+                ("op", op),
+                ("server_id", &*identity.id),
+            ];
+            Arc::new(Labels::from_iter(labels))
+        };
+        let mut streams: BTreeMap<&'static str, Arc<Labels>> = BTreeMap::new();
+        let now = now();
+        Loki::gather(lines.into_iter().map(|line| {
+            let labels = streams.entry(line.op).or_insert_with(|| labels(line.op));
+            let entry = Entry {
+                timestamp_nanoseconds: line.time.unwrap_or(now),
+                line: line.text,
+                metadata: Vec::new(),
+            };
+            (labels.clone(), entry)
+        }))
+    }
+
+    /// Joins the collection in flight or starts one.
+    fn look(self: &Arc<Self>, identities: &Arc<Identities>) -> Shared<Looking> {
+        let mut under_way = lock(&self.look);
+        let running = under_way.as_ref().and_then(WeakShared::upgrade);
+        if let Some(look) = running.filter(|look| look.peek().is_none()) {
+            return look;
+        }
+        let (database, identities) = (self.clone(), identities.clone());
+        let look = async move {
+            let identity = lock(&identities.0).get(&database.instance).cloned();
+            let mut page = Exposition::new();
+            database.observer.write(identity.as_ref(), &mut page).await;
+            Ok(MetricsEndpoint {
+                content_type: Exposition::CONTENT_TYPE,
+                body: page.finish().into(),
+            })
+        };
+        let look = look.boxed().shared();
+        *under_way = look.downgrade();
+        look
+    }
+}
+
+impl<O: fmt::Debug> fmt::Debug for Database<O> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.observer.fmt(formatter)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An observer that collects nothing.
+    #[derive(Debug)]
+    struct Toy;
+
+    impl Observer for Toy {
+        async fn identify(&self) -> Result<Identity, String> {
+            Err("nobody is there".to_owned())
+        }
+
+        async fn run(&self, _: &Identity, _: EventSender) {}
+
+        async fn write(&self, _: Option<&Identity>, _: &mut Exposition) {}
+    }
+
+    #[test]
+    fn logs_and_targets_identify_the_server() {
+        let database = Database {
+            name: String::new(),
+            instance: "postgresql://db:5432/app".to_owned(),
+            provider: Provider::gcp("shop:us-central1:db"),
+            targets: vec![Target::new([("__address__", "other:9187"), ("job", "x")])],
+            observer: Toy,
+            look: Mutex::default(),
+        };
+        let identity = Identity {
+            id: "abc".to_owned(),
+            version: "17.2".to_owned(),
+        };
+        let targets = database.labelled("database_observability.postgres.db", &identity);
+        let shown: Vec<String> = targets.iter().map(|target| format!("{target:?}")).collect();
+        assert_eq!(
+            shown,
+            [
+                "{\"__address__\": \"alloy.internal:12345\", \"__metrics_path__\": \
+                 \"/api/v0/component/database_observability.postgres.db/metrics\", \"__scheme__\": \"http\", \
+                 \"instance\": \"postgresql://db:5432/app\", \"job\": \"integrations/db-o11y\", \
+                 \"provider_account\": \"shop\", \"provider_name\": \"gcp\", \"provider_region\": \"us-central1\", \
+                 \"server_id\": \"abc\"}",
+                "{\"__address__\": \"other:9187\", \"job\": \"x\", \"provider_account\": \"shop\", \
+                 \"provider_name\": \"gcp\", \"provider_region\": \"us-central1\", \"server_id\": \"abc\"}",
+            ]
+        );
+        let line = |op, time| Line {
+            op,
+            time,
+            text: "x".to_owned(),
+        };
+        let lines = vec![line("a", Some(7)), line("b", None), line("a", Some(8))];
+        let loki = database.streams(&identity, lines);
+        assert_eq!(loki.streams().len(), 2);
+        assert_eq!(
+            loki.streams()[0].labels.to_string(),
+            "{instance=\"postgresql://db:5432/app\", job=\"integrations/db-o11y\", op=\"a\", server_id=\"abc\"}"
+        );
+        assert!(loki.streams()[1].entries[0].timestamp_nanoseconds > 8);
+    }
+}

@@ -1,0 +1,573 @@
+//! Receives telemetry from the Grafana Faro Web SDK and responds once it is on disk.
+//!
+//! Logs, exceptions, measurements and events become log entries. Spans go to `otelcol` components.
+//!
+//! ```alloy
+//! faro.receiver "browsers" {
+//!     server {
+//!         listen_port          = 12347
+//!         cors_allowed_origins = ["https://shop.example"]
+//!     }
+//!
+//!     output {
+//!         logs   = [loki.write.default.receiver]
+//!         traces = [otelcol.exporter.otlp.default.input]
+//!     }
+//! }
+//!
+//! loki.write "default" {
+//!     endpoint {
+//!         url = "http://loki:3100/loki/api/v1/push"
+//!     }
+//! }
+//!
+//! otelcol.exporter.otlp "default" {
+//!     client {
+//!         endpoint = "backend:4317"
+//!     }
+//! }
+//! ```
+
+mod payload;
+mod source_maps;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use common::{
+    blocks::http_server::{HttpServer, Receiver},
+    bucket::Bucket,
+    entrance::PushIngest,
+    meters::counter,
+    receivers::loki::{self, LogsReceiver},
+    time::now,
+};
+use engine::{
+    batch::{self, Batch, Context, Entry, Labels, Loki, Otlp, Refusal, Signal},
+    graph::{self, ComponentContext, Fanout},
+    net::{
+        answer::{Answer, only_post, plain, refuse},
+        cors::Cors,
+        credential::is_right,
+        share::Share,
+    },
+};
+use http::{HeaderMap, Method, Response, StatusCode, request::Parts};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use otelcol::{ConsumerHandle, logfmt, receiver::otlp};
+use prometheus_client::metrics::counter::Counter;
+use protos::Budget;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use syntax::{ByteSize, Secret};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use self::{
+    payload::{Event, Exception, Log, Measurement, Pairs, Payload},
+    source_maps::{SourceMaps, Store, is_missing},
+};
+
+/// Request headers allowed by CORS.
+const HEADERS: [&str; 7] = [
+    "content-encoding",
+    "content-type",
+    "idempotency-key",
+    "traceparent",
+    "x-api-key",
+    "x-faro-session-id",
+    "x-scope-orgid",
+];
+
+/// Maximum total size of one request's log lines. Each line repeats the page metadata.
+const LINES_BYTES_MAX: usize = 64 << 20;
+
+/// Maximum number of applications with a rate limiter. Idle ones are evicted first.
+const APPS_MAX: usize = 10_000;
+
+/// Arguments of `faro.receiver`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    /// Labels to add to log entries. An empty value is replaced by the entry's field of that name,
+    /// such as `kind` or `app_name`.
+    #[attr(default)]
+    extra_log_labels: BTreeMap<String, String>,
+    /// Format of the log lines.
+    #[attr(default = LogFormat::Logfmt)]
+    log_format: LogFormat,
+    /// Configures the HTTP server.
+    #[block(default)]
+    server: Server,
+    /// Configures how source maps are retrieved.
+    #[block(default)]
+    sourcemaps: SourceMaps,
+    /// Where the data goes.
+    #[block]
+    output: Output,
+}
+
+/// Format of the log lines.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    /// `key=value`.
+    #[keyword("logfmt", "")]
+    Logfmt,
+    /// A JSON object.
+    #[keyword("json")]
+    Json,
+}
+
+/// Configures the HTTP server.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Server {
+    /// Required value of the `X-API-Key` header. If empty, no key is required.
+    #[attr(default)]
+    api_key: Secret,
+    /// Origins allowed by CORS. Each may contain one `*` wildcard.
+    #[attr(default)]
+    cors_allowed_origins: Vec<String>,
+    /// Reads the tenant from the `X-Scope-OrgID` header.
+    #[attr(default = false)]
+    include_metadata: bool,
+    /// Address to listen on.
+    #[attr(default = "127.0.0.1")]
+    listen_address: String,
+    /// Port to listen on.
+    #[attr(default = 12347)]
+    listen_port: u16,
+    /// Maximum request size.
+    #[attr(default = "5MiB")]
+    max_allowed_payload_size: ByteSize,
+    /// Configures rate limiting.
+    #[block(default)]
+    rate_limiting: RateLimiting,
+}
+
+/// Configures rate limiting.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct RateLimiting {
+    /// Maximum burst of requests.
+    #[attr(default = 100.0)]
+    burst_size: f64,
+    /// Enables rate limiting.
+    #[attr(default = true)]
+    enabled: bool,
+    /// Allowed requests per second.
+    #[attr(default = 50.0)]
+    rate: f64,
+    /// Scope of the rate limit.
+    #[attr(default = Strategy::Global)]
+    strategy: Strategy,
+}
+
+/// Scope of the rate limit.
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Strategy {
+    /// One limit for all requests.
+    #[keyword("global", "")]
+    Global,
+    /// For each application and environment.
+    #[keyword("per_app")]
+    PerApp,
+}
+
+/// Where the data goes.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Output {
+    /// Receivers to forward log entries to.
+    #[attr(default)]
+    logs: Vec<LogsReceiver>,
+    /// Consumers to forward spans to.
+    #[attr(default)]
+    traces: Vec<ConsumerHandle>,
+}
+
+impl Server {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        let cors = self.cors().map(drop);
+        cors.map_err(|error| ("cors_allowed_origins", error))
+    }
+
+    fn cors(&self) -> Result<Cors, String> {
+        let headers = HEADERS.map(str::to_owned);
+        // The SDK honours Retry-After only if CORS exposes the header.
+        let exposed = ["retry-after".to_owned()];
+        Cors::new(&self.cors_allowed_origins, &headers, &exposed, 0)
+    }
+
+    fn http(&self) -> HttpServer {
+        HttpServer {
+            auth: None,
+            conn_limit: 0,
+            max_connection_age: Duration::ZERO,
+            listen_address: self.listen_address.clone(),
+            listen_port: self.listen_port,
+            server_idle_timeout: Duration::from_secs(120),
+            server_read_timeout: Duration::from_secs(30),
+            server_write_timeout: Duration::from_secs(30),
+            tls: None,
+            http2: None,
+        }
+    }
+}
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// The `faro.receiver` component.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        arguments.server.http().address()?;
+        Ok(Self { arguments, ctx })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        for path in self
+            .arguments
+            .sourcemaps
+            .locations()
+            .iter()
+            .filter_map(is_missing)
+        {
+            tracing::warn!(path, "source map directory does not exist");
+        }
+        let http = self.arguments.server.http();
+        let service = Service::new(&self.arguments, &http, &self.ctx)?;
+        http.serve(&self.ctx, service, stop).await
+    }
+}
+
+/// The request handler.
+struct Service {
+    arguments: Arguments,
+    cors: Cors,
+    logs: PushIngest,
+    traces: Option<PushIngest>,
+    has_logs: bool,
+    maps: Store,
+    limit: Option<Bucket>,
+    apps: Mutex<HashMap<String, Bucket>>,
+    counters: Counters,
+}
+
+struct Counters {
+    logs: Counter,
+    exceptions: Counter,
+    measurements: Counter,
+    events: Counter,
+}
+
+impl Service {
+    fn new(
+        arguments: &Arguments,
+        http: &HttpServer,
+        ctx: &ComponentContext,
+    ) -> Result<Self, String> {
+        let Output { logs, traces } = &arguments.output;
+        let tenant = otlp::Tenant {
+            header: "X-Scope-OrgID".to_owned(),
+        };
+        let tenant = arguments.server.include_metadata.then_some(&tenant);
+        let entrance = |signal, outputs| PushIngest::new(ctx, signal, http, tenant, outputs);
+        let spans = Fanout::new(traces.iter().map(|handle| handle.0.clone())).of(ctx);
+        let RateLimiting {
+            burst_size,
+            enabled,
+            rate,
+            strategy,
+        } = arguments.server.rate_limiting;
+        Ok(Self {
+            cors: arguments.server.cors()?,
+            logs: entrance(Signal::Logs, loki::fanout(logs).of(ctx))?,
+            traces: if traces.is_empty() {
+                None
+            } else {
+                Some(entrance(Signal::Traces, spans)?)
+            },
+            has_logs: !logs.is_empty(),
+            maps: Store::new(&arguments.sourcemaps)?,
+            limit: (enabled && strategy == Strategy::Global).then(|| Bucket::new(rate, burst_size)),
+            apps: Mutex::default(),
+            counters: Counters {
+                logs: counter(ctx, "faro_receiver_logs", "Total number of ingested logs"),
+                exceptions: counter(
+                    ctx,
+                    "faro_receiver_exceptions",
+                    "Total number of ingested exceptions",
+                ),
+                measurements: counter(
+                    ctx,
+                    "faro_receiver_measurements",
+                    "Total number of ingested measurements",
+                ),
+                events: counter(
+                    ctx,
+                    "faro_receiver_events",
+                    "Total number of ingested events",
+                ),
+            },
+            arguments: arguments.clone(),
+        })
+    }
+}
+
+impl Receiver for Service {
+    async fn answer(&self, head: &Parts, body: Incoming) -> Response<Full<Bytes>> {
+        if let Some((status, headers)) = self.cors.preflight(&head.method, &head.headers) {
+            let mut answer = plain(status, "");
+            *answer.headers_mut() = headers;
+            return answer;
+        }
+        let mut answer = self.route(head, body).await;
+        self.cors.decorate(&head.headers, answer.headers_mut());
+        answer
+    }
+}
+
+impl Service {
+    async fn route(&self, head: &Parts, body: Incoming) -> Answer {
+        match head.uri.path() {
+            "/collect" if head.method != Method::POST => only_post(),
+            "/collect" => {
+                if self.limit.as_ref().is_some_and(|limit| !limit.take()) {
+                    return too_many();
+                }
+                if !self.is_known(&head.headers) {
+                    let text = "API key not provided or incorrect\n";
+                    return plain(StatusCode::UNAUTHORIZED, text);
+                }
+                match self.take(&head.headers, body).await {
+                    Ok(true) => plain(StatusCode::ACCEPTED, "ok"),
+                    Ok(false) => too_many(),
+                    Err(refusal) => refuse(&refusal),
+                }
+            }
+            "/-/ready" => plain(StatusCode::OK, "ready"),
+            _ => plain(
+                StatusCode::NOT_FOUND,
+                "no such path, data goes to /collect\n",
+            ),
+        }
+    }
+
+    fn is_known(&self, headers: &HeaderMap) -> bool {
+        let sent = headers.get("x-api-key").map(http::HeaderValue::as_bytes);
+        is_right(&self.arguments.server.api_key, sent.unwrap_or_default())
+    }
+
+    /// Ingests a request. Returns false if its application is rate limited.
+    async fn take(&self, headers: &HeaderMap, body: Incoming) -> Result<bool, Refusal> {
+        let tenant = self.logs.tenant(headers).await?;
+        let refused = |refusal| self.logs.refused(&tenant, refusal);
+        let bytes_max = match self.arguments.server.max_allowed_payload_size.bytes() {
+            0 => u64::MAX,
+            bytes => bytes,
+        };
+        let read = self.logs.read_gzip(&tenant, headers, body, bytes_max).await;
+        let (body, mut share) = read.map_err(refused)?;
+        let payload: Payload<'_> = parse(&body).map_err(refused)?;
+        if !self.allows(&payload) {
+            return Ok(false);
+        }
+        let lines = self.lines(&payload, &mut share).await.map_err(refused)?;
+        let spans = payload.traces.filter(|_| self.traces.is_some());
+        let spans = spans.map(|spans| spans_of(spans, &mut share));
+        let spans = spans.transpose().map_err(refused)?;
+        let reservation = share.keep();
+        let context = Context {
+            tenant: tenant.clone(),
+            reservation,
+            ..Context::default()
+        };
+        if let (Some(traces), Some(spans)) = (&self.traces, spans.flatten()) {
+            self.forward(traces, context.clone(), batch::Payload::Otlp(spans))
+                .await?;
+        }
+        if lines.entries() > 0 && self.has_logs {
+            self.forward(&self.logs, context, batch::Payload::Loki(lines))
+                .await?;
+        }
+        self.counters.logs.inc_by(payload.logs.len() as u64);
+        self.counters
+            .exceptions
+            .inc_by(payload.exceptions.len() as u64);
+        self.counters
+            .measurements
+            .inc_by(payload.measurements.len() as u64);
+        self.counters.events.inc_by(payload.events.len() as u64);
+        Ok(true)
+    }
+
+    async fn forward(
+        &self,
+        entrance: &PushIngest,
+        context: Context,
+        payload: batch::Payload,
+    ) -> Result<(), Refusal> {
+        entrance.submit(Batch { context, payload }).await.map(drop)
+    }
+
+    /// Applies the per-application rate limit, if configured.
+    fn allows(&self, payload: &Payload<'_>) -> bool {
+        let RateLimiting {
+            burst_size,
+            enabled,
+            rate,
+            strategy,
+        } = self.arguments.server.rate_limiting;
+        if !enabled || strategy == Strategy::Global {
+            return true;
+        }
+        let app = &payload.meta.app;
+        let key = format!("{}:{}", app.name, app.environment);
+        let mut apps = self.apps.lock().unwrap_or_else(PoisonError::into_inner);
+        if apps.len() >= APPS_MAX && !apps.contains_key(&key) {
+            apps.retain(|_, bucket| !bucket.is_full());
+            if apps.len() >= APPS_MAX {
+                return false;
+            }
+        }
+        let bucket = apps
+            .entry(key)
+            .or_insert_with(|| Bucket::new(rate, burst_size));
+        bucket.take()
+    }
+
+    /// Converts a request to log lines, and charges each line to `share`.
+    async fn lines(&self, payload: &Payload<'_>, share: &mut Share) -> Result<Loki, Refusal> {
+        let (meta, since) = (payload.meta.pairs(), Instant::now());
+        let mut lines = Lines::new(&self.arguments, &meta, share);
+        for item in &payload.logs {
+            lines.add(item_of::<Log>(item)?.pairs())?;
+        }
+        for item in &payload.exceptions {
+            let mut exception: Exception = item_of(item)?;
+            if let Some(trace) = &mut exception.stacktrace {
+                let release = &payload.meta.app.release;
+                self.maps.map(&mut trace.frames, release, since).await;
+            }
+            lines.add(exception.pairs())?;
+        }
+        for item in &payload.measurements {
+            lines.add(item_of::<Measurement>(item)?.pairs())?;
+        }
+        for item in &payload.events {
+            lines.add(item_of::<Event>(item)?.pairs())?;
+        }
+        Ok(Loki::gather(lines.entries))
+    }
+}
+
+fn too_many() -> Answer {
+    plain(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests\n")
+}
+
+fn malformed(error: &serde_json::Error) -> Refusal {
+    Refusal::invalid("malformed", error.to_string())
+}
+
+fn parse(body: &Bytes) -> Result<Payload<'_>, Refusal> {
+    serde_json::from_slice(body).map_err(|error| malformed(&error))
+}
+
+fn item_of<T: DeserializeOwned>(item: &RawValue) -> Result<T, Refusal> {
+    let read = payload::told(&mut serde_json::Deserializer::from_str(item.get()));
+    read.map_err(|error| malformed(&error))
+}
+
+/// The spans of a request, if there are any.
+fn spans_of(traces: &RawValue, share: &mut Share) -> Result<Option<Otlp>, Refusal> {
+    let (signal, budget) = (protos::Signal::Traces, Budget::default());
+    let invalid = |why: String| Refusal::invalid("malformed", why);
+    let json = traces.get().as_bytes();
+    let body = share.translate(json.len(), |budget| {
+        Ok(protos::json::to_protobuf(signal, json, budget)?)
+    })?;
+    let accepted = protos::accept(signal, &body, &budget);
+    let accepted = accepted.map_err(|error| invalid(error.to_string()))?;
+    let (items, body) = (accepted.counts.items, accepted.body.unwrap_or(body));
+    Ok((items > 0).then(|| Otlp::plain(signal, items, body.into())))
+}
+
+/// Lines with their labels.
+struct Lines<'a> {
+    arguments: &'a Arguments,
+    meta: &'a Pairs,
+    share: &'a mut Share,
+    now: i64,
+    entries: Vec<(Arc<Labels>, Entry)>,
+    bytes: usize,
+}
+
+impl<'a> Lines<'a> {
+    fn new(arguments: &'a Arguments, meta: &'a Pairs, share: &'a mut Share) -> Self {
+        Self {
+            arguments,
+            meta,
+            share,
+            now: now(),
+            entries: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    fn add(&mut self, mut pairs: Pairs) -> Result<(), Refusal> {
+        pairs.add(self.meta);
+        let line = match self.arguments.log_format {
+            LogFormat::Json => pairs.json(),
+            LogFormat::Logfmt => {
+                let texts: Vec<(&str, String)> = pairs.texts_of().collect();
+                logfmt::line(texts.iter().map(|(name, text)| (*name, text.as_str())))
+            }
+        };
+        self.bytes += line.len();
+        if self.bytes > LINES_BYTES_MAX {
+            let why = format!("the request's log lines would exceed {LINES_BYTES_MAX} bytes");
+            return Err(Refusal::invalid("too_large", why));
+        }
+        self.share
+            .reserve((line.len() + size_of::<Entry>()) as u64)?;
+        let labels = self
+            .arguments
+            .extra_log_labels
+            .iter()
+            .filter_map(|(name, value)| {
+                let value = if value.is_empty() {
+                    pairs.get(name)?
+                } else {
+                    value.clone()
+                };
+                Some((name.clone(), value))
+            });
+        let entry = Entry {
+            timestamp_nanoseconds: self.now,
+            line,
+            metadata: Vec::new(),
+        };
+        self.entries.push((Arc::new(labels.collect()), entry));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

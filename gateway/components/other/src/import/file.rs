@@ -1,0 +1,125 @@
+//! Imports a module from a file or directory and reloads it when it changes.
+//!
+//! ```alloy
+//! import.file "library" {
+//!     filename = "/etc/corten/modules"
+//! }
+//! ```
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use common::watch::{Detector, Watch};
+use engine::graph::{self, ComponentContext, Module};
+use tokio_util::sync::CancellationToken;
+
+use super::Held;
+
+/// The file to import and how to detect changes.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// How to detect changes: `fsnotify` uses file system events in addition to polling; `poll`
+    /// only polls.
+    #[attr(default = Detector::FileSystem)]
+    detector: Detector,
+    /// Path of a file, or of a directory whose `*.alloy` files form one module.
+    #[attr(file)]
+    filename: String,
+    /// How often to poll for changes.
+    #[attr(default = "1m")]
+    poll_frequency: Duration,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        if self.poll_frequency.is_zero() {
+            return Err(("poll_frequency", "must be above zero".to_owned()));
+        }
+        Ok(())
+    }
+
+    fn module(&self) -> Result<Module, String> {
+        module(Path::new(&self.filename))
+    }
+}
+
+/// Reads a module from a file or directory.
+///
+/// # Errors
+/// Fails if the path cannot be read.
+pub fn module(path: &Path) -> Result<Module, String> {
+    let files = super::read(path, |path| path.display().to_string())?;
+    let folder = if path.is_dir() {
+        path
+    } else {
+        path.parent().unwrap_or(path)
+    };
+    let folder = if folder.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        folder
+    };
+    Ok(Module {
+        files,
+        path: Some(folder.display().to_string()),
+        ..Module::default()
+    })
+}
+
+/// Reloads the module when it changes.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    held: Held,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Module;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let held = Held::new(ctx);
+        Ok(Self { arguments, held })
+    }
+
+    fn exports(&self) -> Module {
+        self.held.module()
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let Arguments {
+            detector,
+            poll_frequency,
+            ..
+        } = self.arguments;
+        let path = Path::new(&self.arguments.filename);
+        let mut watch = Watch::new(self.held.ctx.id(), path, detector, poll_frequency);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                () = watch.changed() => self.held.take(self.read().await),
+            }
+        }
+    }
+}
+
+impl graph::Import for Component {
+    fn read(arguments: &Arguments, _: &str) -> Option<Result<Module, String>> {
+        Some(arguments.module())
+    }
+}
+
+impl graph::Fetch for Component {
+    async fn fetch(&self) -> Result<(), String> {
+        self.held.replace(self.read().await?);
+        Ok(())
+    }
+}
+
+impl Component {
+    async fn read(&self) -> Result<Module, String> {
+        let arguments = self.arguments.clone();
+        let read = tokio::task::spawn_blocking(move || arguments.module()).await;
+        read.unwrap_or_else(|error| Err(format!("reading the module failed: {error}")))
+    }
+}

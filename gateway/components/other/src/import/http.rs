@@ -1,0 +1,98 @@
+//! Imports a module from an HTTP server and polls it for changes.
+//!
+//! ```alloy
+//! import.http "library" {
+//!     url = "https://config.example/library.alloy"
+//! }
+//! ```
+
+use std::sync::Arc;
+
+use common::blocks::{http_client::HttpClient, polled_url::PolledUrl};
+use engine::graph::{self, ComponentContext, Module};
+use syntax::SourceFile;
+use tokio_util::sync::CancellationToken;
+
+use super::Held;
+
+/// Maximum response size: the parser's limit plus room for surrounding whitespace.
+const ANSWER_BYTES_MAX: usize = syntax::FILE_BYTES_MAX + 1024;
+
+/// The URL to poll and the request settings.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    #[squash]
+    source: PolledUrl,
+}
+
+/// Polls the URL for the module.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    client: HttpClient,
+    held: Held,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Module;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self {
+            client: HttpClient::new(&arguments.source.client)?,
+            arguments,
+            held: Held::new(ctx),
+        })
+    }
+
+    fn exports(&self) -> Module {
+        self.held.module()
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let mut poll = self.arguments.source.polls();
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                _ = poll.tick() => {}
+            }
+            tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                fetched = self.ask() => self.held.take(fetched),
+            }
+        }
+    }
+}
+
+impl graph::Import for Component {
+    fn read(_: &Arguments, _: &str) -> Option<Result<Module, String>> {
+        None
+    }
+}
+
+impl graph::Fetch for Component {
+    async fn fetch(&self) -> Result<(), String> {
+        self.held.replace(self.ask().await?);
+        Ok(())
+    }
+}
+
+impl Component {
+    async fn ask(&self) -> Result<Module, String> {
+        let source = &self.arguments.source;
+        let body = source.ask(&self.client, ANSWER_BYTES_MAX).await?;
+        let url = source.url();
+        let file = SourceFile::from_bytes(url.to_owned(), body.trim_ascii());
+        Ok(Module {
+            files: vec![file],
+            path: Some(folder_of(url).to_owned()),
+            remote: true,
+            secret: false,
+        })
+    }
+}
+
+/// A URL up to its last slash.
+fn folder_of(url: &str) -> &str {
+    url.rfind('/').map_or("", |at| &url[..=at])
+}

@@ -1,0 +1,121 @@
+//! Module imports: local or remote files of `declare` and `import` blocks.
+
+pub mod file;
+pub mod git;
+pub mod http;
+pub mod string;
+
+use std::{
+    fs,
+    io::Read,
+    path::Path,
+    sync::{Mutex, PoisonError},
+};
+
+use engine::graph::{ComponentContext, Health, Module};
+use syntax::SourceFile;
+
+/// Maximum number of files read from a directory. The engine enforces and reports the limit across
+/// all modules; this only avoids reading a huge directory by mistake.
+const FOLDER_FILES_MAX: usize = 257;
+
+/// Maximum number of bytes read from a file: one more than the parser's limit, so that the parser
+/// rejects it.
+const FILE_BYTES_MAX: u64 = syntax::FILE_BYTES_MAX as u64 + 1;
+
+/// The current module of an import.
+#[derive(Debug)]
+struct Held {
+    ctx: ComponentContext,
+    module: Mutex<Module>,
+}
+
+impl Held {
+    fn new(ctx: ComponentContext) -> Self {
+        let module = Mutex::default();
+        Self { ctx, module }
+    }
+
+    fn module(&self) -> Module {
+        let module = self.module.lock();
+        module.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Stores a module and returns whether it changed.
+    fn replace(&self, new: Module) -> bool {
+        let mut module = self.module.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = *module != new;
+        *module = new;
+        changed
+    }
+
+    /// Stores the result of a refresh and reports it to the engine.
+    fn take(&self, fetched: Result<Module, String>) {
+        match fetched {
+            Ok(module) => {
+                self.ctx.report(Health::healthy("module was read"));
+                if self.replace(module) {
+                    self.ctx.publish(&self.module());
+                }
+            }
+            Err(reason) => {
+                tracing::error!(component = %self.ctx.id(), "{reason}");
+                let message = format!("{reason}; the previous version of the module keeps running");
+                self.ctx.report(Health::unhealthy(message));
+            }
+        }
+    }
+}
+
+/// Reads a module from a file or from all `*.alloy` files in a directory. `shown` returns each
+/// file's display name.
+fn read(path: &Path, shown: impl Fn(&Path) -> String) -> Result<Vec<SourceFile>, String> {
+    let unreadable = |error| format!("cannot read {}: {error}", shown(path));
+    if !fs::metadata(path).map_err(unreadable)?.is_dir() {
+        return Ok(vec![read_file(path, shown(path))?]);
+    }
+    let mut files = Vec::new();
+    for entry in fs::read_dir(path).map_err(unreadable)? {
+        let file = entry.map_err(unreadable)?.path();
+        let is_source = file.extension().is_some_and(|end| end == "alloy");
+        if is_source && file.is_file() {
+            files.push(file);
+        }
+        if files.len() >= FOLDER_FILES_MAX {
+            break;
+        }
+    }
+    files.sort();
+    let read = |file: &std::path::PathBuf| read_file(file, shown(file));
+    files.iter().map(read).collect()
+}
+
+fn read_file(path: &Path, name: String) -> Result<SourceFile, String> {
+    let unreadable = |error| format!("cannot read {name}: {error}");
+    let file = fs::File::open(path).map_err(unreadable)?;
+    let mut bytes = Vec::new();
+    let read = file.take(FILE_BYTES_MAX).read_to_end(&mut bytes);
+    read.map_err(unreadable)?;
+    Ok(SourceFile::from_bytes(name, &bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directory_import_reads_alloy_files_in_name_order() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["b.alloy", "a.alloy", "c.txt"] {
+            fs::write(folder.path().join(name), name).unwrap();
+        }
+        fs::create_dir(folder.path().join("d.alloy")).unwrap();
+        let shown = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
+        let files = read(folder.path(), shown).unwrap();
+        let names: Vec<&str> = files.iter().map(SourceFile::name).collect();
+        assert_eq!(names, ["a.alloy", "b.alloy"]);
+        let one = read(&folder.path().join("c.txt"), shown).unwrap();
+        assert_eq!(one[0].text(), "c.txt");
+        assert!(read(&folder.path().join("absent"), shown).is_err());
+    }
+}

@@ -1,0 +1,15 @@
+//! The small component families, and configuration blocks such as `logging` and `http`.
+
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub mod database_observability;
+pub mod faro;
+pub mod http;
+pub mod import;
+pub mod livedebugging;
+pub mod logging;
+pub mod mimir;
+mod own;
+pub mod remote;
+pub mod remotecfg;
+pub mod table;
+pub mod tracing;

@@ -1,0 +1,55 @@
+//! Enables streaming of the data that flows through components over the admin API.
+//!
+//! ```alloy
+//! livedebugging {
+//!     enabled = true
+//! }
+//! ```
+
+use std::sync::Arc;
+
+use engine::graph::{self, ComponentContext};
+use tokio_util::sync::CancellationToken;
+
+/// The `livedebugging` block.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    /// Enables live debugging.
+    #[attr(default = false)]
+    enabled: bool,
+}
+
+/// This block has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// Enables live debugging while it runs.
+#[derive(Debug)]
+pub struct Component {
+    enabled: bool,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self {
+            enabled: arguments.enabled,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let live = self.ctx.services().live_debugging();
+        live.allow(self.enabled);
+        stop.cancelled().await;
+        live.allow(false);
+        Ok(())
+    }
+}

@@ -1,0 +1,144 @@
+//! Configures the level and format of Corten's own logs, and their destinations in addition to
+//! standard error.
+//!
+//! ```alloy
+//! logging {
+//!     level  = "info"
+//!     format = "json"
+//! }
+//! ```
+
+use std::sync::Arc;
+
+use common::receivers::loki::{LogsReceiver, fanout};
+use engine::{
+    batch::{Entry, Labels, Loki, Payload, Stream},
+    graph::{self, ComponentContext},
+    telemetry::{Format, Level, LogSettings, OwnLine, SERVICE_NAME, WantedLines},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::own::Own;
+
+/// Maximum number of lines per forwarded batch.
+const LINES_AT_ONCE: usize = 512;
+
+/// The label that identifies the source of the lines.
+const LABEL: &str = "component";
+
+/// The `logging` block.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    /// The minimum level to log.
+    #[attr(default = "info")]
+    level: Level,
+    /// The log line format.
+    #[attr(default = "logfmt")]
+    format: Format,
+    /// The primary log destination. Only `stderr` is supported; `windows_event_log` is not, because
+    /// Corten does not run on Windows.
+    #[attr(default = "stderr")]
+    destination: Destination,
+    /// Receivers that also get the log lines, as a stream with the label `component="corten"`.
+    #[attr(default)]
+    write_to: Vec<LogsReceiver>,
+}
+
+#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq)]
+enum Destination {
+    #[keyword("stderr")]
+    StandardError,
+}
+
+/// This block has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// Applies the log settings while it runs.
+#[derive(Debug)]
+pub struct Component {
+    settings: LogSettings,
+    ctx: ComponentContext,
+    own: Own,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let Arguments {
+            level,
+            format,
+            destination: Destination::StandardError,
+            write_to,
+        } = arguments;
+        Ok(Self {
+            settings: LogSettings { level, format },
+            own: Own::new(&ctx, fanout(&write_to).of(&ctx)),
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let logs = self.ctx.services().logs();
+        logs.apply(self.settings);
+        if self.own.is_empty() {
+            stop.cancelled().await;
+        } else {
+            self.forward(&logs.lines().want(), &stop).await;
+        }
+        logs.apply(LogSettings::default());
+        Ok(())
+    }
+}
+
+impl Component {
+    /// Forwards lines until stopped, then flushes the remaining ones.
+    async fn forward(&self, wanted: &WantedLines, stop: &CancellationToken) {
+        loop {
+            let lines = tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                lines = wanted.take(LINES_AT_ONCE) => lines,
+            };
+            if lines.is_empty() {
+                // Another subscriber has taken over.
+                return stop.cancelled().await;
+            }
+            self.forward_once(wanted, lines, stop).await;
+        }
+        let rest = wanted.rest();
+        if !rest.is_empty() {
+            self.forward_once(wanted, rest, stop).await;
+        }
+    }
+
+    async fn forward_once(
+        &self,
+        wanted: &WantedLines,
+        lines: Vec<OwnLine>,
+        stop: &CancellationToken,
+    ) {
+        let count = lines.len();
+        if !self.own.forward(payload(lines), stop).await {
+            wanted.lose(count);
+        }
+    }
+}
+
+fn payload(lines: Vec<OwnLine>) -> Payload {
+    let entry = |line: OwnLine| Entry {
+        timestamp_nanoseconds: line.time_nanoseconds,
+        line: line.text,
+        metadata: Vec::new(),
+    };
+    Payload::Loki(Loki::new(vec![Stream {
+        labels: Labels::from_iter([(LABEL, SERVICE_NAME)]),
+        entries: lines.into_iter().map(entry).collect(),
+    }]))
+}

@@ -1,0 +1,382 @@
+//! Writes the `AlertmanagerConfig` resources of a Kubernetes cluster to Mimir's Alertmanager,
+//! merged with a global configuration.
+//!
+//! It uses the cluster that Corten runs in, or the one in `KUBECONFIG`. Only one node of a Corten
+//! cluster writes. Invalid resources are skipped. Reading referenced secrets requires `get` and
+//! `watch` on `secrets` and `configmaps`. Certificates are sent inline, because Mimir reads no
+//! files.
+//!
+//! ```alloy
+//! mimir.alerts.kubernetes "default" {
+//!     address       = "http://mimir:9009"
+//!     global_config = `{route: {receiver: nobody}, receivers: [{name: nobody}]}`
+//! }
+//! ```
+
+mod check;
+mod merge;
+mod receivers;
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use common::{
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    kubernetes::{
+        Access, Connection, Refusal, RejectionReporter, SelectorBlock,
+        labels::namespace,
+        references::{Reference, References},
+        watch::{Events, Selector, WatchStatus, Watches, join},
+    },
+    meters::counter,
+    ruler,
+    sharding::Shard,
+};
+use engine::graph::{self, ComponentContext, Health};
+use k8s_openapi::api::core::v1::Namespace;
+use merge::{AlertmanagerConfig, Merged, Strategy, merge};
+use prometheus_client::metrics::counter::Counter;
+use serde_json::{Value as Json, json};
+use syntax::{Secret, stdlib::parse_yaml};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+/// Debounce delay: resources often change in bursts.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The event action for a rejected resource, as in the Prometheus Operator.
+const ACTION: &str = "SelectingAlertmanagerConfigResources";
+
+/// Minimum and maximum backoff after a failed write.
+const RETRIES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+/// Arguments of `mimir.alerts.kubernetes`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// URL of Mimir.
+    #[attr]
+    address: String,
+    /// Base Alertmanager configuration in YAML. It must have a `route`.
+    #[attr]
+    global_config: Secret,
+    /// Templates by the names of their files.
+    #[attr(default)]
+    template_files: BTreeMap<String, String>,
+    /// How often to rewrite an unchanged configuration, to undo external changes.
+    #[attr(default = "5m")]
+    sync_interval: Duration,
+    #[squash]
+    client: HttpClientArguments,
+    /// Selects the resources to use.
+    #[block(default)]
+    alertmanagerconfig_selector: SelectorBlock,
+    /// Selects the namespaces to read resources from.
+    #[block(default)]
+    alertmanagerconfig_namespace_selector: SelectorBlock,
+    /// Configures which alerts a resource's routes match.
+    #[block(default)]
+    alertmanagerconfig_matcher: MatcherBlock,
+}
+
+/// Configures which alerts a resource's routes match.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct MatcherBlock {
+    /// `OnNamespace` matches alerts whose `namespace` label is the resource's namespace.
+    /// `OnNamespaceExceptForAlertmanagerNamespace` does the same, but resources in
+    /// `alertmanager_namespace` match all alerts. `None` matches all alerts.
+    #[attr(default = "OnNamespace")]
+    strategy: String,
+    /// The namespace whose resources match all alerts.
+    #[attr(default)]
+    alertmanager_namespace: String,
+}
+
+impl MatcherBlock {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        self.read().map(drop)
+    }
+
+    fn read(&self) -> Result<Strategy, (&'static str, String)> {
+        match self.strategy.as_str() {
+            "OnNamespace" => Ok(Strategy::OnNamespace),
+            "None" => Ok(Strategy::None),
+            "OnNamespaceExceptForAlertmanagerNamespace" => {
+                match self.alertmanager_namespace.as_str() {
+                    "" => Err((
+                        "alertmanager_namespace",
+                        "must be set with this strategy".to_owned(),
+                    )),
+                    namespace => Ok(Strategy::OnNamespaceExcept(namespace.to_owned())),
+                }
+            }
+            _ => Err((
+                "strategy",
+                "must be OnNamespace, OnNamespaceExceptForAlertmanagerNamespace or None".to_owned(),
+            )),
+        }
+    }
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        let place = self.client.at(&self.address);
+        place.map_err(|why| ("address", why))?;
+        if self.sync_interval.is_zero() {
+            return Err(("sync_interval", "must be above zero".to_owned()));
+        }
+        let common = self.common();
+        common.map(drop).map_err(|why| ("global_config", why))
+    }
+
+    /// Parses `global_config` into JSON.
+    fn common(&self) -> Result<Json, String> {
+        // Report only the error's position, because the content is secret.
+        let place = |why: String| why.split(": ").take(2).collect::<Vec<_>>().join(": ");
+        let common = parse_yaml(self.global_config.expose()).map_err(place)?;
+        let common = ruler::json(&common);
+        match common.get("route") {
+            Some(Json::Object(_)) => Ok(common),
+            _ => Err("needs a route".to_owned()),
+        }
+    }
+}
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// Keeps Mimir's Alertmanager up to date.
+pub struct Component {
+    arguments: Arguments,
+    common: Json,
+    strategy: Strategy,
+    client: ruler::Client,
+    updates: Counter,
+    failures: Counter,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let (url, client) = arguments.client.at(&arguments.address)?;
+        let url = url.to_string();
+        let strategy = arguments.alertmanagerconfig_matcher.read();
+        Ok(Self {
+            client: ruler::Client {
+                client: HttpClient::new(&client)?,
+                url: format!("{}/api/v1/alerts", url.trim_end_matches('/')),
+                tenant: None,
+            },
+            common: arguments.common()?,
+            strategy: strategy.map_err(|(_, why)| why)?,
+            updates: counter(
+                &ctx,
+                "mimir_alerts_events",
+                "Number of Alertmanager configuration updates",
+            ),
+            failures: counter(
+                &ctx,
+                "mimir_alerts_events_failed",
+                "Number of failed Alertmanager configuration updates",
+            ),
+            arguments,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let access = Access::usual();
+        let elsewhere = "another node of the cluster writes the configuration";
+        Shard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+    }
+}
+
+impl Component {
+    /// Watches the cluster until a watch fails.
+    async fn follow(&self, access: &Access) -> Result<(), String> {
+        let board = Arc::new(WatchStatus::default());
+        let mut tasks = JoinSet::new();
+        let connection = Connection::to(access).await?;
+        let references = References::new(connection.client().clone(), board.clone());
+        let refusals = RejectionReporter::new(connection.client(), self.ctx.id());
+        let mut watches = Watches {
+            connection: &connection,
+            board: &board,
+            tasks: &mut tasks,
+        };
+        let label = |block: &SelectorBlock| {
+            let label = block.selector()?.to_string();
+            Ok::<_, String>(Selector {
+                label,
+                ..Selector::default()
+            })
+        };
+        let events = Events::default();
+        let resources = label(&self.arguments.alertmanagerconfig_selector)?;
+        let resources = watches.everywhere::<AlertmanagerConfig>(&resources, &events);
+        let namespaces = label(&self.arguments.alertmanagerconfig_namespace_selector)?;
+        // Watching namespaces needs an extra permission, so skip it without a selector.
+        let namespaces = (!namespaces.label.is_empty())
+            .then(|| watches.everywhere::<Namespace>(&namespaces, &events));
+        let mut retry = RETRIES.0;
+        // The last configuration written, and when to rewrite it.
+        let mut written: Option<(Bytes, Instant)> = None;
+        let mut problems = BTreeMap::new();
+        loop {
+            let all = async {
+                let resources = resources.objects().await;
+                let namespaces = match &namespaces {
+                    Some(namespaces) => Some(namespaces.objects().await),
+                    None => None,
+                };
+                (resources, namespaces)
+            };
+            let (mut resources, namespaces) = tokio::select! {
+                biased;
+                all = all => all,
+                () = board.changed() => {
+                    if let Some(problem) = board.problem() {
+                        self.ctx.report(Health::unhealthy(problem));
+                    }
+                    continue;
+                }
+                _ = tasks.join_next() => return Err("a watch of the cluster has ended".to_owned()),
+            };
+            resources.retain(|_, resource| {
+                let place = join("", namespace(kube::Resource::meta(&**resource)));
+                let namespaces = namespaces.as_ref();
+                namespaces.is_none_or(|namespaces| namespaces.contains_key(&place))
+            });
+            let find = |reference: &Reference| references.find(reference);
+            let merged = merge(&self.common, &resources, &self.strategy, &find)?;
+            let read: HashSet<&Reference> = merged.read.iter().map(|(it, _)| it).collect();
+            references.retain(|reference| read.contains(reference));
+            if merged.is_early() {
+                board.changed().await;
+                continue;
+            }
+            // Writing without the resources that use an unread reference would remove valid routes.
+            if let Some(why) = references.unanswered() {
+                let why = format!("nothing is written for now: {why}");
+                self.ctx.report(Health::unhealthy(why));
+                board.changed().await;
+                continue;
+            }
+            for (place, why) in &merged.problems {
+                if problems.get(place) != Some(why) {
+                    tracing::warn!(component = %self.ctx.id(), "AlertmanagerConfig {place}: {why}");
+                }
+            }
+            problems.clone_from(&merged.problems);
+            let refused = problems.iter().filter_map(|(place, why)| {
+                let resource = resources.get(place)?;
+                Some(Refusal::new(&**resource, ACTION, why))
+            });
+            refusals.are(refused.collect());
+            let body = self.body(&merged)?;
+            let is_new = !matches!(&written, Some((last, until)) if *last == body && Instant::now() < *until);
+            let mut problem = None;
+            if is_new {
+                let what = "cannot write the configuration";
+                let sent = self.client.write(what, &[], body.clone()).await;
+                self.updates.inc();
+                self.failures.inc_by(u64::from(sent.is_err()));
+                written = sent
+                    .is_ok()
+                    .then(|| (body, Instant::now() + self.arguments.sync_interval));
+                problem = sent.err();
+            }
+            self.report(&merged, problem.clone().or_else(|| board.problem()));
+            let until = match &written {
+                Some((_, until)) => {
+                    retry = RETRIES.0;
+                    *until
+                }
+                None => {
+                    let why = problem.unwrap_or_default();
+                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {retry:?}");
+                    let until = Instant::now() + retry;
+                    retry = (retry * 2).min(RETRIES.1);
+                    until
+                }
+            };
+            tokio::select! {
+                () = sleep_until(until) => {}
+                () = board.changed() => sleep(PAUSE).await,
+            }
+        }
+    }
+
+    /// Builds the request body. JSON is valid YAML.
+    fn body(&self, merged: &Merged) -> Result<Bytes, String> {
+        let config = serde_json::to_string_pretty(&merged.config);
+        let config = config.map_err(|error| error.to_string())?;
+        let body = json!({
+            "template_files": self.arguments.template_files,
+            "alertmanager_config": config,
+        });
+        Ok(body.to_string().into())
+    }
+
+    fn report(&self, merged: &Merged, problem: Option<String>) {
+        let broken = merged.problems.iter().next();
+        let broken = broken.map(|(place, why)| format!("AlertmanagerConfig {place}: {why}"));
+        self.ctx.report(match problem.or(broken) {
+            Some(problem) => Health::unhealthy(problem),
+            None => Health::healthy(format!("{} resources are written", merged.count)),
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::testing::decode;
+
+    use super::*;
+
+    #[test]
+    fn rejects_invalid_arguments() {
+        let with = |more: &str| {
+            let route =
+                "global_config = \"route:\\n  receiver: a\\nglobal:\\n  smtp_require_tls: false\"";
+            decode::<Arguments>(&format!("address = \"http://mimir\"\n{route}\n{more}"))
+        };
+        let arguments = with("").unwrap();
+        let common =
+            json!({ "route": { "receiver": "a" }, "global": { "smtp_require_tls": false } });
+        assert_eq!(arguments.common().unwrap(), common);
+        let strategy = "OnNamespaceExceptForAlertmanagerNamespace";
+        for (more, words) in [
+            (
+                format!("alertmanagerconfig_matcher {{\n strategy = \"{strategy}\"\n}}"),
+                "alertmanager_namespace",
+            ),
+            (
+                "alertmanagerconfig_matcher {\n strategy = \"none\"\n}".to_owned(),
+                "must be OnNamespace",
+            ),
+            ("sync_interval = \"0s\"".to_owned(), "above zero"),
+        ] {
+            let error = with(&more).unwrap_err();
+            assert!(error.contains(words), "{error}");
+        }
+        let error = decode::<Arguments>("address = \"http://mimir\"\nglobal_config = \"a: 1\"");
+        assert!(error.unwrap_err().contains("needs a route"));
+    }
+}

@@ -1,0 +1,130 @@
+//! Shared code for polling the data of Kubernetes objects.
+
+pub mod configmap;
+pub mod secret;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use common::{
+    blocks::polled_url::polls,
+    kubernetes::{Access, ServerArguments, explain},
+};
+use engine::graph::ComponentContext;
+use k8s_openapi::NamespaceResourceScope;
+use kube::{Api, Client, Resource};
+use serde::de::DeserializeOwned;
+use syntax::OptionalSecret;
+use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
+
+use super::Kept;
+
+/// The object to read and how to poll it.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// The name of the object.
+    #[attr]
+    name: String,
+    /// The namespace of the object.
+    #[attr]
+    namespace: String,
+    /// How often to poll the API server.
+    #[attr(default = "1m")]
+    poll_frequency: Duration,
+    /// Timeout for each poll.
+    #[attr(default = "15s")]
+    poll_timeout: Duration,
+    /// Connection settings for the API server.
+    #[block(default)]
+    client: ServerArguments,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        for (name, value) in [
+            ("poll_frequency", self.poll_frequency),
+            ("poll_timeout", self.poll_timeout),
+        ] {
+            if value.is_zero() {
+                return Err((name, "must be above zero".to_owned()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {
+    /// The object's data, as a map of strings.
+    #[attr]
+    data: BTreeMap<String, OptionalSecret>,
+}
+
+type Data = BTreeMap<String, OptionalSecret>;
+
+/// A periodically polled object.
+struct Polled {
+    arguments: Arguments,
+    access: Access,
+    client: OnceCell<Client>,
+    data: Kept<Data>,
+}
+
+/// An object kind with a `data` field.
+trait HasData:
+    Resource<Scope = NamespaceResourceScope, DynamicType = ()>
+    + Clone
+    + std::fmt::Debug
+    + DeserializeOwned
+{
+    fn data(self) -> Data;
+}
+
+impl Polled {
+    fn new(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self {
+            access: arguments.client.access()?,
+            arguments,
+            client: OnceCell::new(),
+            data: Kept::new(ctx),
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        let data = self.data.get();
+        Exports { data }
+    }
+
+    async fn fetch<K: HasData>(&self) -> Result<(), String> {
+        self.data.set(self.ask::<K>().await?);
+        Ok(())
+    }
+
+    async fn run<K: HasData>(&self, stop: &CancellationToken) {
+        let polls = polls(self.arguments.poll_frequency);
+        let follow = self
+            .data
+            .follow(polls, stop, || self.ask::<K>(), || self.exports());
+        follow.await;
+    }
+
+    async fn ask<K: HasData>(&self) -> Result<Data, String> {
+        let Arguments {
+            name, namespace, ..
+        } = &self.arguments;
+        let limit = self.arguments.poll_timeout;
+        let asked = async {
+            let connect = || self.access.connect(Arc::new(()));
+            let client = self.client.get_or_try_init(connect).await?;
+            let objects: Api<K> = Api::namespaced(client.clone(), namespace);
+            objects.get(name).await.map_err(|error| explain(&error))
+        };
+        let failed = |why: String| format!("{} {namespace}/{name}: {why}", K::kind(&()));
+        match tokio::time::timeout(limit, asked).await {
+            Ok(object) => object.map(K::data).map_err(failed),
+            Err(_) => Err(failed(format!("no response within {limit:?}"))),
+        }
+    }
+}

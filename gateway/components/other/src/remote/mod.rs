@@ -1,0 +1,76 @@
+//! Components that fetch remote values and export the most recent one.
+
+pub mod http;
+pub mod kubernetes;
+pub mod s3;
+pub mod vault;
+
+use std::{
+    future::Future,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use engine::graph::{ComponentContext, Health};
+use tokio::time::Interval;
+use tokio_util::sync::CancellationToken;
+
+/// Maximum delay before a failed fetch is retried.
+const AGAIN: Duration = Duration::from_secs(30);
+
+/// The last successfully fetched value.
+#[derive(Debug)]
+struct Kept<T> {
+    ctx: ComponentContext,
+    value: Mutex<T>,
+}
+
+impl<T: Clone + Default + PartialEq> Kept<T> {
+    fn new(ctx: ComponentContext) -> Self {
+        let value = Mutex::default();
+        Self { ctx, value }
+    }
+
+    fn get(&self) -> T {
+        let value = self.value.lock().unwrap_or_else(PoisonError::into_inner);
+        value.clone()
+    }
+
+    fn set(&self, new: T) {
+        *self.value.lock().unwrap_or_else(PoisonError::into_inner) = new;
+    }
+
+    /// Fetches on every tick and publishes changes. The previous value is kept if a fetch fails.
+    async fn follow<F: Future<Output = Result<T, String>>, E: syntax::Exports>(
+        &self,
+        mut polls: Interval,
+        stop: &CancellationToken,
+        fetch: impl Fn() -> F,
+        exports: impl Fn() -> E,
+    ) {
+        loop {
+            let fetched = async {
+                polls.tick().await;
+                fetch().await
+            };
+            let fetched = tokio::select! {
+                () = stop.cancelled() => return,
+                fetched = fetched => fetched,
+            };
+            match fetched {
+                Ok(value) => {
+                    self.ctx.report(Health::healthy("fetched"));
+                    if self.get() != value {
+                        self.set(value);
+                        self.ctx.publish(&exports());
+                    }
+                }
+                Err(why) => {
+                    tracing::error!(component = %self.ctx.id(), "cannot fetch: {why}; keeping the previous value");
+                    self.ctx.report(Health::unhealthy(why));
+                    polls.reset_after(polls.period().min(AGAIN));
+                }
+            }
+        }
+    }
+}

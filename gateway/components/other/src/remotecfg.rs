@@ -1,0 +1,189 @@
+//! Fetches a second configuration from a server and runs it alongside the local one.
+//!
+//! The two configurations are isolated. Errors in the remote configuration are reported to the
+//! server and do not affect running components.
+//!
+//! ```alloy
+//! remotecfg {
+//!     url        = "https://fleet.example"
+//!     id         = constants.hostname
+//!     attributes = {env = "prod"}
+//! }
+//! ```
+
+mod api;
+mod cache;
+mod follower;
+pub mod messages;
+mod meters;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use common::blocks::http_client::{HttpClient, HttpClientArguments, url};
+use engine::{
+    graph::{self, ComponentContext, Health},
+    services::RemoteGraphHandle,
+};
+use tokio_util::sync::CancellationToken;
+
+use self::{
+    api::Api,
+    cache::{Cache, identifier},
+    follower::{Follower, Identity},
+    meters::Meters,
+};
+
+/// Minimum poll interval, as in Alloy.
+const POLL_FREQUENCY_MIN: Duration = Duration::from_secs(10);
+
+/// Prefix reserved for the attributes that the gateway sets itself.
+const RESERVED: &str = "collector.";
+
+/// The `remotecfg` block.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// Attributes that the server uses to select a configuration. `collector.os` and
+    /// `collector.version` are added automatically.
+    #[attr(default)]
+    attributes: BTreeMap<String, String>,
+    /// The unique ID of this gateway. Defaults to a random ID that is generated once and saved
+    /// under the storage path.
+    #[attr]
+    id: Option<String>,
+    /// A human-readable name for this gateway.
+    #[attr(default)]
+    name: String,
+    /// How often to poll the server. Must be at least 10 seconds.
+    #[attr(default = "1m")]
+    poll_frequency: Duration,
+    /// The URL of an alloy-remote-config API server. If unset, remote configuration is disabled.
+    #[attr(default)]
+    url: String,
+    /// HTTP client settings.
+    #[squash]
+    client: HttpClientArguments,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        if self.poll_frequency < POLL_FREQUENCY_MIN {
+            return Err(("poll_frequency", "must be at least \"10s\"".to_owned()));
+        }
+        if let Some(name) = self
+            .attributes
+            .keys()
+            .find(|name| name.starts_with(RESERVED))
+        {
+            let reason =
+                format!("has {name:?}, and names that begin with \"collector.\" are reserved");
+            return Err(("attributes", reason));
+        }
+        if !self.url.is_empty() {
+            url(&self.url).map_err(|reason| ("url", reason))?;
+        }
+        Ok(())
+    }
+
+    /// The configured attributes plus the built-in ones.
+    fn all_attributes(&self) -> BTreeMap<String, String> {
+        let mut all = self.attributes.clone();
+        let os = match std::env::consts::OS {
+            // The server's rules use Go's operating system names.
+            "macos" => "darwin",
+            os => os,
+        };
+        all.insert(format!("{RESERVED}os"), os.to_owned());
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        all.insert(format!("{RESERVED}version"), version);
+        all
+    }
+}
+
+/// This block has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// Polls the server while it runs.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    client: HttpClient,
+    ctx: ComponentContext,
+    beside: Option<Arc<RemoteGraphHandle>>,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        // The new instance acquires its hold before the old one releases it, so a reload does not
+        // stop the remote configuration.
+        let wants = !arguments.url.is_empty();
+        let beside = wants.then(|| Arc::new(ctx.services().beside().hold()));
+        Ok(Self {
+            client: HttpClient::new(&arguments.client)?,
+            arguments,
+            ctx,
+            beside,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let Some(beside) = self.beside.clone() else {
+            stop.cancelled().await;
+            return Ok(());
+        };
+        let (follower, ctx) = (self.follower(beside)?, &self.ctx);
+        let report = |polled: Result<(), &str>| match polled {
+            Ok(()) => ctx.report(Health::healthy("the remote configuration is running")),
+            Err(error) => {
+                tracing::error!(block = "remotecfg", "{error}");
+                ctx.report(Health::unhealthy(error));
+            }
+        };
+        follower.run(&stop, report).await;
+        Ok(())
+    }
+}
+
+impl Component {
+    fn follower(&self, beside: Arc<RemoteGraphHandle>) -> Result<Follower, String> {
+        let Arguments {
+            id,
+            name,
+            poll_frequency,
+            url,
+            ..
+        } = &self.arguments;
+        let services = self.ctx.services();
+        let storage = services
+            .storage()
+            .ok_or("remotecfg requires a storage directory (--storage.path)")?;
+        let id = match id.as_deref() {
+            None | Some("") => identifier(storage)?,
+            Some(id) => id.to_owned(),
+        };
+        let attributes = self.arguments.all_attributes();
+        let identity = Identity {
+            id,
+            name: name.clone(),
+            attributes,
+            poll_frequency: *poll_frequency,
+        };
+        // The version is excluded so that the cached configuration survives upgrades.
+        let properties = format!("{url}\n{}\n{:?}", identity.id, self.arguments.attributes);
+        Ok(Follower::new(
+            Api::new(self.client.clone(), url),
+            identity,
+            Cache::new(storage, &properties),
+            beside,
+            Meters::new(services.metrics()),
+        ))
+    }
+}

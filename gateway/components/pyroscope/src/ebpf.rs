@@ -1,0 +1,621 @@
+//! Samples CPU usage on this host and forwards a profile for each target.
+//!
+//! Sampling uses perf events; no eBPF program is loaded. Corten must run in the host PID namespace,
+//! as root or with the `PERFMON` and `SYS_PTRACE` capabilities.
+//!
+//! ```alloy
+//! pyroscope.ebpf "default" {
+//!     targets    = discovery.process.all.targets
+//!     forward_to = [pyroscope.write.default.receiver]
+//! }
+//!
+//! discovery.process "all" { }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
+
+pub mod own;
+mod profiles;
+mod targets;
+
+use std::{
+    io::{Error, ErrorKind},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use common::{
+    clock,
+    meters::{counter, gauge},
+    scrape::outlet::Outlet,
+};
+use engine::{
+    batch::{Batch, Codec, Content, Context, Payload, Profile, Pyroscope, offload},
+    discovery::Target,
+    graph::{self, ComponentContext, Health},
+};
+use profiler::{Demangle, Profiler, Snapshot};
+use profiles::{Look, Made};
+use prometheus_client::{
+    encoding::EncodeLabelSet,
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+};
+use protos::pprof::Times;
+use syntax::{Object, Value};
+use targets::Targets;
+use tokio::{sync::mpsc, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+use super::{ProfilesReceiver, fanout, labels::SERVICE_NAME};
+
+/// Maximum sleep of the sampling thread, which limits its shutdown delay.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Arguments of `pyroscope.ebpf`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
+pub struct Arguments {
+    /// Receivers to forward profiles to.
+    #[attr]
+    forward_to: Vec<ProfilesReceiver>,
+    /// Targets to profile. `__process_pid__` selects a process. `__container_id__`, or the
+    /// container labels from `discovery.kubernetes` and `discovery.docker`, select all processes in
+    /// a container.
+    #[attr(default)]
+    targets: Vec<Target>,
+    /// Has no effect: profiles are not joined with the traces of Beyla.
+    #[attr(default = "/sys/fs/bpf/")]
+    bpf_fs_root: String,
+    /// Has no effect, as in Alloy.
+    #[attr(default = 64)]
+    build_id_cache_size: i64,
+    /// Has no effect, as in Alloy.
+    #[attr(default)]
+    cache_rounds: i64,
+    /// How often to forward profiles.
+    #[attr(default = "15s")]
+    collect_interval: Duration,
+    /// Has no effect, as in Alloy: see `kernel_frames`.
+    #[attr(default = true)]
+    collect_kernel_profile: bool,
+    /// Has no effect, as in Alloy.
+    #[attr(default = true)]
+    collect_user_profile: bool,
+    /// How to report thread names: `none`, `label`, `stackframe` or `both`.
+    #[attr(default = "none")]
+    comm: String,
+    /// Has no effect, as in Alloy.
+    #[attr(default = 1024)]
+    container_id_cache_size: i64,
+    /// Configures symbolization.
+    #[block(default)]
+    debug_info: DebugInfo,
+    /// Demangling of C++ and Rust symbols: `none` keeps mangled names, `simplified` omits all
+    /// parameters, `templates` omits only function parameters, and `full` omits nothing.
+    #[attr(default = "none")]
+    demangle: String,
+    /// Requests .NET frames. See `python_enabled`.
+    #[attr]
+    dotnet_enabled: Option<bool>,
+    /// Has no effect: functions of Go are always named.
+    #[attr(default = true)]
+    go_enabled: bool,
+    /// Has no effect, as in Alloy.
+    #[attr(default)]
+    go_table_fallback: bool,
+    /// Requests Java frames. See `python_enabled`.
+    #[attr]
+    hotspot_enabled: Option<bool>,
+    /// Includes kernel frames.
+    #[attr(default = true)]
+    kernel_frames: bool,
+    /// Has no effect: without targets nothing is measured anyway.
+    #[attr(default)]
+    lazy_mode: bool,
+    /// Has no effect: there are no probes.
+    #[attr(default)]
+    load_probe: bool,
+    /// Has no effect: no program of eBPF is loaded.
+    #[attr(default)]
+    no_kernel_version_check: bool,
+    /// Has no effect: profiles are not joined with the traces of Beyla.
+    #[attr(default = true)]
+    obi_process_context_enabled: bool,
+    /// Has no effect: only on-CPU time is profiled.
+    #[attr(default)]
+    off_cpu_threshold: f64,
+    /// Requests Perl frames. See `python_enabled`.
+    #[attr]
+    perl_enabled: Option<bool>,
+    /// Requests PHP frames. See `python_enabled`.
+    #[attr]
+    php_enabled: Option<bool>,
+    /// Has no effect, as in Alloy.
+    #[attr(default = 32)]
+    pid_cache_size: i64,
+    /// Adds the process ID to samples as the `pid` label.
+    #[attr(default)]
+    pid_label: bool,
+    /// Has no effect, as in Alloy.
+    #[attr(default = 2048)]
+    pid_map_size: i64,
+    /// Has no effect: there are no probes.
+    #[attr(default)]
+    probe_links: Vec<String>,
+    /// Requests Python frames. They appear as interpreter frames; functions are named if the
+    /// process writes `/tmp/perf-PID.map`.
+    #[attr]
+    python_enabled: Option<bool>,
+    /// Reports unsymbolized functions by address instead of only by binary.
+    #[attr(default)]
+    reporter_unsymbolized_stubs: bool,
+    /// Requests Ruby frames. See `python_enabled`.
+    #[attr]
+    ruby_enabled: Option<bool>,
+    /// Has no effect, as in Alloy.
+    #[attr(default = 8)]
+    same_file_cache_size: i64,
+    /// Samples per second on each busy CPU.
+    #[attr(default = 19)]
+    sample_rate: u32,
+    /// Has no effect: symbols are read directly from binaries.
+    #[attr(default = "/tmp/symb-cache")]
+    symb_cache_path: String,
+    /// Has no effect: symbols are read directly from binaries.
+    #[attr(default = 2048)]
+    symb_cache_size: i64,
+    /// Has no effect, as in Alloy.
+    #[attr(default = 16384)]
+    symbols_map_size: i64,
+    /// Skips processes that match no target. If false, they are grouped under the service
+    /// `ebpf/unspecified`.
+    #[attr(default = true)]
+    targets_only: bool,
+    /// Has no effect: there are no probes.
+    #[attr(default)]
+    u_probe_links: Vec<String>,
+    /// Requests Node.js frames. See `python_enabled`.
+    #[attr]
+    v8_enabled: Option<bool>,
+    /// Has no effect.
+    #[attr(default)]
+    verbose_mode: bool,
+}
+
+/// Configures symbolization.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct DebugInfo {
+    /// Has no effect: no files are sent.
+    #[attr(default = 262144)]
+    cache_size: i64,
+    /// Symbolizes profiles locally. If false, Pyroscope needs the binaries.
+    #[attr(default = true)]
+    on_target_symbolization: bool,
+    /// Has no effect: no files are sent.
+    #[attr(default = 256)]
+    queue_size: i64,
+    /// Has no effect: no files are sent.
+    #[attr(default)]
+    strip_text_section: bool,
+    /// Has no effect: no files are sent.
+    #[attr(default)]
+    upload: bool,
+    /// Has no effect: no files are sent.
+    #[attr(default = 16)]
+    worker_num: i64,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        if self.collect_interval < Duration::from_secs(1) {
+            return Err(("collect_interval", "must be at least a second".to_owned()));
+        }
+        if self.sample_rate == 0 {
+            return Err(("sample_rate", "must be above zero".to_owned()));
+        }
+        const MODES: [&str; 5] = ["", "none", "label", "stackframe", "both"];
+        if !MODES.contains(&&*self.comm) {
+            let why = format!(
+                "invalid comm mode {:?}, valid values are: \"none\", \"label\", \"stackframe\", \"both\"",
+                self.comm
+            );
+            return Err(("comm", why));
+        }
+        Ok(())
+    }
+
+    fn warnings(&self) -> Vec<(&'static str, String)> {
+        let interpreters = [
+            ("python_enabled", self.python_enabled),
+            ("ruby_enabled", self.ruby_enabled),
+            ("perl_enabled", self.perl_enabled),
+            ("php_enabled", self.php_enabled),
+            ("hotspot_enabled", self.hotspot_enabled),
+            ("v8_enabled", self.v8_enabled),
+            ("dotnet_enabled", self.dotnet_enabled),
+        ];
+        // One warning covers all interpreters.
+        let no_interpreters = "has no effect: frames of Python, Ruby, Perl, PHP, Java, Node.js and \
+                               .NET are shown as those of the interpreter";
+        let wanted = interpreters
+            .into_iter()
+            .find(|(_, wanted)| *wanted == Some(true))
+            .map(|(name, _)| (name, no_interpreters));
+        let no_probes = "has no effect: only on-CPU time is profiled";
+        let rest = [
+            (
+                "go_enabled",
+                !self.go_enabled,
+                "has no effect: functions of Go are always named",
+            ),
+            ("load_probe", self.load_probe, no_probes),
+            ("off_cpu_threshold", self.off_cpu_threshold > 0.0, no_probes),
+            ("probe_links", !self.probe_links.is_empty(), no_probes),
+            ("u_probe_links", !self.u_probe_links.is_empty(), no_probes),
+            (
+                "debug_info",
+                self.debug_info.upload,
+                "has no effect with upload: upload debug information to Pyroscope itself",
+            ),
+        ];
+        let rest = rest.into_iter().filter(|(_, is_set, _)| *is_set);
+        let rest = rest.map(|(name, _, why)| (name, why));
+        let all = wanted.into_iter().chain(rest);
+        all.map(|(name, why)| (name, why.to_owned())).collect()
+    }
+
+    fn look(&self) -> Look {
+        Look {
+            demangle: match self.demangle.as_str() {
+                "none" => Demangle::None,
+                "simplified" => Demangle::Simplified,
+                "templates" => Demangle::Templates,
+                // Alloy treats any other value as `full`.
+                _ => Demangle::Full,
+            },
+            with_names: self.debug_info.on_target_symbolization,
+            with_addresses: self.reporter_unsymbolized_stubs,
+            with_kernel: self.kernel_frames,
+            with_pids: self.pid_label,
+            threads_are_labels: matches!(self.comm.as_str(), "label" | "both"),
+            threads_are_frames: matches!(self.comm.as_str(), "stackframe" | "both"),
+        }
+    }
+}
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// The profiler of one configuration.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    targets: Targets,
+    ctx: ComponentContext,
+}
+
+/// State kept across reloads, so that sampling continues when targets change.
+#[derive(Default)]
+struct Kept(Mutex<Option<Sampling>>);
+
+/// A running sampling session.
+struct Sampling {
+    profiler: Profiler,
+    rate: u32,
+    with_threads: bool,
+    /// When profiles were made last.
+    since: Instant,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self {
+            targets: Targets::new(&arguments.targets, !arguments.targets_only),
+            arguments,
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    fn debug_info(&self) -> Vec<(&'static str, Object)> {
+        let all = self.targets.labels().iter();
+        let all = all.map(|labels| {
+            let labels = labels.iter();
+            let labels = labels.map(|(name, value)| (name, Value::from(value)));
+            let mut shown = Object::default();
+            shown.insert("labels", Value::object(labels));
+            ("target", shown)
+        });
+        all.collect()
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let (id, useless) = (self.ctx.id(), self.targets.useless);
+        if useless > 0 {
+            tracing::warn!(
+                component = %id,
+                "skipping {useless} targets that specify neither a process nor a container"
+            );
+        }
+        let meters = Meters::new(&self.ctx);
+        meters.targets.set(self.targets.labels().len() as i64);
+        let kept: Arc<Kept> = self.ctx.reload_state();
+        if self.targets.labels().is_empty() {
+            kept.put(None);
+            stop.cancelled().await;
+            return Ok(());
+        }
+        let outlet = Outlet::new(&self.ctx, fanout(&self.arguments.forward_to).of(&self.ctx));
+        // Forwarding has one interval to finish; further snapshots are dropped, not queued.
+        let (sender, mut receiver) = mpsc::channel(1);
+        let (this, token, dropped) = (self.clone(), stop.clone(), meters.dropped.clone());
+        let sampling =
+            tokio::task::spawn_blocking(move || this.sample(&kept, &sender, &dropped, &token));
+        while let Some((taken, times)) = receiver.recv().await {
+            self.forward(taken, times, &outlet, &meters, &stop).await;
+        }
+        let ended = sampling.await.map_err(|error| error.to_string())?;
+        ended.inspect_err(|_| {
+            meters.failed.inc();
+        })
+    }
+}
+
+impl Component {
+    /// Reads samples until stopped. Runs on a dedicated thread.
+    fn sample(
+        &self,
+        kept: &Kept,
+        sender: &mpsc::Sender<(Snapshot, Times)>,
+        dropped: &Counter,
+        stop: &CancellationToken,
+    ) -> Result<(), String> {
+        let arguments = &self.arguments;
+        let with_threads = !matches!(arguments.comm.as_str(), "" | "none");
+        let left = kept
+            .put(None)
+            .filter(|left| left.rate == arguments.sample_rate && left.with_threads == with_threads);
+        let mut sampling = match left {
+            Some(left) => left,
+            None => Sampling {
+                profiler: Profiler::start(arguments.sample_rate, with_threads)
+                    .map_err(|error| explain(&error))?,
+                rate: arguments.sample_rate,
+                with_threads,
+                since: Instant::now(),
+            },
+        };
+        let pause = sampling.profiler.pause().min(PAUSE_MAX);
+        while !stop.is_cancelled() {
+            sampling
+                .profiler
+                .read(|pid, container| self.targets.find(pid, container).is_some());
+            let duration = sampling.since.elapsed();
+            if duration >= arguments.collect_interval {
+                sampling.since += duration;
+                let taken = sampling.profiler.take();
+                let times = Times {
+                    taken: clock::nanoseconds().saturating_sub(duration.as_nanos() as u64),
+                    duration: duration.as_nanos() as u64,
+                    period: 0,
+                };
+                if sender.try_send((taken, times)).is_err() {
+                    dropped.inc();
+                }
+            }
+            std::thread::sleep(pause);
+        }
+        kept.put(Some(sampling));
+        Ok(())
+    }
+
+    async fn forward(
+        self: &Arc<Self>,
+        taken: Snapshot,
+        times: Times,
+        outlet: &Outlet,
+        meters: &Meters,
+        stop: &CancellationToken,
+    ) {
+        meters.lost.inc_by(taken.lost);
+        self.ctx.report(health(&taken));
+        let this = self.clone();
+        let period = Duration::from_secs(1) / self.arguments.sample_rate;
+        let work = move || {
+            let made = profiles::make(&taken, &this.targets, this.arguments.look(), times, period);
+            let pack = |made: Made| {
+                (
+                    made.target,
+                    made.samples,
+                    Codec::Gzip.compress(&made.profile),
+                )
+            };
+            made.into_iter().map(pack).collect::<Vec<_>>()
+        };
+        // Compression is slow even for small profiles, so always offload it.
+        let Ok(made) = offload(usize::MAX, work).await else {
+            return;
+        };
+        if made.is_empty() {
+            return;
+        }
+        let mut profiles = Vec::with_capacity(made.len());
+        let mut length = 0;
+        for (target, samples, bytes) in made {
+            let labels = self.targets.labels()[target].clone();
+            meters.count(labels.get(SERVICE_NAME), samples, &bytes);
+            length += bytes.len() as u64;
+            let id = String::new();
+            let content = Content::Pprof { id, bytes };
+            profiles.push(Profile { labels, content });
+        }
+        let count = profiles.len() as u64;
+        let batch = Batch {
+            context: Context::default(),
+            payload: Payload::Pyroscope(Pyroscope::new(profiles)),
+        };
+        let patience = self.arguments.collect_interval;
+        if let Err(refusal) = outlet.forward(&batch, length, patience, stop).await {
+            meters.dropped.inc_by(count);
+            let component = self.ctx.id();
+            tracing::error!(%component, "{count} profiles are dropped, no component accepted them: {refusal}");
+        }
+    }
+}
+
+impl Kept {
+    /// Stores a session and returns the previous one.
+    fn put(&self, sampling: Option<Sampling>) -> Option<Sampling> {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut *kept, sampling)
+    }
+}
+
+/// Explains why sampling failed to start and how to fix it.
+fn explain(error: &Error) -> String {
+    let what = "failed to start CPU sampling";
+    match error.kind() {
+        ErrorKind::PermissionDenied => format!(
+            "{what}: {error}. Run as root, or with the capabilities PERFMON and SYS_PTRACE, and with a seccomp \
+             profile that allows perf_event_open; or set the sysctl kernel.perf_event_paranoid to 0"
+        ),
+        _ => format!("{what}: {error}. The kernel must support perf events"),
+    }
+}
+
+/// Derives component health from a snapshot.
+fn health(taken: &Snapshot) -> Health {
+    match taken.outside > 0 && taken.profiles.is_empty() {
+        true => Health::unhealthy(
+            "the sampled processes are in another PID namespace: run in the host PID namespace \
+             (hostPID: true in Kubernetes, --pid=host in Docker)",
+        ),
+        false => Health::healthy("samples are taken"),
+    }
+}
+
+/// Labels of the per-service metrics.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ServiceLabels {
+    component_id: String,
+    service_name: String,
+}
+
+/// Alloy's metrics of this component, and one for samples.
+struct Meters {
+    component_id: String,
+    targets: Gauge,
+    failed: Counter,
+    dropped: Counter,
+    lost: Counter,
+    profiles: Family<ServiceLabels, Counter>,
+    bytes: Family<ServiceLabels, Counter>,
+    samples: Family<ServiceLabels, Counter>,
+}
+
+impl Meters {
+    /// Registers the metrics and counts a new session.
+    fn new(ctx: &ComponentContext) -> Self {
+        let metrics = ctx.services().metrics();
+        let sessions = "Number of profiling sessions started";
+        counter(ctx, "pyroscope_ebpf_profiling_sessions", sessions).inc();
+        Self {
+            component_id: ctx.id().to_string(),
+            targets: gauge(
+                ctx,
+                "pyroscope_ebpf_active_targets",
+                "Number of targets being profiled",
+            ),
+            failed: counter(
+                ctx,
+                "pyroscope_ebpf_profiling_sessions_failing",
+                "Number of profiling sessions that failed to start",
+            ),
+            dropped: counter(
+                ctx,
+                "pyroscope_ebpf_pprofs_dropped",
+                "Profiles that no component accepted before the next were due",
+            ),
+            lost: counter(
+                ctx,
+                "corten_profiler_dropped_samples",
+                "Number of samples dropped because a buffer was full or the process had exited",
+            ),
+            profiles: metrics.family("pyroscope_ebpf_pprofs", "Number of profiles collected"),
+            bytes: metrics.family("pyroscope_ebpf_pprof_bytes", "Bytes of profiles"),
+            samples: metrics.family("pyroscope_ebpf_pprof_samples", "Samples in profiles"),
+        }
+    }
+
+    fn count(&self, service: Option<&str>, samples: u64, profile: &Bytes) {
+        let labels = ServiceLabels {
+            component_id: self.component_id.clone(),
+            service_name: service.unwrap_or_default().to_owned(),
+        };
+        self.profiles.get_or_create(&labels).inc();
+        self.bytes
+            .get_or_create(&labels)
+            .inc_by(profile.len() as u64);
+        self.samples.get_or_create(&labels).inc_by(samples);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::testing::{decode, warnings};
+
+    use super::*;
+
+    fn taken(outside: u64) -> Snapshot {
+        Snapshot {
+            frames: Vec::new(),
+            profiles: Vec::new(),
+            lost: 0,
+            outside,
+        }
+    }
+
+    #[test]
+    fn validates_arguments_like_alloy() {
+        for (text, words) in [
+            ("sample_rate = 0", "above zero"),
+            ("collect_interval = \"1ms\"", "at least a second"),
+            ("comm = \"all\"", "invalid comm mode \"all\""),
+        ] {
+            let decoded = decode::<Arguments>(&format!("forward_to = []\n{text}"));
+            let error = decoded.unwrap_err().to_string();
+            assert!(error.contains(words), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn warns_about_unsupported_options() {
+        let found = |text: &str| warnings::<Arguments>(&format!("forward_to = []\n{text}"));
+        assert!(found("").is_empty());
+        assert!(found("python_enabled = false").is_empty());
+        let all = found("python_enabled = true\nruby_enabled = true\nprobe_links = [\"a\"]");
+        assert_eq!(all.len(), 2, "{all:?}");
+    }
+
+    #[test]
+    fn permission_errors_explain_the_fix() {
+        let why = explain(&ErrorKind::PermissionDenied.into());
+        for word in ["PERFMON", "seccomp", "perf_event_paranoid"] {
+            assert!(why.contains(word), "{why}");
+        }
+        assert!(health(&taken(1)).message.contains("hostPID"));
+        assert_eq!(health(&taken(0)).message, "samples are taken");
+    }
+}

@@ -1,0 +1,337 @@
+//! Builds a profile per target from sampled stacks.
+
+use std::{borrow::Cow, collections::HashMap, time::Duration};
+
+use profiler::{Demangle, Frame, Origin, Snapshot, Stack};
+use protos::pprof::{Mapping, ProfileBuilder, Times};
+
+use super::targets::Targets;
+
+/// Profile rendering options.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Look {
+    pub(super) demangle: Demangle,
+    /// Whether to symbolize functions locally.
+    pub(super) with_names: bool,
+    /// Whether to report unsymbolized frames by address.
+    pub(super) with_addresses: bool,
+    pub(super) with_kernel: bool,
+    pub(super) with_pids: bool,
+    /// Whether thread names are added as labels, and as root frames.
+    pub(super) threads_are_labels: bool,
+    pub(super) threads_are_frames: bool,
+}
+
+/// A profile that was made.
+pub(super) struct Made {
+    /// The index of its target.
+    pub(super) target: usize,
+    pub(super) samples: u64,
+    pub(super) profile: Vec<u8>,
+}
+
+/// Builds a profile for each sampled target. `period` is the sampling period.
+pub(super) fn make(
+    taken: &Snapshot,
+    targets: &Targets,
+    look: Look,
+    mut times: Times,
+    period: Duration,
+) -> Vec<Made> {
+    times.period = period.as_nanos() as u64;
+    let mut makings: HashMap<usize, Making<'_>> = HashMap::new();
+    for profile in &taken.profiles {
+        // The target may be gone meanwhile.
+        let Some(target) = targets.find(profile.pid, profile.container.as_deref()) else {
+            continue;
+        };
+        let making = makings.entry(target);
+        let making = making.or_insert_with(|| Making::new(&taken.frames, look));
+        for stack in &profile.stacks {
+            making.add(profile.pid, stack, times.period);
+        }
+    }
+    let makings = makings.into_iter();
+    let made = makings.map(|(target, making)| Made {
+        target,
+        samples: making.samples,
+        profile: making.maker.finish(times),
+    });
+    made.collect()
+}
+
+/// Builds one profile from all samples.
+pub(super) fn whole(taken: &Snapshot, look: Look, mut times: Times, period: Duration) -> Vec<u8> {
+    times.period = period.as_nanos() as u64;
+    let mut making = Making::new(&taken.frames, look);
+    for profile in &taken.profiles {
+        for stack in &profile.stacks {
+            making.add(profile.pid, stack, times.period);
+        }
+    }
+    making.maker.finish(times)
+}
+
+/// The profile of a target.
+struct Making<'t> {
+    frames: &'t [Frame],
+    look: Look,
+    maker: ProfileBuilder,
+    samples: u64,
+    /// IDs of the entries already added to the profile.
+    locations: HashMap<u32, u64>,
+    threads: HashMap<String, u64>,
+    binaries: HashMap<&'t str, u64>,
+}
+
+impl<'t> Making<'t> {
+    fn new(frames: &'t [Frame], look: Look) -> Self {
+        Self {
+            frames,
+            look,
+            maker: ProfileBuilder::new("cpu", "nanoseconds"),
+            samples: 0,
+            locations: HashMap::new(),
+            threads: HashMap::new(),
+            binaries: HashMap::new(),
+        }
+    }
+
+    fn add(&mut self, pid: u32, stack: &Stack, period: u64) {
+        let mut locations = Vec::with_capacity(stack.frames.len() + 1);
+        for number in stack.frames.iter() {
+            let is_kernel = matches!(self.frames[*number as usize].origin, Origin::Kernel);
+            if self.look.with_kernel || !is_kernel {
+                locations.push(self.location(*number));
+            }
+        }
+        let thread = stack.thread.as_deref().unwrap_or_default();
+        if self.look.threads_are_frames && !thread.is_empty() {
+            locations.push(self.thread(thread));
+        }
+        let pid = pid.to_string();
+        let mut labels = Vec::new();
+        if self.look.threads_are_labels && !thread.is_empty() {
+            labels.push(("comm", thread));
+        }
+        if self.look.with_pids {
+            labels.push(("pid", &*pid));
+        }
+        self.samples += stack.samples;
+        let value = stack.samples * period;
+        self.maker.sample(&locations, value, &labels);
+    }
+
+    fn location(&mut self, number: u32) -> u64 {
+        if let Some(location) = self.locations.get(&number) {
+            return *location;
+        }
+        let frames = self.frames;
+        let frame = &frames[number as usize];
+        let mapping = self.mapping(&frame.origin);
+        let name = name(frame, self.look);
+        let function = name.map(|name| self.maker.function(&name));
+        let location = self.maker.location(mapping, frame.address, function);
+        self.locations.insert(number, location);
+        location
+    }
+
+    fn mapping(&mut self, origin: &'t Origin) -> u64 {
+        let is_named = self.look.with_names;
+        let (key, mapping) = match origin {
+            Origin::Binary(binary) => {
+                let mapping = Mapping {
+                    start: binary.start,
+                    end: binary.end,
+                    offset: binary.offset,
+                    path: &binary.path,
+                    build_id: &binary.build_id,
+                    is_named,
+                };
+                let key = match &*binary.build_id {
+                    "" => &*binary.path,
+                    build_id => build_id,
+                };
+                (key, mapping)
+            }
+            Origin::Kernel => {
+                let mapping = Mapping {
+                    end: u64::MAX,
+                    path: "[kernel]",
+                    is_named: true,
+                    ..Mapping::default()
+                };
+                (mapping.path, mapping)
+            }
+            Origin::Unknown => return 0,
+        };
+        if let Some(number) = self.binaries.get(key) {
+            return *number;
+        }
+        let number = self.maker.mapping(mapping);
+        self.binaries.insert(key, number);
+        number
+    }
+
+    fn thread(&mut self, name: &str) -> u64 {
+        if let Some(location) = self.threads.get(name) {
+            return *location;
+        }
+        let function = self.maker.function(name);
+        let location = self.maker.location(0, 0, Some(function));
+        self.threads.insert(name.to_owned(), location);
+        location
+    }
+}
+
+/// Returns a frame's name, falling back to the name of its binary.
+fn name(frame: &Frame, look: Look) -> Option<Cow<'_, str>> {
+    let binary = match &frame.origin {
+        Origin::Binary(binary) => binary,
+        Origin::Kernel => {
+            let name = frame.function.as_deref();
+            return Some(name.unwrap_or("[kernel]").into());
+        }
+        Origin::Unknown => {
+            let name = frame.function.as_deref();
+            return Some(name.unwrap_or("[unknown]").into());
+        }
+    };
+    if !look.with_names {
+        return None;
+    }
+    if let Some(name) = &frame.function {
+        return Some(look.demangle.name(name).into());
+    }
+    let path = &binary.path;
+    if look.with_addresses {
+        return Some(format!("$ {path} + {:#x}", frame.address).into());
+    }
+    let name = path.rsplit('/').next().unwrap_or_default();
+    // Kernel-provided mappings are already in brackets.
+    Some(format!("[{}]", name.trim_matches(['[', ']'])).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use engine::discovery::Target;
+    use profiler::{Binary, Profile};
+    use protos::{Fields, Value};
+
+    use super::*;
+
+    const LOOK: Look = Look {
+        demangle: Demangle::Simplified,
+        with_names: true,
+        with_addresses: false,
+        with_kernel: true,
+        with_pids: false,
+        threads_are_labels: false,
+        threads_are_frames: false,
+    };
+
+    /// What two processes in one container and another did.
+    fn taken() -> Snapshot {
+        let binary = Arc::new(Binary {
+            path: "/usr/lib/libx.so".into(),
+            build_id: "ab".into(),
+            start: 0x1000,
+            end: 0x2000,
+            offset: 0,
+        });
+        let frame = |function: Option<&str>, origin| Frame {
+            address: 0x1234,
+            function: function.map(Arc::from),
+            origin,
+        };
+        let stack = |frames: &[u32], samples| Stack {
+            frames: frames.into(),
+            thread: Some("worker".into()),
+            samples,
+        };
+        let profile = |pid, container: &str, stacks| Profile {
+            pid,
+            container: Some(container.into()),
+            stacks,
+        };
+        Snapshot {
+            frames: vec![
+                frame(Some("schedule"), Origin::Kernel),
+                frame(Some("_ZN1a1bEv"), Origin::Binary(binary.clone())),
+                frame(None, Origin::Binary(binary)),
+                frame(None, Origin::Unknown),
+            ],
+            profiles: vec![
+                profile(1, "one", vec![stack(&[0, 1, 2], 3)]),
+                profile(2, "one", vec![stack(&[1, 3], 1)]),
+                profile(3, "two", vec![stack(&[3], 1)]),
+            ],
+            lost: 0,
+            outside: 0,
+        }
+    }
+
+    /// The texts of the one profile that is made, and how many samples it counts.
+    fn texts(look: Look) -> (Vec<String>, u64) {
+        let targets = Targets::new(&[Target::new([("__container_id__", "one")])], false);
+        let period = Duration::from_millis(10);
+        let made = make(&taken(), &targets, look, Times::default(), period);
+        assert_eq!(made.len(), 1, "of the other container there is no target");
+        protos::pprof::check(&made[0].profile).unwrap();
+        let texts = Fields::new(&made[0].profile).filter_map(|field| match field.value {
+            Value::Bytes(text) if field.number == 6 => {
+                Some(String::from_utf8(text.to_vec()).unwrap())
+            }
+            _ => None,
+        });
+        (texts.collect(), made[0].samples)
+    }
+
+    #[test]
+    fn processes_of_a_target_are_one_profile() {
+        let (texts, samples) = texts(LOOK);
+        assert_eq!(samples, 4);
+        for name in ["schedule", "a::b", "[libx.so]", "[unknown]", "ab"] {
+            assert!(texts.iter().any(|text| text == name), "{name} in {texts:?}");
+        }
+        assert!(!texts.iter().any(|text| text == "worker"));
+    }
+
+    #[test]
+    fn applies_rendering_options() {
+        let look = Look {
+            demangle: Demangle::None,
+            with_addresses: true,
+            with_kernel: false,
+            with_pids: true,
+            threads_are_frames: true,
+            ..LOOK
+        };
+        let (named, _) = texts(look);
+        for name in [
+            "_ZN1a1bEv",
+            "$ /usr/lib/libx.so + 0x1234",
+            "pid",
+            "2",
+            "worker",
+        ] {
+            assert!(named.iter().any(|text| text == name), "{name} in {named:?}");
+        }
+        assert!(
+            !named
+                .iter()
+                .any(|text| text == "schedule" || text == "comm")
+        );
+        let (unnamed, _) = texts(Look {
+            with_names: false,
+            ..LOOK
+        });
+        assert!(
+            !unnamed
+                .iter()
+                .any(|text| text.contains("a::b") || text == "[libx.so]")
+        );
+    }
+}

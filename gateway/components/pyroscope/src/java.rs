@@ -1,0 +1,464 @@
+//! Continuously profiles Java processes on this host with async-profiler.
+//!
+//! ```alloy
+//! discovery.process "all" { }
+//!
+//! discovery.relabel "java" {
+//!     targets = discovery.process.all.targets
+//!
+//!     rule {
+//!         source_labels = ["__meta_process_exe"]
+//!         action        = "keep"
+//!         regex         = ".*/java$"
+//!     }
+//! }
+//!
+//! pyroscope.java "default" {
+//!     targets    = discovery.relabel.java.output
+//!     forward_to = [pyroscope.write.default.receiver]
+//! }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://127.0.0.1:4040"
+//!     }
+//! }
+//! ```
+//!
+//! The container image includes [async-profiler](https://github.com/async-profiler/async-profiler). Elsewhere, install
+//! it so that `asprof` is in `PATH`, or set `dist`. Corten must run as root or as the user of the processes, and must
+//! be able to see them (`--pid=host` in a container). Recordings are sent in Java Flight Recorder format and converted
+//! by Pyroscope, whereas Alloy converts them before sending.
+
+mod files;
+mod profiler;
+
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use common::{meters::counter, scrape::outlet::Outlet};
+use engine::{
+    batch::{Batch, Codec, Content, Context, Labels, Payload, Profile, Pyroscope},
+    discovery::Target,
+    graph::{self, ComponentContext, Health},
+};
+use futures::future::join_all;
+use profiler::Profiler;
+use prometheus_client::metrics::counter::Counter;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    ProfilesReceiver, fanout,
+    labels::{NAME, SERVICE_NAME},
+    service,
+};
+
+/// The label that contains the process ID.
+const PID: &str = "__process_pid__";
+
+/// Delay before retrying a process that could not be profiled.
+const PAUSE: Duration = Duration::from_secs(15);
+
+/// The multipart boundary.
+const BOUNDARY: &str = "corten-java-flight-recording";
+
+/// Arguments of `pyroscope.java`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// Receivers to forward profiles to.
+    #[attr]
+    forward_to: Vec<ProfilesReceiver>,
+    /// Processes to profile, identified by `__process_pid__` as set by `discovery.process`.
+    #[attr]
+    targets: Vec<Target>,
+    /// The async-profiler directory, containing `bin/asprof` and `lib/libasyncProfiler.so`.
+    #[attr(default)]
+    dist: String,
+    /// Temporary directory for async-profiler.
+    #[attr(
+        default = "/tmp",
+        unused = "async-profiler is not unpacked: it has to be installed"
+    )]
+    tmp_dir: String,
+    /// Configures the profiler.
+    #[block(default)]
+    profiling_config: ProfilingConfig,
+}
+
+/// Configures the profiler.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct ProfilingConfig {
+    /// Bytes allocated between samples. An empty string disables allocation profiling.
+    #[attr(default = "512k")]
+    alloc: String,
+    /// Enables CPU profiling.
+    #[attr(default = true)]
+    cpu: bool,
+    /// Arguments for `asprof start`. They replace all other settings in this block except
+    /// `interval`.
+    #[attr(default)]
+    custom_arguments: Vec<String>,
+    /// The CPU profiling event, such as `itimer`, `cpu` or `wall`.
+    #[attr(default = "itimer")]
+    event: String,
+    /// How long a recording is.
+    #[attr(default = "60s")]
+    interval: Duration,
+    /// Minimum lock wait to record. An empty string disables lock profiling.
+    #[attr(default = "10ms")]
+    lock: String,
+    /// Level of async-profiler's logs in the process output: `TRACE`, `DEBUG`, `INFO`, `WARN`, `ERROR`, `NONE`.
+    #[attr(default = "INFO")]
+    log_level: String,
+    /// Profiles each thread separately.
+    #[attr(default = false)]
+    per_thread: bool,
+    /// Suppresses async-profiler's messages.
+    #[attr(default = false, unused = "set log_level instead")]
+    quiet: bool,
+    /// CPU samples per second.
+    #[attr(default = 100)]
+    sample_rate: u32,
+    /// Samples allocations when a thread gets a new thread-local allocation buffer.
+    #[attr(default = false)]
+    tlab: bool,
+}
+
+type Wrong = (&'static str, String);
+
+impl ProfilingConfig {
+    fn check(&self) -> Result<(), Wrong> {
+        if self.interval < Duration::from_secs(1) {
+            return Err(("interval", "must be at least a second".to_owned()));
+        }
+        if !self.custom_arguments.is_empty() {
+            return Ok(());
+        }
+        if self.sample_rate == 0 {
+            return Err(("sample_rate", "must be above zero".to_owned()));
+        }
+        if self.tlab && self.alloc.is_empty() {
+            Err(("tlab", "needs alloc".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the options for `asprof start`, excluding the file and PID.
+    fn options(&self) -> Vec<String> {
+        let mut options = self.custom_arguments.clone();
+        if options.is_empty() {
+            let mut add = |given: bool, more: &[&str]| {
+                if given {
+                    options.extend(more.iter().map(|option| (*option).to_owned()));
+                }
+            };
+            let nanoseconds = (1_000_000_000 / self.sample_rate.max(1)).to_string();
+            add(self.cpu, &["-e", &self.event]);
+            add(self.cpu && self.per_thread, &["-t"]);
+            add(self.cpu, &["-i", &nanoseconds]);
+            add(!self.alloc.is_empty(), &["--alloc", &self.alloc]);
+            add(!self.alloc.is_empty() && self.tlab, &["--tlab"]);
+            add(!self.lock.is_empty(), &["--lock", &self.lock]);
+            add(!self.log_level.is_empty(), &["-L", &self.log_level]);
+        }
+        options
+    }
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), Wrong> {
+        match self.dist.is_empty() || PathBuf::from(&self.dist).is_absolute() {
+            true => Ok(()),
+            false => Err(("dist", "must be an absolute path".to_owned())),
+        }
+    }
+
+    /// Each process once, with its target.
+    fn processes(&self) -> Vec<(u32, &Target)> {
+        let mut processes: Vec<(u32, &Target)> = Vec::new();
+        for target in &self.targets {
+            let pid = target.get(PID).unwrap_or_default();
+            match pid.parse() {
+                Ok(pid) if processes.iter().any(|(known, _)| *known == pid) => {}
+                Ok(pid) => processes.push((pid, target)),
+                Err(_) => tracing::error!("a target has no process in {PID}: {pid:?}"),
+            }
+        }
+        processes
+    }
+}
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// Recordings of processes.
+pub struct Component {
+    arguments: Arguments,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        Ok(Self { arguments, ctx })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let arguments = &self.arguments;
+        let processes = arguments.processes();
+        let profiler = if processes.is_empty() {
+            None
+        } else {
+            self.profiler(&stop).await
+        };
+        let Some(profiler) = profiler else {
+            stop.cancelled().await;
+            return Ok(());
+        };
+        let recorder = Recorder {
+            profiler,
+            config: &arguments.profiling_config,
+            outlet: Outlet::new(&self.ctx, fanout(&arguments.forward_to)),
+            forwarded: counter(
+                &self.ctx,
+                "pyroscope_forwarded_entries",
+                "Number of profiles forwarded",
+            ),
+            ctx: &self.ctx,
+        };
+        let recordings = processes
+            .into_iter()
+            .map(|(pid, target)| recorder.follow(pid, labels(target), &stop));
+        join_all(recordings).await;
+        stop.cancelled().await;
+        Ok(())
+    }
+}
+
+impl Component {
+    /// Waits until async-profiler is installed. Only profiling waits, so the rest of the
+    /// configuration works on hosts without it.
+    async fn profiler(&self, stop: &CancellationToken) -> Option<Profiler> {
+        let mut said = String::new();
+        loop {
+            match Profiler::find(&self.arguments.dist) {
+                Ok(profiler) => {
+                    self.ctx.report(Health::healthy("measures processes"));
+                    return Some(profiler);
+                }
+                Err(why) if why != said => {
+                    tracing::error!(component = %self.ctx.id(), "{why}");
+                    self.ctx.report(Health::unhealthy(why.clone()));
+                    said = why;
+                }
+                Err(_) => {}
+            }
+            if timeout(PAUSE, stop.cancelled()).await.is_ok() {
+                return None;
+            }
+        }
+    }
+}
+
+/// Records processes.
+struct Recorder<'r> {
+    profiler: Profiler,
+    config: &'r ProfilingConfig,
+    outlet: Outlet,
+    forwarded: Counter,
+    ctx: &'r ComponentContext,
+}
+
+impl Recorder<'_> {
+    /// Records repeatedly until the process exits.
+    async fn follow(&self, pid: u32, labels: Labels, stop: &CancellationToken) {
+        let mut said = String::new();
+        while !stop.is_cancelled() {
+            let recorded = self.record(pid, &labels, stop).await;
+            if !files::is_there(pid) {
+                return;
+            }
+            let pause = match recorded {
+                Ok(()) => Duration::ZERO,
+                Err(why) => {
+                    let message = format!("process {pid} cannot be measured: {why}");
+                    if message != said {
+                        tracing::error!("{message}");
+                        self.ctx.report(Health::unhealthy(message.clone()));
+                        said = message;
+                    }
+                    PAUSE
+                }
+            };
+            if pause.is_zero() && !said.is_empty() {
+                said.clear();
+                self.ctx.report(Health::healthy("measures processes"));
+            }
+            let _ = timeout(pause, stop.cancelled()).await;
+        }
+    }
+
+    /// Makes one recording. An interrupted recording is still forwarded.
+    async fn record(
+        &self,
+        pid: u32,
+        labels: &Labels,
+        stop: &CancellationToken,
+    ) -> Result<(), String> {
+        let from = SystemTime::now();
+        let interval = self.config.interval;
+        let options = self.config.options();
+        let recording = self.profiler.start(pid, &options, interval).await?;
+        let _ = timeout(interval, stop.cancelled()).await;
+        let bytes = recording.finish().await?;
+        let seconds = |time: SystemTime| {
+            let since = time.duration_since(UNIX_EPOCH);
+            since.unwrap_or_default().as_secs()
+        };
+        let times = (seconds(from), seconds(SystemTime::now()));
+        let profile = profile(labels, &bytes, times, self.config.sample_rate);
+        let length = profile.content.bytes().len() as u64;
+        let batch = Batch {
+            context: Context::default(),
+            payload: Payload::Pyroscope(Pyroscope::new(vec![profile])),
+        };
+        // The next recording waits, because this one is not stored anywhere else.
+        let taken = self.outlet.forward(&batch, length, interval, stop).await;
+        taken.map_err(|refusal| {
+            format!("a recording is dropped, no component accepted it: {refusal}")
+        })?;
+        self.forwarded.inc();
+        Ok(())
+    }
+}
+
+/// Returns the labels of a target's profiles.
+fn labels(target: &Target) -> Labels {
+    let shown = target.iter();
+    let shown = shown.filter(|(name, value)| !name.starts_with("__") && !value.is_empty());
+    let mut labels: Labels = shown.collect();
+    if labels.get(SERVICE_NAME).is_none() {
+        labels.set(SERVICE_NAME, service::name(target, "java/"));
+    }
+    let service = labels.get(SERVICE_NAME).unwrap_or_default().to_owned();
+    labels.set(NAME, service);
+    for (name, value) in [
+        ("otel.scope.name", "corten/pyroscope.java"),
+        ("otel.scope.version", env!("CARGO_PKG_VERSION")),
+    ] {
+        if labels.get(name).is_none() {
+            labels.set(name, value);
+        }
+    }
+    labels
+}
+
+/// Wraps a recording in a Pyroscope ingest request.
+fn profile(labels: &Labels, recording: &[u8], (from, until): (u64, u64), rate: u32) -> Profile {
+    let head = format!(
+        "--{BOUNDARY}\r\nContent-Disposition: form-data; name=\"jfr\"; filename=\"jfr\"\r\n\
+         Content-Type: application/octet-stream\r\n\r\n"
+    );
+    let end = format!("\r\n--{BOUNDARY}--\r\n");
+    let packed = Codec::Gzip.compress(recording);
+    let body = [head.as_bytes(), &packed, end.as_bytes()].concat();
+    Profile {
+        labels: labels.clone(),
+        content: Content::Ingest {
+            query: format!(
+                "format=jfr&spyName=corten.java&sampleRate={rate}&from={from}&until={until}"
+            ),
+            content_type: format!("multipart/form-data; boundary={BOUNDARY}"),
+            body: Bytes::from(body),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::testing::decode;
+    use engine::{batch::MemoryBudget, services::Services, telemetry::Logs};
+
+    use super::*;
+
+    fn options(config: &str) -> Result<String, String> {
+        let text = format!("forward_to = []\ntargets = []\nprofiling_config {{\n{config}\n}}");
+        let arguments = decode::<Arguments>(&text)?;
+        Ok(arguments.profiling_config.options().join(" "))
+    }
+
+    #[test]
+    fn profiler_options_match_alloy() {
+        for (config, expected) in [
+            ("", "-e itimer -i 10000000 --alloc 512k --lock 10ms -L INFO"),
+            (
+                "event = \"wall\"\nper_thread = true\nsample_rate = 50\ntlab = true\nlock = \"\"",
+                "-e wall -t -i 20000000 --alloc 512k --tlab -L INFO",
+            ),
+            ("cpu = false\nalloc = \"\"", "--lock 10ms -L INFO"),
+            ("custom_arguments = [\"-e\", \"cpu,alloc\"]", "-e cpu,alloc"),
+        ] {
+            assert_eq!(options(config).unwrap(), expected, "{config}");
+        }
+        for (bad, part) in [
+            ("sample_rate = 0", "above zero"),
+            ("interval = \"10ms\"", "a second"),
+            ("alloc = \"\"\ntlab = true", "needs alloc"),
+        ] {
+            let error = options(bad).unwrap_err();
+            assert!(error.contains(part), "{bad}: {error}");
+        }
+    }
+
+    #[test]
+    fn labels_are_those_of_the_target_and_its_service() {
+        let target = Target::new([
+            (PID, "7"),
+            ("__meta_kubernetes_namespace", "shop"),
+            ("__meta_kubernetes_pod_container_name", "cart"),
+            ("zone", "a"),
+        ]);
+        let labels = labels(&target);
+        assert_eq!(labels.get(SERVICE_NAME), Some("java/shop/cart"));
+        assert_eq!((labels.get("zone"), labels.get(PID)), (Some("a"), None));
+    }
+
+    #[tokio::test]
+    async fn missing_profiler_does_not_block_readiness() {
+        let text = "forward_to = []\ntargets = [{ __process_pid__ = \"7\" }]\ndist = \"/none\"";
+        let arguments = decode::<Arguments>(text).unwrap();
+        let services = Services::new(MemoryBudget::new(1 << 20), Logs::start());
+        let ctx = ComponentContext::alone("pyroscope.java.x", services);
+        let component = <Component as graph::Component>::build(arguments, ctx).unwrap();
+        let stop = CancellationToken::new();
+        stop.cancel();
+        // An error would keep the gateway from being ready.
+        let ended = graph::Component::run(Arc::new(component), stop).await;
+        assert_eq!(ended, Ok(()));
+    }
+
+    #[test]
+    fn each_process_is_measured_once() {
+        let text = "forward_to = []\ntargets = [\
+                    { __process_pid__ = \"7\" }, { __process_pid__ = \"7\", a = \"b\" }, { a = \"b\" }]";
+        let arguments = decode::<Arguments>(text).unwrap();
+        let processes = arguments.processes();
+        assert_eq!(processes.len(), 1);
+        assert_eq!(processes[0].0, 7);
+    }
+}

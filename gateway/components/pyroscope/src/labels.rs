@@ -1,0 +1,192 @@
+//! Profile labels and their `/ingest` encoding, `service{name=value,other=value}`.
+
+use engine::batch::Labels;
+
+/// The label with the type of a profile, or in `/ingest` with the service's name.
+pub(super) const NAME: &str = "__name__";
+
+/// The label that specifies whether Pyroscope must compute deltas.
+pub(super) const DELTA: &str = "__delta__";
+
+/// The label with the service's name.
+pub(super) const SERVICE_NAME: &str = "service_name";
+
+/// The label for the name that is not the service's, as in Alloy.
+const APP_NAME: &str = "app_name";
+
+/// Prefix of internal labels.
+const INTERNAL: &str = "__";
+
+/// Maximum labels per profile. Pyroscope's default is 30.
+pub(super) const LABELS_MAX: usize = 256;
+
+/// Maximum size of a label name or value. Pyroscope's default is 2048 bytes.
+pub(super) const LABEL_BYTES_MAX: usize = 16 << 10;
+
+/// Bytes of a bad label that are shown.
+const SHOWN_BYTES: usize = 50;
+
+/// Reads the text of a `name` parameter.
+///
+/// # Errors
+/// A message that describes the invalid name.
+pub(super) fn read(text: &str) -> Result<Labels, String> {
+    let (name, rest) = text.split_once('{').unwrap_or((text, ""));
+    let name = name.trim();
+    let is_name = |character: char| is_label(character) || matches!(character, '-' | '/');
+    if name.is_empty() {
+        return Err("the name of the service is missing".to_owned());
+    }
+    if !name.chars().all(is_name) {
+        return Err(format!("{:?} is not a valid service name", cut(name)));
+    }
+    let mut labels: Labels = [(NAME, name)].into_iter().collect();
+    let inside = rest.split('}').next().unwrap_or_default();
+    // Pairs without a value are skipped, as in Pyroscope.
+    for (name, value) in inside.split(',').filter_map(|pair| pair.split_once('=')) {
+        labels.set(name.trim(), value.trim());
+    }
+    Ok(labels)
+}
+
+/// The text of a `name` parameter. The name in front is the service's.
+pub(super) fn write(labels: &Labels) -> String {
+    let service = labels.get(SERVICE_NAME).or(labels.get(NAME));
+    let rest = labels
+        .iter()
+        .filter(|(name, value)| *name != NAME && !value.is_empty());
+    let rest: Vec<String> = rest
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    format!("{}{{{}}}", service.unwrap_or_default(), rest.join(","))
+}
+
+/// Ensures that a received profile has `service_name`. If it already does, its name becomes
+/// `app_name`, as in Alloy.
+pub(super) fn with_service(mut labels: Labels) -> Labels {
+    if let Some(name) = labels.get(NAME).map(str::to_owned) {
+        let other = match labels.get(SERVICE_NAME) {
+            None => SERVICE_NAME,
+            Some(_) => APP_NAME,
+        };
+        labels.set(other, name);
+    }
+    labels
+}
+
+/// Returns the labels to send to Pyroscope, including external labels.
+pub(super) fn shown(labels: &Labels, external: &Labels) -> Labels {
+    let kept = labels.iter().filter(|(name, value)| {
+        !value.is_empty() && (!name.starts_with(INTERNAL) || matches!(*name, NAME | DELTA))
+    });
+    kept.chain(external.iter()).collect()
+}
+
+/// Whether Pyroscope can take these labels.
+///
+/// # Errors
+/// A message that describes the invalid name.
+pub(super) fn check(labels: &Labels) -> Result<(), String> {
+    if labels.is_empty() {
+        return Err("the profile has no labels, and so no service".to_owned());
+    }
+    for (name, _) in labels.iter() {
+        if name.is_empty() || !name.chars().all(is_label) {
+            return Err(format!("{:?} is not a valid label name", cut(name)));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the number and size of labels.
+///
+/// # Errors
+/// If a limit is exceeded.
+pub(super) fn check_size<'l>(
+    labels: impl Iterator<Item = (&'l str, &'l str)>,
+) -> Result<(), String> {
+    for (number, (name, value)) in labels.enumerate() {
+        if number >= LABELS_MAX {
+            return Err(format!("the profile has more than {LABELS_MAX} labels"));
+        }
+        if name.len().max(value.len()) > LABEL_BYTES_MAX {
+            let name = cut(name);
+            return Err(format!(
+                "label {name:?} of the profile has more than {LABEL_BYTES_MAX} bytes"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn is_label(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '_' | '.')
+}
+
+fn cut(text: &str) -> &str {
+    &text[..text.floor_char_boundary(SHOWN_BYTES)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn labels(pairs: &[(&str, &str)]) -> Labels {
+        pairs.iter().copied().collect()
+    }
+
+    #[test]
+    fn names_are_read_as_pyroscope_reads_them() {
+        for (text, expected) in [
+            ("app", &[("__name__", "app")][..]),
+            ("my/app.cpu{}", &[("__name__", "my/app.cpu")]),
+            (
+                " app { a = b=c , d.e = f g, h } ",
+                &[("__name__", "app"), ("a", "b=c"), ("d.e", "f g")],
+            ),
+        ] {
+            assert_eq!(read(text), Ok(labels(expected)), "{text}");
+        }
+        for (text, reason) in [("", "missing"), ("a b", "not a valid service name")] {
+            let error = read(text).unwrap_err();
+            assert!(error.contains(reason), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_name_is_written_with_the_service_in_front() {
+        let read = with_service(read("app{region=eu}").unwrap());
+        assert_eq!(write(&read), "app{region=eu,service_name=app}");
+        let named = labels(&[("__name__", "app.cpu"), ("service_name", "shop")]);
+        let named = with_service(named);
+        assert_eq!(write(&named), "shop{app_name=app.cpu,service_name=shop}");
+    }
+
+    #[test]
+    fn internal_labels_are_removed() {
+        let all = labels(&[
+            ("__address__", "h:1"),
+            ("__delta__", "false"),
+            ("__name__", "memory"),
+            ("empty", ""),
+            ("env", "a"),
+        ]);
+        let shown = shown(&all, &labels(&[("env", "b"), ("zone", "c")]));
+        let expected = r#"{__delta__="false", __name__="memory", env="b", zone="c"}"#;
+        assert_eq!(shown.to_string(), expected);
+        assert_eq!(check(&shown), Ok(()));
+        assert!(check(&Labels::default()).is_err());
+        assert!(check(&labels(&[("a-b", "c")])).unwrap_err().contains("a-b"));
+    }
+
+    #[test]
+    fn rejects_labels_over_the_limits() {
+        let name = |number: usize| format!("l{number}");
+        let many: Labels = (0..=LABELS_MAX).map(|number| (name(number), "x")).collect();
+        let error = check_size(many.iter()).unwrap_err();
+        assert!(error.contains("more than 256 labels"), "{error}");
+        let long = "x".repeat(LABEL_BYTES_MAX + 1);
+        let error = check_size([("a", long.as_str())].into_iter()).unwrap_err();
+        assert!(error.contains("16384 bytes"), "{error}");
+    }
+}

@@ -1,0 +1,105 @@
+//! Receives profiles through Pyroscope's push API and `/ingest`, and responds once they are on
+//! disk.
+//!
+//! `/ingest` accepts all formats (pprof, JFR, folded stacks, tree, trie, lines, speedscope) and
+//! forwards them unchanged. The push API supports Connect, gRPC and gRPC-Web. Debug information is
+//! not accepted; send it directly to Pyroscope.
+//!
+//! Pushed profiles must be pprof. For compressed profiles of 4 KiB or more, only the prefix and
+//! length are checked, unless `--storage.deduplication-window` is set. A profile with corruption
+//! elsewhere is rejected by Pyroscope and becomes a dead letter.
+//!
+//! ```alloy
+//! pyroscope.receive_http "default" {
+//!     forward_to = [pyroscope.write.default.receiver]
+//!
+//!     http {
+//!         listen_port = 4041
+//!     }
+//! }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
+
+mod protocol;
+mod push;
+mod query;
+mod service;
+
+use std::sync::Arc;
+
+use common::{
+    blocks::http_server::{GrpcServer, HttpServer},
+    entrance::PushIngest,
+    tenant::Tenant,
+};
+use engine::{
+    batch::Signal,
+    graph::{self, ComponentContext},
+};
+use push::Depth;
+use service::Service;
+use tokio_util::sync::CancellationToken;
+
+use super::{ProfilesReceiver, fanout};
+
+/// Arguments of `pyroscope.receive_http`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    /// Receivers to forward profiles to.
+    #[attr]
+    forward_to: Vec<ProfilesReceiver>,
+    /// Where to listen.
+    #[block(default)]
+    http: HttpServer,
+    /// A second server.
+    #[block(unused = "nothing would be served over gRPC")]
+    grpc: Option<GrpcServer>,
+    /// Configures how the tenant is determined. Without this block, requests have no tenant. Corten
+    /// extension.
+    #[block]
+    tenant: Option<Tenant>,
+}
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// A server in front of a pipeline.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    ctx: ComponentContext,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        // Load certificates here so that an invalid one fails the reload.
+        arguments.http.server()?;
+        Ok(Self { arguments, ctx })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let (http, tenant) = (&self.arguments.http, self.arguments.tenant.as_ref());
+        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let entrance = PushIngest::new(&self.ctx, Signal::Profiles, http, tenant, outputs)?;
+        let depth = if self.ctx.services().remembers_requests() {
+            Depth::Whole
+        } else {
+            Depth::Ends
+        };
+        http.serve(&self.ctx, Service { entrance, depth }, stop)
+            .await
+    }
+}

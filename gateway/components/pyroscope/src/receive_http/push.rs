@@ -1,0 +1,343 @@
+//! The requests of the push API: protobuf and JSON.
+
+use base64::{
+    DecodeError, Engine, alphabet,
+    engine::{
+        DecodePaddingMode,
+        general_purpose::{GeneralPurpose, GeneralPurposeConfig},
+    },
+};
+use bytes::Bytes;
+use engine::{
+    batch::{Codec, Content, Labels, MemoryBudget, Profile, Refusal},
+    net::share::Share,
+};
+use serde::Deserialize;
+
+use crate::{
+    labels::{check_size, with_service},
+    pprof,
+};
+
+/// Maximum request size after decompression.
+pub(super) const PLAIN_BYTES_MAX: u64 = 64 << 20;
+
+/// Maximum profiles per request.
+const PROFILES_MAX: usize = 10_000;
+
+/// Memory overhead of a profile and a label, excluding strings.
+const PROFILE_BYTES: u64 = size_of::<Profile>() as u64;
+const LABEL_BYTES: u64 = size_of::<(String, String)>() as u64;
+
+/// Maximum memory overhead of a JSON object, excluding strings.
+const JSON_BYTES: u64 = 96;
+
+/// How a request is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Protobuf,
+    Json,
+}
+
+/// How much of a large compressed profile is validated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// Its beginning and its length.
+    Ends,
+    /// All of it, for the time at which it was taken.
+    Whole,
+}
+
+/// A parsed push request.
+pub(super) struct Push {
+    /// The profiles, and why others are refused.
+    pub(super) profiles: Vec<Result<Profile, Refusal>>,
+    /// Whether each of them is known to say when it was taken.
+    pub(super) has_times: bool,
+    /// The memory that they hold.
+    pub(super) share: Share,
+}
+
+/// Reads a request.
+///
+/// # Errors
+/// If it is none, or there is no memory for it.
+pub(super) fn read(
+    form: Form,
+    codec: Codec,
+    depth: Depth,
+    body: &Bytes,
+    mut share: Share,
+    memory: &MemoryBudget,
+) -> Result<Push, Refusal> {
+    let plain = codec.inflate(body, PLAIN_BYTES_MAX, &mut |bytes| share.take(bytes));
+    let plain = plain.map_err(|error| share.undo(&error))?.bytes;
+    let mut reader = Reader {
+        memory,
+        depth,
+        push: Push {
+            profiles: Vec::new(),
+            has_times: true,
+            share,
+        },
+    };
+    match form {
+        Form::Protobuf => reader.protobuf(&plain)?,
+        Form::Json => reader.json(&plain)?,
+    }
+    Ok(reader.push)
+}
+
+struct Reader<'m> {
+    memory: &'m MemoryBudget,
+    depth: Depth,
+    push: Push,
+}
+
+impl Reader<'_> {
+    fn protobuf(&mut self, request: &Bytes) -> Result<(), Refusal> {
+        protos::pyroscope::check(request)
+            .map_err(|reason| Refusal::invalid("malformed", reason))?;
+        for series in protos::pyroscope::series(request) {
+            for profile in series.profiles() {
+                let bytes = request.slice_ref(profile.bytes);
+                self.take(series.labels(), profile.id, bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn json(&mut self, request: &[u8]) -> Result<(), Refusal> {
+        let objects = request.iter().filter(|byte| **byte == b'{').count() as u64;
+        // Reserve the request size twice: for the strings and for the decoded profiles.
+        self.hold(objects * JSON_BYTES + 2 * request.len() as u64)?;
+        let request: Request = serde_json::from_slice(request).map_err(|error| {
+            let message = format!("the push request is not JSON of Pyroscope's form: {error}");
+            Refusal::invalid("malformed", message)
+        })?;
+        for Series { labels, samples } in request.series.unwrap_or_default() {
+            let labels = labels.unwrap_or_default();
+            let pairs = || labels.iter().map(|label| (&*label.name, &*label.value));
+            for sample in samples.unwrap_or_default() {
+                let id = sample.id.unwrap_or_default();
+                match decode(&sample.raw_profile.unwrap_or_default()) {
+                    Ok(bytes) => self.take(pairs(), &id, bytes.into())?,
+                    Err(error) => {
+                        let message = format!("the profile is not base64: {error}");
+                        let refusal = Refusal::invalid("malformed", message);
+                        self.push.profiles.push(Err(refusal));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a profile or records why it is refused. An error refuses the whole request.
+    fn take<'l>(
+        &mut self,
+        labels: impl Iterator<Item = (&'l str, &'l str)> + Clone,
+        id: &str,
+        bytes: Bytes,
+    ) -> Result<(), Refusal> {
+        if self.push.profiles.len() >= PROFILES_MAX {
+            let message = format!("the push request has more than {PROFILES_MAX} profiles");
+            return Err(Refusal::invalid("too_many_profiles", message));
+        }
+        let checked = check_size(labels.clone())
+            .map_err(|message| Refusal::invalid("invalid_labels", message))
+            // The profile is forwarded unchanged.
+            .and_then(|()| self.check(&bytes));
+        let profile = match checked {
+            Ok(time) => {
+                self.push.has_times &= time > 0;
+                let texts = labels.clone().map(|(name, value)| name.len() + value.len());
+                let texts: usize = texts.sum();
+                let pairs = labels.clone().count() as u64;
+                self.hold(PROFILE_BYTES + pairs * LABEL_BYTES + texts as u64)?;
+                let labels: Labels = labels.filter(|(_, value)| !value.is_empty()).collect();
+                Ok(Profile {
+                    labels: with_service(labels),
+                    content: Content::Pprof {
+                        id: id.to_owned(),
+                        bytes,
+                    },
+                })
+            }
+            Err(refusal) if refusal.is_retryable() => return Err(refusal),
+            Err(refusal) => Err(refusal),
+        };
+        self.push.profiles.push(profile);
+        Ok(())
+    }
+
+    /// When a profile was taken; 0 if that is not known.
+    fn check(&self, profile: &Bytes) -> Result<u64, Refusal> {
+        if self.depth == Depth::Ends && pprof::seems_whole(profile) {
+            Ok(0)
+        } else {
+            Ok(pprof::open(profile, self.memory)?.time)
+        }
+    }
+
+    fn hold(&mut self, bytes: u64) -> Result<(), Refusal> {
+        let share = &mut self.push.share;
+        share
+            .take(bytes)
+            .map_err(|exhausted| share.no_memory(exhausted))
+    }
+}
+
+/// With and without padding.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// Bytes as protobuf's JSON has them: in base64, also that of URLs.
+fn decode(text: &str) -> Result<Vec<u8>, DecodeError> {
+    if text.contains(['-', '_']) {
+        BASE64.decode(text.replace('-', "+").replace('_', "/"))
+    } else {
+        BASE64.decode(text)
+    }
+}
+
+#[derive(Deserialize)]
+struct Request {
+    series: Option<Vec<Series>>,
+}
+
+#[derive(Deserialize)]
+struct Series {
+    labels: Option<Vec<Label>>,
+    samples: Option<Vec<Sample>>,
+}
+
+#[derive(Deserialize)]
+struct Label {
+    #[serde(default)]
+    name: String,
+    #[serde(default)]
+    value: String,
+}
+
+#[derive(Deserialize)]
+struct Sample {
+    #[serde(rename = "rawProfile", alias = "raw_profile")]
+    raw_profile: Option<String>,
+    #[serde(rename = "ID")]
+    id: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A profile with one type of values and a time.
+    const PROFILE: &[u8] = b"\x0a\x00\x32\x00\x48\x07";
+
+    fn push(form: Form, body: &[u8]) -> Result<Push, Refusal> {
+        push_to(Depth::Ends, form, body)
+    }
+
+    fn push_to(depth: Depth, form: Form, body: &[u8]) -> Result<Push, Refusal> {
+        let memory = MemoryBudget::new(1 << 30);
+        let share = Share::new(memory.clone());
+        let body = Bytes::copy_from_slice(body);
+        read(form, Codec::Identity, depth, &body, share, &memory)
+    }
+
+    fn request(profile: &[u8]) -> Vec<u8> {
+        let labels = [
+            ("__name__", "process_cpu"),
+            ("service_name", "a"),
+            ("none", ""),
+        ];
+        let profile = protos::pyroscope::Profile {
+            id: "7f",
+            bytes: profile,
+        };
+        protos::pyroscope::write(labels.into_iter(), &profile)
+    }
+
+    #[test]
+    fn json_and_protobuf_are_equivalent() {
+        let text = base64::engine::general_purpose::STANDARD.encode(PROFILE);
+        let json = format!(
+            r#"{{"series": [{{"labels": [{{"name": "__name__", "value": "process_cpu"}},
+                {{"name": "service_name", "value": "a"}}], "more": 1,
+                "samples": [{{"rawProfile": "{text}", "ID": "7f"}}]}}, {{"samples": null}}]}}"#
+        );
+        let forms = [
+            (Form::Json, json.into_bytes()),
+            (Form::Protobuf, request(PROFILE)),
+        ];
+        for (form, body) in forms {
+            let push = push(form, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
+            let [Ok(Profile { labels, content })] = &push.profiles[..] else {
+                panic!("{form:?}")
+            };
+            let expected = r#"{__name__="process_cpu", app_name="process_cpu", service_name="a"}"#;
+            assert_eq!(labels.to_string(), expected);
+            let Content::Pprof { id, bytes } = content else {
+                panic!()
+            };
+            assert_eq!(
+                (id.as_str(), &bytes[..], push.has_times),
+                ("7f", PROFILE, true)
+            );
+        }
+    }
+
+    #[test]
+    fn large_profile_timestamp_is_read_only_when_needed() {
+        let body = request(&Codec::Gzip.compress(&pprof::tests::large()));
+        for (depth, has_times) in [(Depth::Ends, false), (Depth::Whole, true)] {
+            let push = push_to(depth, Form::Protobuf, &body);
+            let push = push.unwrap_or_else(|refusal| panic!("{refusal}"));
+            assert!(matches!(&push.profiles[..], [Ok(_)]));
+            assert_eq!(push.has_times, has_times);
+        }
+    }
+
+    #[test]
+    fn invalid_profile_does_not_affect_others() {
+        let packed = Codec::Gzip.compress(PROFILE);
+        let bomb = Codec::Gzip.compress_at(&vec![0; 65 << 20], 9);
+        let mut body = Vec::new();
+        for profile in [&packed[..], b"main;work 1", &bomb, &packed[..9]] {
+            body.extend(request(profile));
+        }
+        let push = push(Form::Protobuf, &body).unwrap_or_else(|refusal| panic!("{refusal}"));
+        let reasons: Vec<&str> = push
+            .profiles
+            .iter()
+            .map(|profile| {
+                profile
+                    .as_ref()
+                    .map_or_else(|refusal| refusal.reason, |_| "good")
+            })
+            .collect();
+        assert_eq!(reasons, ["good", "malformed", "too_large", "malformed"]);
+    }
+
+    #[test]
+    fn refuses_malformed_requests() {
+        for (form, body, words) in [
+            (Form::Json, &b"["[..], "not JSON"),
+            (Form::Json, br#"{"series": 1}"#, "expected a sequence"),
+            (Form::Protobuf, b"\x0a\x05x", "truncated"),
+        ] {
+            let Err(refusal) = push(form, body) else {
+                panic!("{body:?}")
+            };
+            assert!(refusal.message.contains(words), "{refusal}");
+        }
+        let many = request(PROFILE).repeat(PROFILES_MAX + 1);
+        let Err(refusal) = push(Form::Protobuf, &many) else {
+            panic!()
+        };
+        assert_eq!(refusal.reason, "too_many_profiles");
+    }
+}

@@ -1,0 +1,189 @@
+//! Handles profile ingestion requests.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use common::{blocks::http_server::Receiver, entrance::PushIngest};
+use engine::{
+    batch::{
+        Batch, Codec, Content, Context, Payload, Profile, Pyroscope, Refusal, Tenant, offload,
+    },
+    delivery::Accepted,
+    net::{grpc, share::Share},
+};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Response,
+    header::{CONTENT_ENCODING, CONTENT_TYPE},
+    request::Parts,
+};
+use http_body_util::Either;
+use hyper::body::Incoming;
+
+use super::{
+    protocol::{Body, Protocol},
+    push::{self, Depth, Form, Push},
+    query,
+};
+use crate::labels::{self, with_service};
+
+/// Bytes of a body on the wire: a JFR recording of some minutes has ten megabytes.
+const BODY_BYTES_MAX: u64 = 64 << 20;
+
+/// The request handler.
+#[derive(Debug)]
+pub(super) struct Service {
+    pub(super) entrance: PushIngest,
+    pub(super) depth: Depth,
+}
+
+impl Receiver<Body> for Service {
+    async fn answer(&self, head: &Parts, body: Incoming) -> Response<Body> {
+        let protocol = match Protocol::of(head) {
+            Ok(protocol) => protocol,
+            Err(answer) => return answer.map(Either::Left),
+        };
+        match self.take(head, protocol, body).await {
+            Ok(()) => protocol.succeed(),
+            Err(refusal) => protocol.refuse(&refusal),
+        }
+    }
+}
+
+impl Service {
+    /// Takes the profiles of a request.
+    ///
+    /// # Errors
+    /// If one of them is refused; the others are still accepted, as in Pyroscope.
+    async fn take(&self, head: &Parts, protocol: Protocol, body: Incoming) -> Result<(), Refusal> {
+        let tenant = self.entrance.tenant(&head.headers).await?;
+        let read = match protocol {
+            Protocol::Ingest => self.ingest(&tenant, head, body).await,
+            Protocol::Connect(form) => self.connect(&tenant, form, &head.headers, body).await,
+            Protocol::Grpc | Protocol::GrpcWeb => self.grpc(&tenant, &head.headers, body).await,
+        };
+        let Push {
+            profiles,
+            has_times,
+            share,
+        } = read.map_err(|refusal| self.entrance.refused(&tenant, refusal))?;
+        let (mut good, mut fault) = (Vec::with_capacity(profiles.len()), None);
+        for profile in profiles {
+            match profile {
+                Ok(profile) => good.push(profile),
+                Err(refusal) => {
+                    let refusal = self.entrance.refused(&tenant, refusal);
+                    fault.get_or_insert(refusal.message.into_owned());
+                }
+            }
+        }
+        let mut accepted = Accepted::default();
+        if !good.is_empty() {
+            let context = Context {
+                tenant,
+                reservation: share.keep(),
+                is_dated: has_times,
+                ..Context::default()
+            };
+            let payload = Payload::Pyroscope(Pyroscope::new(good));
+            accepted = self.entrance.submit(Batch { context, payload }).await?;
+        } else if fault.is_none() {
+            let refusal = Refusal::invalid("empty", "the push request has no profiles");
+            return Err(self.entrance.refused(&tenant, refusal));
+        }
+        match fault.or(accepted.message) {
+            None => Ok(()),
+            Some(message) => Err(Refusal::invalid("rejected", message)),
+        }
+    }
+
+    async fn connect(
+        &self,
+        tenant: &Tenant,
+        form: Form,
+        headers: &HeaderMap,
+        body: Incoming,
+    ) -> Result<Push, Refusal> {
+        let codec = codec(headers, CONTENT_ENCODING, Codec::from_content_encoding)?;
+        let (body, share) = self.entrance.read(tenant, body, BODY_BYTES_MAX).await?;
+        self.push(form, codec, body, share).await
+    }
+
+    async fn grpc(
+        &self,
+        tenant: &Tenant,
+        headers: &HeaderMap,
+        body: Incoming,
+    ) -> Result<Push, Refusal> {
+        let codec = codec(headers, grpc::ENCODING, Codec::from_grpc_encoding)?;
+        let (mut pace, mut share) = self.entrance.open(tenant, body);
+        let (codec, message) = grpc::take(&mut pace, codec, BODY_BYTES_MAX, &mut share).await?;
+        self.push(Form::Protobuf, codec, message, share).await
+    }
+
+    /// Reads a request of the push API.
+    async fn push(
+        &self,
+        form: Form,
+        codec: Codec,
+        body: Bytes,
+        share: Share,
+    ) -> Result<Push, Refusal> {
+        let (memory, depth) = (self.entrance.memory().clone(), self.depth);
+        let read = offload(body.len(), move || {
+            push::read(form, codec, depth, &body, share, &memory)
+        });
+        let not_read = |error| {
+            let message = format!("the push request was not read: {error}");
+            Refusal::unavailable("not_read", message)
+        };
+        read.await.map_err(not_read)?
+    }
+
+    async fn ingest(&self, tenant: &Tenant, head: &Parts, body: Incoming) -> Result<Push, Refusal> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let now = now.unwrap_or_default().as_secs();
+        let query = query::read(head.uri.query().unwrap_or_default(), now);
+        let named = labels::read(&query.name).and_then(|labels| {
+            labels::check_size(labels.iter())?;
+            Ok(labels)
+        });
+        let labels = named.map_err(|why| {
+            let message = format!("the parameter name cannot be used: {why}");
+            Refusal::invalid("invalid_labels", message)
+        })?;
+        let content_type = head.headers.get(CONTENT_TYPE);
+        let content_type = content_type.and_then(|value| value.to_str().ok());
+        let content_type = content_type.unwrap_or_default().to_owned();
+        let (body, share) = self.entrance.read(tenant, body, BODY_BYTES_MAX).await?;
+        let profile = Profile {
+            labels: with_service(labels),
+            content: Content::Ingest {
+                query: query.rest,
+                content_type,
+                body,
+            },
+        };
+        Ok(Push {
+            profiles: vec![Ok(profile)],
+            has_times: query.has_time,
+            share,
+        })
+    }
+}
+
+/// How a request is compressed.
+///
+/// # Errors
+/// If the encoding is not supported.
+fn codec(
+    headers: &HeaderMap,
+    name: HeaderName,
+    known: fn(&str) -> Option<Codec>,
+) -> Result<Codec, Refusal> {
+    let encoding = headers.get(&name).map_or(Ok(""), HeaderValue::to_str);
+    let encoding = encoding.unwrap_or("?");
+    known(encoding).ok_or_else(|| {
+        let message = format!("{name} {encoding:?} is not supported; use gzip");
+        Refusal::invalid("unsupported", message)
+    })
+}

@@ -1,0 +1,155 @@
+//! Changes the labels of profiles, and drops profiles, by rules.
+//!
+//! Rules apply to the series labels, not to sample labels inside a profile. A profile without labels is forwarded
+//! as it is.
+//!
+//! ```alloy
+//! pyroscope.relabel "prod" {
+//!     forward_to = [pyroscope.write.default.receiver]
+//!
+//!     rule {
+//!         source_labels = ["env"]
+//!         regex         = "dev"
+//!         action        = "drop"
+//!     }
+//! }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
+
+use std::sync::Arc;
+
+use common::{
+    meters::{counter, gauge},
+    relabeller::{RelabelArguments, Relabeller},
+};
+use engine::{
+    batch::{Batch, Consumer, Effects, Payload, Profile, Pyroscope, Refusal},
+    graph::{ComponentContext, Port, Processing, Processor},
+    relabel::Rules,
+};
+use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
+
+use super::{ProfilesReceiver, fanout};
+
+/// Where profiles go, and the rules for them.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct Arguments {
+    /// Receivers to forward the remaining profiles to.
+    #[attr]
+    forward_to: Vec<ProfilesReceiver>,
+    #[squash]
+    relabel: RelabelArguments,
+}
+
+/// Exported fields.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {
+    /// Receives profiles.
+    #[attr]
+    receiver: ProfilesReceiver,
+    /// The rules, for components that apply the same ones.
+    #[attr]
+    rules: Rules,
+}
+
+/// The `pyroscope.relabel` component.
+pub type Component = Processing<Relabel>;
+
+/// The relabeling rules and their metrics.
+pub struct Relabel {
+    relabeller: Relabeller,
+    processed: Counter,
+    written: Counter,
+    dropped: Counter,
+    known: Gauge,
+}
+
+impl Processor for Relabel {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    const DROP_REASON: &'static str = "relabel";
+
+    fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
+        Box::new(fanout(&arguments.forward_to).of(ctx))
+    }
+
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+        let metric = |name, help| counter(ctx, name, help);
+        let cache = [
+            metric(
+                "pyroscope_relabel_cache_hits",
+                "Number of relabel cache hits",
+            ),
+            metric(
+                "pyroscope_relabel_cache_misses",
+                "Number of relabel cache misses",
+            ),
+        ];
+        Ok(Self {
+            relabeller: Relabeller::new(&arguments.relabel, cache)?,
+            processed: metric(
+                "pyroscope_relabel_profiles_processed",
+                "Number of profiles processed",
+            ),
+            written: metric(
+                "pyroscope_relabel_profiles_written",
+                "Profiles that were kept",
+            ),
+            dropped: metric(
+                "pyroscope_relabel_profiles_dropped",
+                "Profiles that were dropped",
+            ),
+            known: gauge(
+                ctx,
+                "pyroscope_relabel_cache_size",
+                "Number of label sets in the relabel cache",
+            ),
+        })
+    }
+
+    fn exports(&self, input: Arc<Port>) -> Exports {
+        Exports {
+            receiver: ProfilesReceiver(input),
+            rules: self.relabeller.rules().clone(),
+        }
+    }
+
+    async fn process(
+        &self,
+        batch: &mut Batch,
+        _: &ComponentContext,
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let kept = self.apply(batch.payload.pyroscope()?);
+        let (came, written) = (batch.items(), kept.len() as u64);
+        effects.add(&self.processed, came);
+        effects.add(&self.written, written);
+        effects.add(&self.dropped, came - written);
+        batch.payload = Payload::Pyroscope(Pyroscope::new(kept));
+        Ok(())
+    }
+}
+
+impl Relabel {
+    fn apply(&self, pyroscope: &Pyroscope) -> Vec<Profile> {
+        let mut relabelling = self.relabeller.begin();
+        let profiles = pyroscope.profiles().iter().filter_map(|profile| {
+            if profile.labels.is_empty() {
+                return Some(profile.clone());
+            }
+            Some(Profile {
+                labels: relabelling.labels(&profile.labels)?,
+                content: profile.content.clone(),
+            })
+        });
+        let kept = profiles.collect();
+        self.known.set(relabelling.known() as i64);
+        kept
+    }
+}

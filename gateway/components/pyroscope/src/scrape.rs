@@ -1,0 +1,201 @@
+//! Scrapes profiles from targets and forwards them.
+//!
+//! Each profile type of each target has its own scrape loop. Cumulative Go profiles (allocations,
+//! mutex and block) are converted to deltas, so the first scrape only sets the baseline.
+//!
+//! ```alloy
+//! pyroscope.scrape "shop" {
+//!     targets    = [{__address__ = "shop:6060", service_name = "shop"}]
+//!     forward_to = [pyroscope.write.default.receiver]
+//! }
+//!
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
+
+mod job;
+mod kinds;
+mod target;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use common::{
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    scrape::{schedule, status::Statuses},
+    sharding::Clustering,
+};
+use engine::{
+    discovery::Target,
+    graph::{self, ComponentContext},
+};
+use job::{Job, Pool};
+use syntax::Object;
+use tokio_util::sync::CancellationToken;
+
+use super::{ProfilesReceiver, fanout};
+
+pub use kinds::{CustomProfile, Profile, ProfilingConfig};
+
+/// Arguments of `pyroscope.scrape`.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// Receivers to forward profiles to.
+    #[attr]
+    forward_to: Vec<ProfilesReceiver>,
+    /// Targets to scrape at `__address__`. `service_name` defaults to the pod annotation
+    /// `pyroscope.io/service_name`, then the container name, then `unspecified`.
+    #[attr]
+    targets: Vec<Target>,
+    #[squash]
+    client: HttpClientArguments,
+    /// Distributes targets across the cluster.
+    #[block]
+    clustering: Option<Clustering>,
+    /// Duration of profiles with `delta = true`. Defaults to one second less than
+    /// `scrape_interval`.
+    #[attr]
+    delta_profiling_duration: Option<Duration>,
+    /// Value of the label `job` where a target has none. If it is empty, there is no such label.
+    #[attr(default)]
+    job_name: String,
+    /// Parameters of the request.
+    #[attr(default)]
+    params: BTreeMap<String, Vec<String>>,
+    /// The profile types to scrape.
+    #[block(default)]
+    profiling_config: ProfilingConfig,
+    /// `http` or `https`.
+    #[attr(default = "http")]
+    scheme: String,
+    /// How often to scrape each target.
+    #[attr(default = "15s")]
+    scrape_interval: Duration,
+    /// Scrape timeout, in addition to the profiling duration.
+    #[attr(default = "10s")]
+    scrape_timeout: Duration,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        if self.scrape_interval.is_zero() {
+            return Err(("scrape_interval", "must be above zero".to_owned()));
+        }
+        if self.scrape_timeout.is_zero() {
+            return Err(("scrape_timeout", "must be greater than 0".to_owned()));
+        }
+        if !matches!(self.scheme.as_str(), "http" | "https") {
+            return Err(("scheme", "must be \"http\" or \"https\"".to_owned()));
+        }
+        if !self.profiling_config.kinds().iter().any(|kind| kind.lasts) {
+            return Ok(());
+        }
+        const SECOND: Duration = Duration::from_secs(1);
+        if self.scrape_interval < 2 * SECOND {
+            let why = "must be at least 2 seconds when using delta profiling";
+            return Err(("scrape_interval", why.to_owned()));
+        }
+        let longest = self.scrape_interval - SECOND;
+        let why = match self.delta_profiling_duration {
+            Some(time) if time <= SECOND => {
+                "must be larger than 1 second when using delta profiling"
+            }
+            Some(time) if time > longest => {
+                "must be at least 1 second smaller than scrape_interval when using delta profiling"
+            }
+            _ => return Ok(()),
+        };
+        Err(("delta_profiling_duration", why.to_owned()))
+    }
+}
+
+/// This component has no exports.
+#[derive(syntax::Exports, Clone, Debug)]
+pub struct Exports {}
+
+/// The targets of one configuration.
+#[derive(Debug)]
+pub struct Component {
+    arguments: Arguments,
+    client: HttpClient,
+    ctx: ComponentContext,
+    statuses: Arc<Statuses>,
+    /// Errors of the skipped targets.
+    faults: Vec<String>,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = Exports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let (targets, faults) = target::resolve(&arguments);
+        Ok(Self {
+            client: HttpClient::new(&arguments.client)?,
+            arguments,
+            ctx,
+            statuses: Arc::new(Statuses::new(targets)),
+            faults,
+        })
+    }
+
+    fn exports(&self) -> Exports {
+        Exports {}
+    }
+
+    fn debug_info(&self) -> Vec<(&'static str, Object)> {
+        self.statuses.show(&self.arguments.job_name)
+    }
+
+    fn targets_down(&self) -> Option<graph::TargetsDown> {
+        self.statuses.down()
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let pool: Arc<Pool> = self.ctx.reload_state();
+        let outputs = fanout(&self.arguments.forward_to).of(&self.ctx);
+        let job = Arc::new(Job::new(self.client.clone(), outputs, &self.ctx));
+        schedule::report(&self.ctx, &self.faults);
+        let (statuses, clustering) = (self.statuses.clone(), self.arguments.clustering.as_ref());
+        schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_invalid_durations_like_alloy() {
+        for (text, words) in [
+            (
+                "scrape_interval = \"0.5s\"",
+                "at least 2 seconds when using delta",
+            ),
+            (
+                "scrape_interval = \"10s\"\ndelta_profiling_duration = \"1s\"",
+                "larger than 1 second",
+            ),
+            (
+                "scrape_interval = \"10s\"\ndelta_profiling_duration = \"12s\"",
+                "at least 1 second smaller than scrape_interval",
+            ),
+            ("scrape_timeout = \"0s\"", "greater than 0"),
+            (
+                "bearer_token = \"a\"\nbearer_token_file = \"b\"",
+                "mutually exclusive",
+            ),
+        ] {
+            let text = format!("targets = []\nforward_to = []\n{text}");
+            let error = common::testing::decode::<Arguments>(&text).unwrap_err();
+            assert!(error.contains(words), "{text}: {error}");
+        }
+        let without = "targets = []\nforward_to = []\nscrape_interval = \"0.5s\"\nprofiling_config {\n\
+                       profile.process_cpu {\n enabled = false\n }\n}";
+        assert!(common::testing::decode::<Arguments>(without).is_ok());
+    }
+}

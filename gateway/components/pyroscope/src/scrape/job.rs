@@ -1,0 +1,213 @@
+//! Scrapes one target and forwards its profile.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::{
+    blocks::http_client::HttpClient,
+    meters::{counter, gauge},
+    scrape::{
+        outlet::Outlet,
+        schedule::{self, Scraper},
+        target::Resolved,
+    },
+};
+use engine::{
+    batch::{
+        Batch, Codec, Content, Context, Labels, MemoryBudget, Payload, Profile, Pyroscope, offload,
+    },
+    graph::{ComponentContext, Fanout},
+};
+use http::HeaderMap;
+use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
+use protos::pprof::Delta;
+use tokio_util::sync::CancellationToken;
+
+use super::kinds::{Counted, counted};
+use crate::{
+    labels::{DELTA, NAME},
+    pprof,
+};
+
+/// Maximum response size. Profiles of large Go processes are a few megabytes.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// Instrumentation scope labels, as set by Pyroscope's own collectors.
+const SCOPE: [(&str, &str); 2] = [
+    ("otel.scope.name", "corten/pyroscope.scrape"),
+    ("otel.scope.version", env!("CARGO_PKG_VERSION")),
+];
+
+/// State kept across reloads.
+pub(super) type Pool = schedule::Pool<Memory>;
+
+/// State shared by the scrape loops.
+#[derive(Debug)]
+pub(super) struct Job {
+    client: HttpClient,
+    memory: MemoryBudget,
+    outlet: Outlet,
+    ctx: ComponentContext,
+    targets: Gauge,
+    forwarded: Counter,
+    lost: Counter,
+}
+
+/// Per-target state.
+#[derive(Debug)]
+pub(super) struct Memory {
+    labels: Labels,
+    /// The cumulative sample types and the previous profile.
+    counted: Option<Counted>,
+    delta: Option<Delta>,
+    /// The profile to forward.
+    made: Option<Bytes>,
+}
+
+impl Job {
+    pub(super) fn new(client: HttpClient, fanout: Fanout, ctx: &ComponentContext) -> Self {
+        Self {
+            client,
+            memory: ctx.services().memory().clone(),
+            outlet: Outlet::new(ctx, fanout),
+            ctx: ctx.clone(),
+            targets: gauge(
+                ctx,
+                "pyroscope_scrape_targets",
+                "Number of scrape targets, counted once per profile type",
+            ),
+            forwarded: counter(
+                ctx,
+                "pyroscope_forwarded_entries",
+                "Number of profiles forwarded",
+            ),
+            lost: counter(
+                ctx,
+                "corten_scrape_dropped_profiles",
+                "Profiles that no component accepted before the next was due",
+            ),
+        }
+    }
+
+    async fn fetch(&self, target: &Resolved) -> Result<Bytes, String> {
+        let (headers, limit) = (HeaderMap::new(), target.timeout);
+        let answer = self
+            .client
+            .get_whole(&target.url, &headers, limit, ANSWER_BYTES_MAX);
+        let (head, body) = answer.await?.into_parts();
+        if head.status.is_success() {
+            Ok(body)
+        } else {
+            Err(format!("it answered {}", head.status))
+        }
+    }
+}
+
+/// Returns the compressed delta since the previous profile, or `None` for the first.
+fn new_in(
+    profile: &[u8],
+    delta: &mut Delta,
+    budget: &MemoryBudget,
+) -> Result<Option<Bytes>, String> {
+    let held = budget.reserve(Delta::weigh(profile));
+    let _held = held.map_err(|exhausted| exhausted.to_string())?;
+    let made = delta.since_last(profile);
+    let made = made.map_err(|malformed| malformed.to_string())?;
+    Ok(made.map(|made| Codec::Gzip.compress(&made)))
+}
+
+impl Scraper for Job {
+    type Memory = Memory;
+
+    fn begin(&self, target: &Resolved, left: Option<Memory>) -> (Memory, Option<Memory>) {
+        let mut labels: Labels = SCOPE.into_iter().collect();
+        for (name, value) in target.discovered.iter() {
+            labels.set(name, value);
+        }
+        // Some targets compute deltas themselves.
+        let counted = match labels.get(DELTA) {
+            Some("false") => None,
+            _ => labels.get(NAME).and_then(counted),
+        };
+        if counted.is_some() {
+            labels.set(DELTA, "false");
+        }
+        let left = left.filter(|left| left.counted == counted);
+        let delta = left.and_then(|left| left.delta);
+        let memory = Memory {
+            labels,
+            counted,
+            delta,
+            made: None,
+        };
+        (memory, None)
+    }
+
+    async fn scrape(
+        &self,
+        target: &Resolved,
+        memory: &mut Memory,
+        _time: i64,
+    ) -> Result<(), String> {
+        memory.made = None;
+        let profile = self.fetch(target).await?;
+        let (budget, counted) = (self.memory.clone(), memory.counted);
+        let length = profile.len();
+        let mut delta = memory.delta.take().or_else(|| counted.map(Delta::new));
+        let work = move || {
+            let made = pprof::open(&profile, &budget)
+                .map_err(|refusal| refusal.to_string())
+                .and_then(|plain| match &mut delta {
+                    Some(delta) => new_in(&plain.bytes, delta, &budget),
+                    None => Ok(Some(profile)),
+                });
+            (made, delta)
+        };
+        let worked = offload(length, work).await;
+        let (made, delta) =
+            worked.map_err(|error| format!("failed to process the profile: {error}"))?;
+        memory.delta = delta;
+        memory.made = made?;
+        Ok(())
+    }
+
+    async fn forward(
+        &self,
+        target: &Resolved,
+        memory: &mut Memory,
+        stop: &CancellationToken,
+    ) -> u64 {
+        let Some(bytes) = memory.made.take() else {
+            return 0;
+        };
+        let length = bytes.len() as u64;
+        let profile = Profile {
+            labels: memory.labels.clone(),
+            content: Content::Pprof {
+                id: String::new(),
+                bytes,
+            },
+        };
+        let batch = Batch {
+            context: Context::default(),
+            payload: Payload::Pyroscope(Pyroscope::new(vec![profile])),
+        };
+        let patience: Duration = target.interval;
+        match self.outlet.forward(&batch, length, patience, stop).await {
+            Ok(()) => drop(self.forwarded.inc()),
+            Err(refusal) => {
+                self.lost.inc();
+                let (component, url) = (self.ctx.id(), &target.url);
+                tracing::error!(%component, %url, "a profile is dropped, no component accepted it: {refusal}");
+            }
+        }
+        length
+    }
+
+    /// Profiles have no staleness markers.
+    async fn end(&self, _gone: Vec<Memory>, _stop: &CancellationToken) {}
+
+    fn count(&self, targets: i64) {
+        self.targets.set(targets);
+    }
+}

@@ -1,0 +1,198 @@
+//! Expands each target into one scrape target per profile type.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use common::scrape::target::{Resolved, address, given, owned, query, sort, url};
+use engine::discovery::Target;
+
+use super::{
+    Arguments,
+    kinds::{Kind, counted},
+};
+use crate::{
+    labels::{DELTA, NAME, SERVICE_NAME},
+    service,
+};
+
+/// Labels that say where a profile is on its target.
+const PATH: &str = "__profile_path__";
+const PATH_PREFIX: &str = "__profile_path_prefix__";
+
+/// Returns the deduplicated scrape targets and the errors of invalid ones.
+pub(super) fn resolve(arguments: &Arguments) -> (Vec<Resolved>, Vec<String>) {
+    let kinds = arguments.profiling_config.kinds();
+    let each = arguments.targets.iter().flat_map(|target| {
+        let kinds = kinds.iter();
+        kinds.map(move |kind| one(arguments, target, kind))
+    });
+    sort(each)
+}
+
+fn one(arguments: &Arguments, target: &Target, kind: &Kind) -> Result<Resolved, String> {
+    let scheme = given(target, "__scheme__").unwrap_or(&arguments.scheme);
+    let address = with_port(address(target)?, scheme);
+    let service = service::name(target, "");
+    let mut all: BTreeMap<&str, &str> = target
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
+        .collect();
+    let prefix = &arguments.profiling_config.path_prefix;
+    for (name, value) in [
+        ("__scheme__", scheme),
+        (NAME, &kind.name),
+        (PATH, &kind.path),
+        (PATH_PREFIX, prefix),
+        ("instance", &address),
+        ("job", &arguments.job_name),
+        (SERVICE_NAME, &service),
+    ] {
+        if !value.is_empty() {
+            all.entry(name).or_insert(value);
+        }
+    }
+    all.insert("__address__", &address);
+    if counted(&kind.name).is_some() && (kind.is_new || kind.lasts) {
+        all.insert(DELTA, "false");
+    }
+    let mut params = arguments.params.clone();
+    if kind.lasts {
+        let seconds = measuring(arguments).as_secs().to_string();
+        params.insert("seconds".to_owned(), vec![seconds]);
+    }
+    // The target responds only after the profiling duration.
+    let wait = if params.contains_key("seconds") {
+        arguments
+            .scrape_interval
+            .saturating_sub(Duration::from_secs(1))
+    } else {
+        Duration::ZERO
+    };
+    let part = |name| {
+        all.get(name)
+            .map_or("", |part| part.trim_start_matches('/'))
+    };
+    let prefix = match part(PATH_PREFIX).trim_end_matches('/') {
+        "" => String::new(),
+        prefix => format!("/{prefix}"),
+    };
+    let path = format!("{prefix}/{}{}", part(PATH), query(params, target));
+    let url = url(scheme, &address, &path)?;
+    let shown = all.iter().filter(|(name, _)| !name.starts_with("__"));
+    let labels = owned(shown.map(|(name, value)| (*name, *value)).collect());
+    Ok(Resolved {
+        job: None,
+        url,
+        interval: arguments.scrape_interval,
+        timeout: arguments.scrape_timeout + wait,
+        labels,
+        discovered: owned(all),
+    })
+}
+
+/// For how long targets measure.
+fn measuring(arguments: &Arguments) -> Duration {
+    let rest = arguments
+        .scrape_interval
+        .saturating_sub(Duration::from_secs(1));
+    arguments.delta_profiling_duration.unwrap_or(rest)
+}
+
+/// An address with its scheme's port, if it has none.
+fn with_port(address: &str, scheme: &str) -> String {
+    let behind = address.rsplit(']').next().unwrap_or_default();
+    match (behind.contains(':'), scheme) {
+        (true, _) => address.to_owned(),
+        (false, "https") => format!("{address}:443"),
+        (false, _) => format!("{address}:80"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolved(targets: &str, more: &str) -> (Vec<Resolved>, Vec<String>) {
+        let text = format!("targets = [{targets}]\nforward_to = []\n{more}");
+        resolve(&common::testing::decode(&text).unwrap())
+    }
+
+    fn urls(targets: &str, more: &str) -> Vec<String> {
+        let (targets, faults) = resolved(targets, more);
+        assert_eq!(faults, [""; 0]);
+        targets
+            .iter()
+            .map(|target| target.url.to_string())
+            .collect()
+    }
+
+    #[test]
+    fn urls_match_alloy() {
+        let local = r#"{"__address__" = "localhost:9090"}"#;
+        let expected = [
+            "http://localhost:9090/debug/pprof/allocs",
+            "http://localhost:9090/debug/pprof/block",
+            "http://localhost:9090/debug/pprof/goroutine",
+            "http://localhost:9090/debug/pprof/mutex",
+            "http://localhost:9090/debug/pprof/profile?seconds=14",
+        ];
+        assert_eq!(urls(local, ""), expected);
+        let only_cpu = "profile.memory { enabled = false }\nprofile.block { enabled = false }\n\
+                        profile.goroutine { enabled = false }\nprofile.mutex { enabled = false }";
+        for (target, more, expected) in [
+            (
+                r#"{"__address__" = "a", "__scheme__" = "https"}"#,
+                "",
+                "https://a:443/debug/pprof/profile?seconds=14",
+            ),
+            (
+                r#"{"__address__" = "[::1]", "__param_x" = "y z"}"#,
+                "",
+                "http://[::1]:80/debug/pprof/profile?seconds=14&x=y%20z",
+            ),
+            (
+                r#"{"__address__" = "a:1", "__profile_path_prefix__" = "/mimir-prometheus"}"#,
+                "",
+                "http://a:1/mimir-prometheus/debug/pprof/profile?seconds=14",
+            ),
+            (
+                r#"{"__address__" = "a:1", "__profile_path__" = "/x"}"#,
+                "path_prefix = \"v1/\"",
+                "http://a:1/v1/x?seconds=14",
+            ),
+        ] {
+            let more = format!("profiling_config {{\n{only_cpu}\n{more}\n}}");
+            assert_eq!(urls(target, &more), [expected]);
+        }
+        let slow = "scrape_interval = \"60s\"\ndelta_profiling_duration = \"20s\"";
+        assert!(urls(local, slow)[4].ends_with("seconds=20"));
+    }
+
+    #[test]
+    fn labels_identify_target_and_profile_type() {
+        let (targets, _) = resolved(r#"{"__address__" = "h:1", "foo" = "bar", "none" = ""}"#, "");
+        let labels: Vec<(&str, &str)> = targets[4]
+            .discovered
+            .iter()
+            .map(|(name, value)| (&**name, &**value))
+            .collect();
+        let expected = [
+            ("__address__", "h:1"),
+            ("__name__", "process_cpu"),
+            ("__profile_path__", "/debug/pprof/profile"),
+            ("__scheme__", "http"),
+            ("foo", "bar"),
+            ("instance", "h:1"),
+            ("service_name", "unspecified"),
+        ];
+        assert_eq!(labels, expected);
+        assert_eq!(targets[4].timeout, Duration::from_secs(24));
+        assert_eq!(targets[0].timeout, Duration::from_secs(10));
+    }
+
+    #[test]
+    fn invalid_target_does_not_affect_others() {
+        let bad = r#"{"__address__" = "http://a/b"}, {"a" = "b"}, {"__address__" = "a:1"}"#;
+        let (targets, faults) = resolved(bad, "");
+        assert_eq!((targets.len(), faults.len()), (5, 10));
+    }
+}

@@ -1,0 +1,51 @@
+//! Which service a target belongs to.
+
+use common::scrape::target::given;
+use engine::discovery::Target;
+
+/// The fallback service name.
+const UNSPECIFIED: &str = "unspecified";
+
+/// The service that a target belongs to, as Alloy infers it. That of a container in a cluster begins with
+/// `prefix`.
+pub(super) fn name(target: &Target, prefix: &str) -> String {
+    const ANNOTATION: &str = "__meta_kubernetes_pod_annotation_pyroscope_io_service_name";
+    let container = || {
+        let namespace = given(target, "__meta_kubernetes_namespace")?;
+        let container = given(target, "__meta_kubernetes_pod_container_name")?;
+        Some(format!("{prefix}{namespace}/{container}"))
+    };
+    if let Some(name) = given(target, ANNOTATION) {
+        return name.to_owned();
+    }
+    container().unwrap_or_else(|| {
+        let names = [
+            "__meta_docker_container_name",
+            "__meta_dockerswarm_container_label_service_name",
+            "__meta_dockerswarm_service_name",
+        ];
+        let name = names.into_iter().find_map(|name| given(target, name));
+        name.unwrap_or(UNSPECIFIED).to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn services_are_inferred_as_in_alloy() {
+        let of = |labels: &[(&str, &str)]| name(&Target::new(labels.iter().copied()), "ebpf/");
+        let annotation = "__meta_kubernetes_pod_annotation_pyroscope_io_service_name";
+        let pod = [
+            ("__meta_kubernetes_namespace", "ns"),
+            ("__meta_kubernetes_pod_container_name", "app"),
+            ("__meta_docker_container_name", "docker"),
+        ];
+        assert_eq!(of(&[&pod[..], &[(annotation, "own")]].concat()), "own");
+        assert_eq!(of(&pod), "ebpf/ns/app");
+        assert_eq!(of(&pod[1..]), "docker");
+        assert_eq!(of(&[("__meta_dockerswarm_service_name", "s")]), "s");
+        assert_eq!(of(&[]), "unspecified");
+    }
+}

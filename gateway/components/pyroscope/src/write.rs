@@ -1,0 +1,213 @@
+//! Sends profiles to Pyroscope.
+//!
+//! Each endpoint has its own WAL queue per tenant, so an outage delays only that endpoint. Each
+//! profile is a separate request, so a rejection or retry does not affect other profiles.
+//!
+//! ```alloy
+//! pyroscope.write "default" {
+//!     endpoint {
+//!         url = "http://pyroscope:4040"
+//!     }
+//! }
+//! ```
+
+mod backend;
+mod metrics;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use backend::{Backend, ingest};
+use bytes::Bytes;
+use common::blocks::push_endpoint::{self, PushEndpoint};
+use engine::{
+    batch::{
+        Batch, Codec, ConsumeFuture, Consumer, Content, Labels, Metadata, Profile, QueueKey,
+        Signal, Staged,
+    },
+    delivery::{Family, QueueName, QueueSettings, Sender, Settings, admit},
+    graph::{self, ComponentContext},
+};
+use futures::future::try_join_all;
+use metrics::WriteMetrics;
+use tokio_util::sync::CancellationToken;
+
+use super::{ProfilesReceiver, ReceiverExports, labels};
+
+/// Maximum requests in flight per tenant and endpoint at normal latency. Each carries one profile,
+/// so the usual 10 would allow only 500 profiles per second at 20 ms.
+const REQUESTS_MAX: usize = 32;
+
+/// Where to send profiles.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
+pub struct Arguments {
+    /// Labels to add to every profile, overwriting existing ones.
+    #[attr(default)]
+    external_labels: BTreeMap<String, String>,
+    /// A Pyroscope.
+    #[block(name = "endpoint")]
+    endpoints: Vec<PushEndpoint>,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        push_endpoint::endpoints(&"".into(), self.endpoints.iter().map(|one| (one, "")))
+            .map_err(|message| ("endpoint", message))?;
+        let external = self.external_labels.iter().collect::<Labels>();
+        if external.is_empty() {
+            Ok(())
+        } else {
+            labels::check(&external).map_err(|why| ("external_labels", why))
+        }
+    }
+}
+
+/// A writer to all of its endpoints.
+pub struct Component {
+    ctx: ComponentContext,
+    external_labels: Labels,
+    senders: Vec<Sender>,
+}
+
+impl graph::Component for Component {
+    type Arguments = Arguments;
+    type Exports = ReceiverExports;
+
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+        let endpoints = &arguments.endpoints;
+        let queues = push_endpoint::endpoints(ctx.id(), endpoints.iter().map(|one| (one, "")))?;
+        let pauses = Arc::default();
+        let sender = |(number, endpoint): (usize, &PushEndpoint)| {
+            let metrics = WriteMetrics::new(
+                &ctx,
+                &engine::telemetry::redact::text(&endpoint.shown_url()),
+            );
+            let queue = QueueName::Endpoint(queues.clone(), number);
+            let settings = Settings {
+                queue: Some(QueueSettings {
+                    consumers: REQUESTS_MAX,
+                    ..QueueSettings::default()
+                }),
+                retry: endpoint.retry(),
+                codec: Codec::Identity,
+                context_keys: Vec::new(),
+            };
+            let backend = Arc::new(Backend::new(endpoint, metrics)?);
+            admit(&ctx, &*backend)?;
+            let sender = Sender::of(Family::Pyroscope, queue, ctx.clone(), settings, backend);
+            Ok(sender.sharing(&pauses))
+        };
+        let senders: Result<Vec<Sender>, String> =
+            endpoints.iter().enumerate().map(sender).collect();
+        Ok(Self {
+            senders: senders?,
+            external_labels: arguments.external_labels.into_iter().collect(),
+            ctx,
+        })
+    }
+
+    fn exports(&self) -> ReceiverExports {
+        ReceiverExports {
+            receiver: ProfilesReceiver(self.ctx.input()),
+        }
+    }
+
+    fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
+        Some(self.clone())
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+        let runs = self.senders.iter().map(|sender| sender.run(stop.clone()));
+        if self.senders.is_empty() {
+            stop.cancelled().await
+        } else {
+            drop(try_join_all(runs).await?)
+        }
+        Ok(())
+    }
+}
+
+impl Consumer for Component {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let key = QueueKey {
+                signal: Signal::Profiles,
+                tenant: batch.context.tenant.clone(),
+            };
+            let mut staged = Staged::nothing();
+            for profile in batch.payload.pyroscope()?.profiles() {
+                match self.request(profile) {
+                    // All endpoints share one body, which the WAL stores once.
+                    Ok((headers, body)) => {
+                        for sender in &self.senders {
+                            let (key, body) = (key.clone(), body.clone());
+                            staged.merge(sender.stage_alone(key, body, &headers).await?);
+                        }
+                    }
+                    Err(message) => {
+                        staged.rejected += 1;
+                        staged.rejection.get_or_insert(message);
+                    }
+                }
+            }
+            Ok(staged)
+        })
+    }
+}
+
+impl Component {
+    /// Builds the request-specific headers and the body for a profile.
+    ///
+    /// # Errors
+    /// If Pyroscope cannot take its labels.
+    fn request(&self, profile: &Profile) -> Result<(Metadata, Bytes), String> {
+        labels::check(&profile.labels)?;
+        match &profile.content {
+            Content::Pprof { id, bytes } => {
+                let labels = labels::shown(&profile.labels, &self.external_labels);
+                let profile = protos::pyroscope::Profile { id, bytes };
+                let body = protos::pyroscope::write(labels.iter(), &profile);
+                Ok((Metadata::default(), body.into()))
+            }
+            Content::Ingest {
+                query,
+                content_type,
+                body,
+            } => {
+                let (own, external) = (profile.labels.iter(), self.external_labels.iter());
+                let labels: Labels = own.chain(external).collect();
+                let headers = ingest(&labels::write(&labels), query, content_type);
+                Ok((headers, body.clone()))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn arguments(text: &str) -> Result<Arguments, String> {
+        common::testing::decode(text)
+    }
+
+    #[test]
+    fn rejects_invalid_arguments_by_name() {
+        for (text, argument) in [
+            (
+                "endpoint {\n url = \"http://a\"\n headers = {\"a b\" = \"c\"}\n}",
+                "headers",
+            ),
+            (
+                "endpoint {\n url = \"http://a\"\n}\nendpoint {\n url = \"http://b\"\n name = \"x\"\n}\nendpoint {\n url = \"http://c\"\n name = \"x\"\n}",
+                "duplicated",
+            ),
+            ("external_labels = {\"a-b\" = \"c\"}", "external_labels"),
+        ] {
+            let error = arguments(text).unwrap_err();
+            assert!(error.contains(argument), "{text}: {error}");
+        }
+        let good = "external_labels = {env = \"a\"}\nendpoint {\n url = \"http://a:4040\"\n}";
+        assert!(arguments(good).is_ok());
+    }
+}

@@ -1,0 +1,352 @@
+//! Sends one request to Pyroscope and classifies the response.
+
+use std::time::SystemTime;
+
+use common::blocks::push_endpoint::{PushEndpoint, Pusher};
+use engine::{
+    batch::{Metadata, Tenant},
+    delivery::{Destination, Refused, Request, SendFuture, Verdict, classify},
+    net::{body::media_type, tenant::TENANT_HEADER},
+};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header, uri::PathAndQuery};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::metrics::WriteMetrics;
+
+/// Where the push API takes profiles.
+const PUSH: &str = "/push.v1.PusherService/Push";
+
+/// WAL metadata key for the path and query of an `/ingest` request.
+const PATH: &str = ":path";
+
+/// WAL metadata key for its content type.
+const CONTENT_TYPE: &str = "content-type";
+
+/// The headers of a request to `/ingest`.
+pub(super) fn ingest(name: &str, query: &str, content_type: &str) -> Metadata {
+    let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
+    let path = format!("/ingest?name={name}&{query}");
+    let pairs = [(PATH, path.as_str()), (CONTENT_TYPE, content_type)];
+    Metadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
+}
+
+/// A Pyroscope.
+pub(super) struct Backend {
+    pusher: Pusher,
+    /// Whether the configuration sets the tenant header.
+    names_tenant: bool,
+    retries_429: bool,
+    metrics: WriteMetrics,
+}
+
+impl Backend {
+    /// A Pyroscope that nothing has been sent to yet.
+    ///
+    /// # Errors
+    /// A message that names the invalid argument.
+    pub(super) fn new(endpoint: &PushEndpoint, metrics: WriteMetrics) -> Result<Self, String> {
+        let (headers, private) = (endpoint.headers.keys(), endpoint.client.http_headers.keys());
+        let is_tenant = |name: &String| name.eq_ignore_ascii_case(TENANT_HEADER.as_str());
+        Ok(Self {
+            pusher: Pusher::new(endpoint)?,
+            names_tenant: headers.chain(private).any(is_tenant),
+            retries_429: endpoint.retry_on_http_429,
+            metrics,
+        })
+    }
+
+    async fn attempt(&self, request: Request) -> Verdict {
+        let said = |name| request.metadata.values(name).next();
+        let (path, kind) = match said(PATH) {
+            Some(path) => (path, "ingest"),
+            None => (PUSH, "push"),
+        };
+        let url = match self.pusher.url() {
+            Ok(url) => below(url, path),
+            Err(message) => return Verdict::Pause { message },
+        };
+        let Some(url) = url else {
+            return Verdict::refused("invalid", format!("{path:?} is not a valid path"));
+        };
+        let mut content = HeaderMap::new();
+        let content_type = said(CONTENT_TYPE).unwrap_or("application/proto");
+        if let Ok(value) = HeaderValue::from_str(content_type)
+            && !value.is_empty()
+        {
+            content.insert(header::CONTENT_TYPE, value);
+        }
+        let tenant = if self.names_tenant {
+            Tenant::default()
+        } else {
+            request.tenant
+        };
+        let bytes = request.frame.bytes.len() as u64;
+        let started = Instant::now();
+        let content = (content, request.attempt);
+        let answer = self.pusher.post(url, content, &tenant, request.frame.bytes);
+        let answer = answer.await;
+        self.metrics
+            .took(&format!("{kind}_downstream"), started.elapsed());
+        let verdict = match answer {
+            Ok(answer) => judge(
+                answer.status(),
+                answer.headers(),
+                answer.body(),
+                self.retries_429,
+            ),
+            Err(verdict) => verdict,
+        };
+        match &verdict {
+            Verdict::Delivered => {
+                let age = SystemTime::now().duration_since(request.accepted_at);
+                let took = age.unwrap_or_default();
+                self.metrics.took(&format!("{kind}_endpoint"), took);
+                self.metrics.sent.add(request.items, bytes);
+            }
+            Verdict::Retry { .. } | Verdict::Unanswered { .. } | Verdict::Failed { .. } => {
+                self.metrics.retries.inc();
+            }
+            _ => {}
+        }
+        verdict
+    }
+}
+
+impl Destination for Backend {
+    fn send(&self, request: Request) -> SendFuture<'_> {
+        Box::pin(self.attempt(request))
+    }
+
+    fn ready(&self) -> Result<(), String> {
+        self.pusher.url().map(drop)
+    }
+
+    fn lost(&self, _tenant: &Tenant, _reason: &str, items: u64, bytes: u64) {
+        self.metrics.dropped.add(items, bytes);
+    }
+}
+
+/// The URL of a path below that of an endpoint.
+fn below(url: &Uri, path: &str) -> Option<Uri> {
+    let path = format!("{}{path}", url.path().trim_end_matches('/'));
+    let mut parts = url.clone().into_parts();
+    parts.path_and_query = Some(path.parse::<PathAndQuery>().ok()?);
+    Uri::from_parts(parts).ok()
+}
+
+/// Fragments of Pyroscope's permanent errors, and their `reason` labels. Status codes alone are
+/// ambiguous.
+const REASONS: [(&str, &str); 10] = [
+    ("outside of ingestion window", "not_in_ingestion_window"),
+    ("payload size exceeds limit", "profile_size_limit"),
+    ("exceeds the size limit", "profile_size_limit"),
+    ("exceeds the samples count limit", "samples_limit"),
+    ("exceeds the sample labels limit", "sample_labels_limit"),
+    ("label names; limit", "max_label_names_per_series"),
+    ("label name too long", "label_name_too_long"),
+    ("label value too long", "label_value_too_long"),
+    ("duplicate label name", "duplicate_label_names"),
+    ("invalid labels", "invalid_labels"),
+];
+
+/// An error of the push API, as Connect writes it.
+#[derive(Deserialize)]
+struct Fault {
+    code: String,
+    #[serde(default)]
+    message: String,
+}
+
+/// Classifies a response. Pyroscope returns 422 for any `/ingest` failure, including internal
+/// outages, so it is retried until other requests are shown to succeed.
+fn judge(status: StatusCode, headers: &HeaderMap, body: &[u8], retries_429: bool) -> Verdict {
+    let fault = match media_type(headers) {
+        "application/json" if !status.is_success() => serde_json::from_slice::<Fault>(body).ok(),
+        _ => None,
+    };
+    let known = fault.and_then(|fault| Some((code(&fault.code)?, fault.message)));
+    let verdict = match (status.as_u16(), known) {
+        (408 | 413 | 422, _) | (_, None) => {
+            classify::http(protos::Signal::Traces, status, headers, body)
+        }
+        (_, Some((code, message))) => {
+            let status = tonic::Status::new(code, message);
+            classify::grpc(protos::Signal::Traces, Err(&status))
+        }
+    };
+    match verdict {
+        Verdict::Retry { message, .. }
+            if status == StatusCode::TOO_MANY_REQUESTS && !retries_429 =>
+        {
+            Verdict::Dropped {
+                items: 1,
+                reason: "rate_limited",
+                message,
+            }
+        }
+        Verdict::Refused(Refused {
+            message, reason, ..
+        }) => match reason_in(&message) {
+            Some(reason) => Verdict::refused(reason, message),
+            None if status == StatusCode::UNPROCESSABLE_ENTITY => Verdict::Failed {
+                after: None,
+                message,
+            },
+            None => Verdict::refused(reason, message),
+        },
+        Verdict::Failed { after, message } => match reason_in(&message) {
+            Some(reason) => Verdict::refused(reason, message),
+            None => Verdict::Failed { after, message },
+        },
+        verdict => verdict,
+    }
+}
+
+fn reason_in(message: &str) -> Option<&'static str> {
+    let known = REASONS.iter().find(|(words, _)| message.contains(words));
+    known.map(|(_, reason)| *reason)
+}
+
+/// The code that has this name in Connect.
+fn code(name: &str) -> Option<Code> {
+    Some(match name {
+        "canceled" => Code::Cancelled,
+        "unknown" => Code::Unknown,
+        "invalid_argument" => Code::InvalidArgument,
+        "deadline_exceeded" => Code::DeadlineExceeded,
+        "not_found" => Code::NotFound,
+        "already_exists" => Code::AlreadyExists,
+        "permission_denied" => Code::PermissionDenied,
+        "resource_exhausted" => Code::ResourceExhausted,
+        "failed_precondition" => Code::FailedPrecondition,
+        "aborted" => Code::Aborted,
+        "out_of_range" => Code::OutOfRange,
+        "unimplemented" => Code::Unimplemented,
+        "internal" => Code::Internal,
+        "unavailable" => Code::Unavailable,
+        "data_loss" => Code::DataLoss,
+        "unauthenticated" => Code::Unauthenticated,
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict(status: u16, content_type: &str, body: &str, retries_429: bool) -> &'static str {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
+        let status = StatusCode::from_u16(status).unwrap();
+        match judge(status, &headers, body.as_bytes(), retries_429) {
+            Verdict::Delivered => "delivered",
+            Verdict::Retry { .. } => "retry",
+            Verdict::Throttled { .. } => "throttled",
+            Verdict::Unanswered { .. } => "unanswered",
+            Verdict::Failed { .. } => "failed",
+            Verdict::TooLarge { .. } => "too large",
+            Verdict::Refused(Refused { reason, .. }) | Verdict::Dropped { reason, .. } => reason,
+            Verdict::Pause { .. } => "pause",
+            Verdict::Partial { .. } => "partial",
+            Verdict::Unready { .. } => "unready",
+        }
+    }
+
+    #[test]
+    fn classifies_pyroscope_responses() {
+        const JSON: &str = "application/json";
+        let fault =
+            |code: &str, message: &str| format!(r#"{{"code":"{code}","message":"{message}"}}"#);
+        let window = "push series with index 0 and id x failed: profile with labels '{}' is outside of \
+                      ingestion window (profile timestamp: 2026-01-01)";
+        for (status, kind, body, expected) in [
+            (200, "application/proto", String::new(), "delivered"),
+            (200, "text/html", "<html>".to_owned(), "pause"),
+            (
+                400,
+                JSON,
+                fault("invalid_argument", "no profile"),
+                "invalid",
+            ),
+            (
+                400,
+                JSON,
+                fault("invalid_argument", window),
+                "not_in_ingestion_window",
+            ),
+            (
+                500,
+                JSON,
+                fault("unknown", window),
+                "not_in_ingestion_window",
+            ),
+            (500, JSON, fault("unknown", "empty ring"), "failed"),
+            (500, JSON, fault("internal", "oops"), "failed"),
+            (503, JSON, fault("unavailable", "no ingester"), "retry"),
+            (
+                429,
+                JSON,
+                fault("resource_exhausted", "push rate limit (1 MB) exceeded"),
+                "retry",
+            ),
+            (401, JSON, fault("unauthenticated", "no org id"), "pause"),
+            (404, "text/plain", "404 page not found".to_owned(), "pause"),
+            // Those of /ingest, which have a code that says no more than the status.
+            (
+                400,
+                JSON,
+                fault("invalid_argument", "name: service name is required"),
+                "invalid",
+            ),
+            (
+                408,
+                JSON,
+                fault("unknown", "error reading request body"),
+                "retry",
+            ),
+            (
+                413,
+                JSON,
+                fault("unknown", "request body too large"),
+                "too large",
+            ),
+            (422, JSON, fault("unknown", "no healthy ingester"), "failed"),
+            (
+                422,
+                JSON,
+                fault("unknown", window),
+                "not_in_ingestion_window",
+            ),
+            (502, "text/html", "<html>".to_owned(), "unanswered"),
+        ] {
+            assert_eq!(
+                verdict(status, kind, &body, true),
+                expected,
+                "{status} {body}"
+            );
+        }
+        let limited = fault("resource_exhausted", "push rate limit exceeded");
+        assert_eq!(verdict(429, JSON, &limited, false), "rate_limited");
+        assert_eq!(verdict(503, JSON, "", false), "retry");
+    }
+
+    #[test]
+    fn paths_are_below_the_endpoints() {
+        for (url, expected) in [
+            ("http://a:4040", "http://a:4040/ingest?name=x"),
+            ("https://a/b/?c=d", "https://a/b/ingest?name=x"),
+        ] {
+            let found = below(&url.parse().unwrap(), "/ingest?name=x").unwrap();
+            assert_eq!(found.to_string(), expected);
+        }
+        let headers = ingest("a{b=c}", "from=1", "binary/octet-stream");
+        let expected = [
+            (":path", "/ingest?name=a%7Bb%3Dc%7D&from=1"),
+            ("content-type", "binary/octet-stream"),
+        ];
+        assert_eq!(headers.iter().collect::<Vec<_>>(), expected);
+    }
+}

@@ -1,0 +1,105 @@
+//! The metrics of `pyroscope.write`, under Alloy's names.
+
+use std::time::Duration;
+
+use engine::graph::ComponentContext;
+use prometheus_client::{
+    encoding::EncodeLabelSet,
+    metrics::{counter::Counter, family::Family, histogram::Histogram},
+};
+
+/// Metrics of one endpoint. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(super) struct WriteMetrics {
+    labels: Labels,
+    pub(super) sent: Amount,
+    pub(super) dropped: Amount,
+    pub(super) retries: Counter,
+    latency: Family<TypeLabels, Histogram>,
+}
+
+/// A number of profiles, and their bytes.
+#[derive(Clone, Debug)]
+pub(super) struct Amount {
+    bytes: Counter,
+    profiles: Counter,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Labels {
+    component_id: String,
+    endpoint: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TypeLabels {
+    component_id: String,
+    endpoint: String,
+    r#type: String,
+}
+
+fn times() -> Histogram {
+    Histogram::new([
+        0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
+    ])
+}
+
+impl WriteMetrics {
+    /// Registers the metrics of an endpoint.
+    pub(super) fn new(ctx: &ComponentContext, endpoint: &str) -> Self {
+        let metrics = ctx.services().metrics();
+        let labels = Labels {
+            component_id: ctx.id().to_string(),
+            endpoint: endpoint.to_owned(),
+        };
+        let counter = |name, help| {
+            let family: Family<Labels, Counter> = metrics.family(name, help);
+            family.get_or_create(&labels).clone()
+        };
+        Self {
+            sent: Amount {
+                bytes: counter("pyroscope_write_sent_bytes", "Bytes sent to Pyroscope"),
+                profiles: counter("pyroscope_write_sent_profiles", "Number of profiles accepted by Pyroscope"),
+            },
+            dropped: Amount {
+                bytes: counter(
+                    "pyroscope_write_dropped_bytes",
+                    "Bytes of profiles that will never be sent",
+                ),
+                profiles: counter(
+                    "pyroscope_write_dropped_profiles",
+                    "Profiles that will never be sent",
+                ),
+            },
+            retries: counter(
+                "pyroscope_write_retries",
+                "Number of retried requests",
+            ),
+            latency: metrics.histograms(
+                "pyroscope_write_latency",
+                "How long requests took (push_downstream, ingest_downstream), and how long it was from \
+                 the acceptance of a profile until Pyroscope had it (push_endpoint, ingest_endpoint)",
+                times,
+            ),
+            labels,
+        }
+    }
+
+    /// Records a latency.
+    pub(super) fn took(&self, kind: &str, time: Duration) {
+        let labels = TypeLabels {
+            component_id: self.labels.component_id.clone(),
+            endpoint: self.labels.endpoint.clone(),
+            r#type: kind.to_owned(),
+        };
+        let times = self.latency.get_or_create(&labels);
+        times.observe(time.as_secs_f64());
+    }
+}
+
+impl Amount {
+    pub(super) fn add(&self, profiles: u64, bytes: u64) {
+        self.profiles.inc_by(profiles);
+        self.bytes.inc_by(bytes);
+    }
+}

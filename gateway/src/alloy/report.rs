@@ -1,0 +1,153 @@
+//! Migration report: how each component of a configuration differs from its Alloy counterpart.
+
+use std::fmt;
+
+use syntax::{Diagnostics, SourceFile, ast};
+
+use super::arguments::NESTING;
+use crate::registry::VOCABULARY;
+
+/// A configured component and its compatibility status.
+#[derive(Debug, PartialEq)]
+pub struct Finding {
+    /// File name and line number.
+    place: String,
+    /// Component name and label.
+    id: String,
+    fate: Fate,
+}
+
+#[derive(Debug, PartialEq)]
+enum Fate {
+    Same,
+    /// An improvement over Alloy's component.
+    Better(&'static str),
+    /// Diagnostics about its arguments.
+    Different(Vec<String>),
+    /// A suggested alternative.
+    Missing(&'static str),
+}
+
+const ON_DISK: &str =
+    "data is queued on disk until the backend acknowledges it, however long the outage lasts";
+const ANSWERED: &str = "requests are acknowledged only after their data is on disk";
+const POSITIONS: &str =
+    "read positions are committed atomically with the lines, so none are lost or duplicated";
+
+/// Improvements over Alloy, by component name prefix.
+const BETTER: &[(&str, &str)] = &[
+    ("faro.receiver", ANSWERED),
+    ("loki.source.api", ANSWERED),
+    ("loki.source.awsfirehose", ANSWERED),
+    ("loki.source.docker", POSITIONS),
+    ("loki.source.file", POSITIONS),
+    ("loki.source.journal", POSITIONS),
+    ("loki.source.kubernetes", POSITIONS),
+    ("loki.source.podlogs", POSITIONS),
+    (
+        "loki.source.syslog",
+        "malformed messages are counted and kept, and the connection stays open",
+    ),
+    ("loki.write", ON_DISK),
+    ("otelcol.exporter.loadbalancing", ON_DISK),
+    ("otelcol.exporter.otlp", ON_DISK),
+    ("otelcol.receiver.jaeger", ANSWERED),
+    ("otelcol.receiver.otlp", ANSWERED),
+    ("otelcol.receiver.zipkin", ANSWERED),
+    ("prometheus.receive_http", ANSWERED),
+    ("prometheus.remote_write", ON_DISK),
+    ("pyroscope.receive_http", ANSWERED),
+    ("pyroscope.write", ON_DISK),
+];
+
+/// Alternatives to unsupported components, by component name prefix.
+const INSTEAD: &[(&str, &str)] = &[
+    ("beyla.", "run Beyla standalone and send OTLP to Corten"),
+    (
+        "database_observability.",
+        "keep it in Alloy and forward to `loki.source.api` and `prometheus.receive_http`",
+    ),
+    (
+        "discovery.",
+        "serve the targets to `discovery.http`, or write them to a file for `discovery.file`",
+    ),
+    ("loki.", "keep it in Alloy and forward to `loki.source.api`"),
+    (
+        "otelcol.",
+        "keep it in Alloy and connect Alloy and Corten over OTLP",
+    ),
+    (
+        "prometheus.exporter.",
+        "run the exporter standalone and scrape it",
+    ),
+    (
+        "prometheus.",
+        "keep it in Alloy and remote-write to `prometheus.receive_http`",
+    ),
+    (
+        "pyroscope.",
+        "keep it in Alloy and push to `pyroscope.receive_http`",
+    ),
+];
+
+fn about(table: &'static [(&str, &str)], name: &str) -> Option<&'static str> {
+    let found = table.iter().find(|(start, _)| name.starts_with(start));
+    found.map(|(_, words)| *words)
+}
+
+/// Lists the components of a configuration in source order, with their validation diagnostics.
+pub fn report(files: &[SourceFile], found: &Diagnostics) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for source in files {
+        let (file, _) = syntax::parse(source);
+        body(source, &file.body, found, &mut findings);
+    }
+    findings
+}
+
+fn body(source: &SourceFile, body: &ast::Body, found: &Diagnostics, findings: &mut Vec<Finding>) {
+    for block in body.blocks() {
+        let name = block.name.dotted();
+        if NESTING.contains(&name.as_str()) {
+            self::body(source, &block.body, found, findings);
+            continue;
+        }
+        let inside = found.iter().filter(|finding| {
+            finding.file.same(source)
+                && block.span.start <= finding.span.start
+                && finding.span.end <= block.span.end
+        });
+        let said: Vec<_> = inside.map(|finding| finding.message.clone()).collect();
+        let fate = if VOCABULARY.has(&name) {
+            match (said.is_empty(), about(BETTER, &name)) {
+                (false, _) => Fate::Different(said),
+                (true, Some(words)) => Fate::Better(words),
+                (true, None) => Fate::Same,
+            }
+        } else if VOCABULARY.known(&name).is_some() {
+            Fate::Missing(about(INSTEAD, &name).unwrap_or("remove it"))
+        } else {
+            // A custom component, or an unknown name that is reported separately.
+            continue;
+        };
+        findings.push(Finding {
+            place: format!("{}:{}", source.name(), source.line_of(block.span.start)),
+            id: block.id(),
+            fate,
+        });
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { place, id, fate } = self;
+        match fate {
+            Fate::Same => write!(formatter, "{place}: {id}: the same"),
+            Fate::Better(words) => write!(formatter, "{place}: {id}: better: {words}"),
+            Fate::Different(said) => {
+                write!(formatter, "{place}: {id}: different: {}", said.join("; "))
+            }
+            Fate::Missing(instead) => write!(formatter, "{place}: {id}: missing: {instead}"),
+        }
+    }
+}

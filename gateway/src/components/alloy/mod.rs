@@ -1,9 +1,0 @@
-//! An inventory of Alloy's components and arguments, used to report unsupported ones by name.
-
-mod arguments;
-mod blocks;
-mod report;
-
-pub use arguments::{missing, note};
-pub(super) use blocks::BLOCKS;
-pub use report::{Finding, report};

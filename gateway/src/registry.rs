@@ -1,0 +1,120 @@
+//! The registry of all components, merged from the tables of the crates in `gateway/components`.
+
+use std::sync::LazyLock;
+
+use crate::{
+    alloy,
+    batch::{Batch, Payload},
+    graph::{ComponentRegistry, Definition},
+};
+
+/// The registry of blocks that a configuration can use.
+pub static VOCABULARY: LazyLock<ComponentRegistry> = LazyLock::new(|| ComponentRegistry {
+    definitions: &TABLE,
+    alloy: alloy::BLOCKS,
+});
+
+/// All components, sorted by name.
+pub static TABLE: LazyLock<Vec<Definition>> = LazyLock::new(|| {
+    let mut all = families().concat();
+    all.sort_unstable_by_key(|row| row.name);
+    all
+});
+
+/// The table of each component crate.
+fn families() -> [&'static [Definition]; 6] {
+    [
+        discovery::table::TABLE,
+        loki::table::TABLE,
+        otelcol::table::TABLE,
+        other::table::TABLE,
+        prometheus::table::TABLE,
+        pyroscope::table::TABLE,
+    ]
+}
+
+/// Formats a batch as text for live debugging.
+pub fn describe(batch: &Batch) -> String {
+    match &batch.payload {
+        Payload::Otlp(otlp) => otelcol::exporter::debug::describe(otlp),
+        Payload::Prometheus(series) => prometheus::describe(series),
+        Payload::Loki(loki) => loki::describe(loki),
+        Payload::Pyroscope(profiles) => pyroscope::describe(profiles),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, path::Path};
+
+    use super::*;
+
+    /// Shared modules that are not components.
+    const SHARED: &[&str] = &["lib", "mod"];
+
+    /// Component directories and their name prefixes.
+    const FOLDERS: [(&str, &str); 7] = [
+        ("components/discovery/src", "discovery."),
+        ("components/discovery/src/local", "local."),
+        ("components/loki/src", "loki."),
+        ("components/otelcol/src", "otelcol."),
+        ("components/other/src", ""),
+        ("components/prometheus/src", "prometheus."),
+        ("components/pyroscope/src", "pyroscope."),
+    ];
+
+    #[test]
+    fn tables_are_sorted_and_list_every_component_file() {
+        for family in families() {
+            let names: Vec<&str> = family.iter().map(|row| row.name).collect();
+            assert!(names.is_sorted(), "{names:?}");
+        }
+        let mut files = Vec::new();
+        for (folder, prefix) in FOLDERS {
+            let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+            walk(&folder, prefix, &mut files);
+        }
+        for file in files {
+            let has_row = TABLE.iter().any(|row| row.name == file);
+            assert!(has_row, "{file} has no row");
+        }
+        for row in TABLE.iter() {
+            (row.arguments)();
+            (row.exports)();
+        }
+    }
+
+    /// Source fragments that mark a component definition.
+    const BEGINNINGS: [&str; 6] = [
+        "impl AggregationArguments for",
+        "impl graph::Component for",
+        "impl MeasuredArguments for",
+        "impl MetricsSource for",
+        "impl Processor for",
+        "impl TargetSource for",
+    ];
+
+    /// Collects the files that define a component.
+    fn walk(folder: &Path, prefix: &str, files: &mut Vec<String>) {
+        for entry in fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            let stem = path.file_stem().unwrap().to_string_lossy().into_owned();
+            if path.is_dir() {
+                let has_own_prefix = FOLDERS.iter().any(|(listed, _)| path.ends_with(listed));
+                if !has_own_prefix {
+                    walk(&path, &format!("{prefix}{stem}."), files);
+                }
+            } else if path.extension().is_some_and(|kind| kind == "rs")
+                && !SHARED.contains(&stem.as_str())
+            {
+                let source = fs::read_to_string(&path).unwrap();
+                if BEGINNINGS
+                    .iter()
+                    .any(|beginning| source.contains(beginning))
+                {
+                    files.push(format!("{prefix}{stem}"));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! How components behave in configuration tests, and the stubs that replace those with network I/O.
+
+pub(crate) mod text;
+
+use std::sync::Arc;
+
+use loki::LogsReceiver;
+use prometheus::MetricsReceiver;
+use pyroscope::ProfilesReceiver;
+use syntax::{FromValue, Value};
+
+use crate::{
+    batch::{Batch, ConsumeFuture, Consumer, Signal},
+    graph::{ConsumerHandle, Definition, Engine, Fanout, Part, Port},
+    registry::VOCABULARY,
+};
+
+/// The role of this kind of component in a test.
+pub(crate) fn part(name: &str) -> Part {
+    VOCABULARY
+        .definition(name)
+        .map_or(Part::Stands, |definition| definition.part)
+}
+
+/// Whether this kind of component can be tested in isolation with literal input.
+pub(crate) fn stands_alone(definition: &Definition) -> bool {
+    definition.part == Part::Runs && Family::of(definition).is_some()
+}
+
+/// Sinks for the output of a component that is tested in isolation.
+pub(crate) const SINKS: &str = "loki.echo \"next\" { }\n\nprometheus.echo \"next\" { }\n\notelcol.exporter.debug \
+                                \"next\" { }\n\npyroscope.relabel \"next\" { forward_to = [] }\n";
+
+/// The expression that refers to the sink for this handle type.
+pub(crate) fn sink(type_name: &str) -> Option<&'static str> {
+    match type_name {
+        "loki.LogsReceiver" => Some("loki.echo.next.receiver"),
+        "MetricsReceiver" => Some("prometheus.echo.next.receiver"),
+        "otelcol.Consumer" => Some("otelcol.exporter.debug.next.input"),
+        "ProfilesReceiver" => Some("pyroscope.relabel.next.receiver"),
+        _ => None,
+    }
+}
+
+/// The kind of telemetry that a component handles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Family {
+    /// Streams of log lines.
+    Loki,
+    /// OpenTelemetry.
+    Otlp,
+    /// Series.
+    Prometheus,
+    /// Profiles.
+    Pyroscope,
+}
+
+impl Family {
+    /// The kind that a component receives or, if it receives nothing, the kind it forwards.
+    pub(crate) fn of(definition: &Definition) -> Option<Self> {
+        let takes = |handle: &str| {
+            let mut exports = (definition.exports)().fields.iter();
+            exports.any(|field| field.type_name.contains(handle))
+        };
+        let hands_on = |handle: &str| {
+            let forward_to = (definition.arguments)().field("forward_to");
+            forward_to.is_some_and(|field| field.type_name.contains(handle))
+        };
+        let handles = [
+            (Self::Loki, "LogsReceiver"),
+            (Self::Otlp, "otelcol.Consumer"),
+            (Self::Prometheus, "MetricsReceiver"),
+            (Self::Pyroscope, "ProfilesReceiver"),
+        ];
+        let found = handles.iter().find(|(_, handle)| takes(handle));
+        let found = found.or_else(|| handles.iter().find(|(_, handle)| hands_on(handle)));
+        let has_output = || (definition.arguments)().field("output").is_some();
+        match found {
+            Some((family, _)) => Some(*family),
+            None => has_output().then_some(Self::Otlp),
+        }
+    }
+}
+
+/// Replaces a component and forwards its input unchanged to that component's outputs.
+#[derive(Debug)]
+pub(crate) struct StandIn {
+    /// In the order of [`Signal::ALL`].
+    ways: Vec<Fanout>,
+}
+
+impl StandIn {
+    /// Creates a stub for the component with this ID.
+    pub(crate) async fn new(engine: &Engine, id: &str) -> Self {
+        let all = engine.argument(id, &["forward_to"]).await;
+        let mut ways = Vec::new();
+        for signal in Signal::ALL {
+            let own = match &all {
+                Some(receivers) => Some(receivers.clone()),
+                None => engine.argument(id, &["output", signal.as_str()]).await,
+            };
+            ways.push(Fanout::new(own.iter().flat_map(ports)));
+        }
+        Self { ways }
+    }
+}
+
+impl Consumer for StandIn {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        self.ways[batch.signal() as usize].consume(batch)
+    }
+}
+
+/// Wraps `port` in a receiver handle of this type, as a component would export it.
+pub(crate) fn handle(type_name: &str, port: &Arc<Port>) -> Option<Value> {
+    let port = || port.clone();
+    match type_name {
+        name if name == ConsumerHandle::type_name() => Some(Value::capsule(ConsumerHandle(port()))),
+        name if name == LogsReceiver::type_name() => Some(Value::capsule(LogsReceiver(port()))),
+        name if name == MetricsReceiver::type_name() => {
+            Some(Value::capsule(MetricsReceiver(port())))
+        }
+        name if name == ProfilesReceiver::type_name() => {
+            Some(Value::capsule(ProfilesReceiver(port())))
+        }
+        _ => None,
+    }
+}
+
+/// The input ports behind a list of receiver handles.
+fn ports(handles: &Value) -> Vec<Arc<Port>> {
+    let port = |handle: &Value| {
+        let Value::Capsule(handle) = handle else {
+            return None;
+        };
+        let consumer = handle.downcast_ref::<ConsumerHandle>().map(|it| &it.0);
+        let consumer = consumer.or_else(|| handle.downcast_ref::<LogsReceiver>().map(|it| &it.0));
+        let consumer =
+            consumer.or_else(|| handle.downcast_ref::<MetricsReceiver>().map(|it| &it.0));
+        let consumer =
+            consumer.or_else(|| handle.downcast_ref::<ProfilesReceiver>().map(|it| &it.0));
+        consumer.cloned()
+    };
+    match handles {
+        Value::Array(handles) => handles.iter().filter_map(port).collect(),
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn family_is_derived_from_the_schema() {
+        for (name, family) in [
+            ("loki.process", Some(Family::Loki)),
+            ("loki.source.file", Some(Family::Loki)),
+            ("otelcol.exporter.loki", Some(Family::Otlp)),
+            ("otelcol.receiver.otlp", Some(Family::Otlp)),
+            ("otelcol.receiver.loki", Some(Family::Loki)),
+            ("prometheus.scrape", Some(Family::Prometheus)),
+            ("prometheus.remote_write", Some(Family::Prometheus)),
+            ("pyroscope.relabel", Some(Family::Pyroscope)),
+            ("pyroscope.scrape", Some(Family::Pyroscope)),
+            ("discovery.relabel", None),
+        ] {
+            let definition = VOCABULARY.definition(name).unwrap();
+            assert_eq!(Family::of(definition), family, "{name}");
+        }
+    }
+}
