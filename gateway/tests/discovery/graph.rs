@@ -13,7 +13,6 @@ use axum::{
 };
 use corten::{
     batch::MemoryBudget,
-    components::discovery,
     graph::{
         Component, ComponentContext, ComponentError, Definition, Engine, HealthState, Stability,
     },
