@@ -502,7 +502,10 @@ mod tests {
         assert!(scrape("old").await.unwrap().contains("\nprobe_success 1\n"));
         write(module("new"), 2);
         assert!(scrape("new").await.unwrap().contains("\nprobe_success 1\n"));
-        assert_eq!(scrape("old").await.unwrap_err(), "Unknown module \"old\"");
+        assert_eq!(
+            scrape("old").await.unwrap_err().to_string(),
+            "Unknown module \"old\""
+        );
         write("modules: [".to_owned(), 3);
         assert!(scrape("new").await.is_ok(), "the old modules stay");
     }
