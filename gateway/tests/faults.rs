@@ -19,11 +19,15 @@ const RATE: f64 = 500.0;
 /// A seed that covers every kind of crash within a few rounds.
 const SEED: u64 = 7;
 
+/// Held by the running scenario. Scenarios that share the CPUs slow each other's recovery.
+static SERIAL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 async fn play(fault: Fault, count: u64, duration: Duration) {
     play_at(RATE, fault, count, duration).await;
 }
 
 async fn play_at(rate: f64, fault: Fault, count: u64, duration: Duration) {
+    let _serial = SERIAL.lock().await;
     let mut options = fault.options(CORTEN.into());
     let seed = std::env::var("CORTEN_FAULTS_SEED").ok();
     options.seed = seed.map_or(SEED, |seed| seed.parse().unwrap());
@@ -81,4 +85,16 @@ async fn mixed_faults_leak_no_memory_files_or_threads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_converges_without_loss_after_node_and_network_faults() {
     play(Fault::Tier, 2, Duration::from_secs(5)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn demo_loses_nothing_with_kills_and_an_outage() {
+    let _serial = SERIAL.lock().await;
+    let mut options = loadtest::demo::Options::new(CORTEN.into());
+    options.duration = Duration::from_secs(10);
+    options.rate = 1000.0;
+    let mut progress = Vec::new();
+    let report = loadtest::demo::run(&options, &mut progress).await.unwrap();
+    let progress = String::from_utf8(progress).unwrap();
+    assert!(report.passed(), "{progress}");
 }

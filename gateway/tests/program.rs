@@ -39,12 +39,10 @@ fn corten(arguments: &[&str], input: &str) -> Output {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    child
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(input.as_bytes())
-        .unwrap();
+    // A command that rejects its arguments may exit without reading its input.
+    if let Err(error) = child.stdin.take().unwrap().write_all(input.as_bytes()) {
+        assert_eq!(error.kind(), std::io::ErrorKind::BrokenPipe);
+    }
     child.wait_with_output().unwrap()
 }
 
@@ -430,7 +428,8 @@ impl Gateway {
     }
 
     async fn get(&self, path: &str) -> (u16, String) {
-        fetch::get(&self.admin.to_string(), path).await.unwrap()
+        let admin = self.admin.to_string();
+        fetch::get_within(&admin, path, PATIENCE).await.unwrap()
     }
 
     fn log(&self) -> String {
@@ -457,7 +456,8 @@ impl Gateway {
 
     /// Waits until `/metrics` has this line.
     async fn metric(&self, line: &str) {
-        for _ in 0..400 {
+        let deadline = tokio::time::Instant::now() + PATIENCE;
+        while tokio::time::Instant::now() < deadline {
             if self
                 .get("/metrics")
                 .await
@@ -661,20 +661,20 @@ async fn second_signal_does_not_wait_for_requests_in_flight() {
     // The request body is incomplete, so a draining server waits for it.
     let mut client = std::net::TcpStream::connect(gateway.grpc).unwrap();
     let head = "POST /v1/logs HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n\
-                Content-Length: 100\r\n\r\n{";
+                Expect: 100-continue\r\nContent-Length: 100\r\n\r\n";
     client.write_all(head.as_bytes()).unwrap();
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    // The interim response shows that the receiver has started to read the body.
+    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut interim = [0; 12];
+    client.read_exact(&mut interim).unwrap();
+    assert_eq!(&interim, b"HTTP/1.1 100");
     gateway.signal(Signal::TERM);
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    gateway.until_ready_is(503, "").await;
     assert!(
         gateway.process.exited().unwrap().is_none(),
         "the first signal must wait for the request"
     );
-    let ended = gateway
-        .process
-        .terminate(Duration::from_secs(2))
-        .await
-        .unwrap();
+    let ended = gateway.process.terminate(PATIENCE).await.unwrap();
     assert_eq!(ended.code(), Some(1));
     assert!(
         gateway
@@ -980,21 +980,6 @@ async fn invalid_initial_configuration_exits() {
     assert!(
         said.contains("config.alloy:1") && said.contains("client"),
         "{said}"
-    );
-}
-
-#[tokio::test]
-async fn demo_loses_nothing_with_kills_and_an_outage() {
-    let mut options = loadtest::demo::Options::new(CORTEN.into());
-    options.duration = Duration::from_secs(10);
-    options.rate = 1000.0;
-    let mut told = Vec::new();
-    let report = loadtest::demo::run(&options, &mut told).await.unwrap();
-    assert!(
-        report.passed(),
-        "{}\n{}",
-        report.failures().join("\n"),
-        text(&told)
     );
 }
 

@@ -18,8 +18,17 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the status and body of `http://{address}{path}`.
 pub async fn get(address: &str, path: &str) -> Result<(u16, String), Error> {
+    get_within(address, path, TIMEOUT).await
+}
+
+/// Like [`get`], with another timeout.
+pub async fn get_within(
+    address: &str,
+    path: &str,
+    limit: Duration,
+) -> Result<(u16, String), Error> {
     let doing = || format!("get http://{address}{path}");
-    timeout(TIMEOUT, exchange(address, path))
+    timeout(limit, exchange(address, path))
         .await
         .context(doing)?
         .context(doing)

@@ -7,12 +7,14 @@ use tokio::time::{Instant, sleep};
 use crate::{
     Error, Signal,
     act::{Act, Due},
+    backend::Fault,
     client::Protocol,
     error::Context,
     ledger::Ledger,
     report::{Report, Row},
     test_bed::TestBed,
     traffic::Traffic,
+    verdict::ACKED_MIN,
 };
 
 /// The scheduling interval.
@@ -22,6 +24,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// only once it is recorded on disk, which is after the backend has counted it.
 const SETTLE: Duration = Duration::from_secs(10);
 
+/// The total time by which waiting for a slow host may delay the schedule.
+const DELAY_MAX: Duration = Duration::from_secs(20);
+
 /// The plan of a test.
 #[derive(Clone, Debug)]
 pub struct Scenario {
@@ -29,7 +34,7 @@ pub struct Scenario {
     pub traffic: Traffic,
     /// The duration of the load.
     pub duration: Duration,
-    /// The faults to apply, in chronological order.
+    /// The faults to apply, in chronological order. Each lasts at least until it has had an effect.
     pub script: Vec<Due>,
     /// Time limit for acknowledged data to arrive after the load ends.
     pub drain: Duration,
@@ -61,17 +66,32 @@ impl Scenario {
         let mut clock = Clock::start();
         test_bed.start_load(&self.traffic);
         for due in &self.script {
+            let requests_before = requests_to_break(&due.act, test_bed);
             clock
-                .run_until(clock.start + due.at, test_bed, progress, |_| false)
+                .run_until(clock.scheduled(due.at), test_bed, progress, |_| false)
                 .await?;
-            let told = test_bed.perform(&due.act).await?;
+            if requests_before.is_some() {
+                let is_connected =
+                    |test_bed: &TestBed| requests_to_break(&due.act, test_bed) > requests_before;
+                clock.delay_until(test_bed, progress, is_connected).await?;
+            }
+            let description = test_bed.perform(&due.act).await?;
             print_progress(
                 progress,
-                &format!("{:>4}s  -- {told}", clock.start.elapsed().as_secs()),
+                &format!("{:>4}s  -- {description}", clock.start.elapsed().as_secs()),
             )?;
+            let had_effect =
+                |test_bed: &TestBed| due.act.happened(&test_bed.done(), &test_bed.counts());
+            clock.delay_until(test_bed, progress, had_effect).await?;
         }
+        let end = clock.scheduled(self.duration);
+        clock.run_until(end, test_bed, progress, |_| false).await?;
+        let has_enough_load = |test_bed: &TestBed| {
+            let mut signals = self.traffic.signals.iter();
+            signals.all(|signal| test_bed.gauge(*signal).sent().acked >= ACKED_MIN)
+        };
         clock
-            .run_until(clock.start + self.duration, test_bed, progress, |_| false)
+            .delay_until(test_bed, progress, has_enough_load)
             .await?;
         self.end(test_bed, clock, progress).await
     }
@@ -188,8 +208,19 @@ impl Scenario {
     }
 }
 
+/// If the action breaks a backend's established connections, returns how many requests that backend
+/// has read. A growing count shows that there is a connection to break.
+fn requests_to_break(act: &Act, test_bed: &TestBed) -> Option<u64> {
+    let Act::Fault(protocol, Fault::Down | Fault::Reset) = act else {
+        return None;
+    };
+    Some(test_bed.backend(*protocol).ok()?.counts().requests)
+}
+
 struct Clock {
     start: Instant,
+    /// How much later than planned the remaining steps are due.
+    delay: Duration,
     next_line: Instant,
 }
 
@@ -198,8 +229,28 @@ impl Clock {
         let start = Instant::now();
         Self {
             start,
+            delay: Duration::ZERO,
             next_line: start + Duration::from_secs(1),
         }
+    }
+
+    /// Returns when a step that was planned for this time after the start is due.
+    fn scheduled(&self, planned: Duration) -> Instant {
+        self.start + self.delay + planned
+    }
+
+    /// Waits for `condition`, and delays the remaining steps by as long as that took.
+    async fn delay_until(
+        &mut self,
+        test_bed: &mut TestBed,
+        progress: &mut (dyn Write + Send),
+        condition: impl Fn(&TestBed) -> bool,
+    ) -> Result<(), Error> {
+        let since = Instant::now();
+        let limit = since + DELAY_MAX.saturating_sub(self.delay);
+        self.run_until(limit, test_bed, progress, condition).await?;
+        self.delay += since.elapsed();
+        Ok(())
     }
 
     /// Waits until `end` or until `enough` returns true, and writes a progress line each second.

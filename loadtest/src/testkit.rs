@@ -127,7 +127,7 @@ impl Gateway {
 
     /// Returns the status and body of an admin server path.
     pub async fn get(&self, path: &str) -> Result<(u16, String), Error> {
-        fetch::get(&self.admin, path).await
+        fetch::get_within(&self.admin, path, TIMEOUT).await
     }
 
     /// Waits until the response for `path` contains `text`.
