@@ -1,6 +1,6 @@
 # make demo          three nodes under load with mock backends: two are killed, one joins; prints the ledger
 # make test          all Rust tests
-# make check         formatting, lints, rustdoc and the required crates
+# make check         formatting, lints, rustdoc and the dependency policy
 # make build         the optimised binary, target/release/corten
 # make run           runs the gateway with its default configuration
 # make docs          regenerates docs/reference
@@ -94,6 +94,7 @@ compare: build
 check: tools
 	.ci/features
 	.ci/required-crates
+	.ci/lint
 	cargo fmt --all --check
 	$(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(WORKSPACE) --no-deps
