@@ -210,7 +210,7 @@ pub struct RunOptions {
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
-        value_name = "FOLDER"
+        value_name = "DIR"
     )]
     pub storage: PathBuf,
 
@@ -357,11 +357,11 @@ pub struct DocsOptions {
     pub name: Option<String>,
 
     /// Write all pages to this directory
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub output: Option<PathBuf>,
 
     /// Write the man pages to this directory
-    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["name", "output"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["name", "output"])]
     pub man: Option<PathBuf>,
 }
 

@@ -1086,7 +1086,7 @@ async fn status_and_tap_show_the_running_gateway() {
     let shown = corten(&["status", &server], "");
     let said = text(&shown.stdout);
     assert!(
-        said.starts_with("All is well, and nothing is lost.\n"),
+        said.starts_with("Healthy. No data was lost in the last hour.\n"),
         "{said}"
     );
     assert!(shown.status.success() && said.contains("logs"), "{said}");

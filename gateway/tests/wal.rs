@@ -174,10 +174,7 @@ async fn wal_is_listed_checked_exported_and_repaired() {
     let data = folder.path().join("data");
     for command in ["list", "check", "export", "repair"] {
         let (code, words) = wal(command, &data, &[]);
-        assert!(
-            code == Some(1) && words.contains("there is no log"),
-            "{words}"
-        );
+        assert!(code == Some(1) && words.contains("no WAL found"), "{words}");
     }
     let gateway = Gateway::start(folder.path()).await;
     for number in 0..40 {

@@ -30,7 +30,7 @@ pub async fn metric(address: &str, name: &str) -> Result<f64, Error> {
     let (status, text) = get(address, "/metrics").await?;
     if status != 200 {
         return Err(Error::new(format!(
-            "http://{address}/metrics answered {status}"
+            "http://{address}/metrics returned {status}"
         )));
     }
     let lines = text.lines().filter_map(|line| line.strip_prefix(name));

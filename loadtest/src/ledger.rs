@@ -76,7 +76,7 @@ impl Ledger {
         let (status, text) = fetch::get(address, "/metrics").await?;
         if status != 200 {
             return Err(Error::new(format!(
-                "http://{address}/metrics answered {status}"
+                "http://{address}/metrics returned {status}"
             )));
         }
         Self::parse(&text)

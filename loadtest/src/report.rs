@@ -77,8 +77,8 @@ impl Report {
         for verdict in self.verdicts.iter().filter(|verdict| !verdict.clean()) {
             let total = verdict.total();
             broken.push(format!(
-                "the {} backend misses {} acknowledged items, got {} damaged, {} that nobody sent, \
-                 {} under another tenant and {} requests that do not decode",
+                "the {} backend is missing {} acknowledged items, and received {} corrupt items, \
+                 {} that were never sent, {} under another tenant and {} undecodable requests",
                 verdict.destination,
                 total.missing,
                 total.corrupted,
@@ -154,7 +154,7 @@ impl Report {
             .iter()
             .filter(|act| !act.happened(&self.done, &self.counts))
         {
-            missing_events.push(format!("planned, but without any effect: {act}"));
+            missing_events.push(format!("a planned action had no effect: {act}"));
         }
         if self.rows.is_empty() {
             missing_events.push("nothing was sent".into());
@@ -363,11 +363,11 @@ mod tests {
                     };
                     report.verdicts[0].add(Signal::Logs, None, &lost);
                 },
-                "misses 1 acknowledged items",
+                "is missing 1 acknowledged items",
             ),
             (
                 |report| report.verdicts[0].undecodable = 2,
-                "2 requests that do not decode",
+                "2 undecodable requests",
             ),
             (
                 |report| report.rows[0].sent.abandoned = 3,
@@ -393,7 +393,7 @@ mod tests {
                 },
                 "5 logs dropped for grpc, which refused only 0",
             ),
-            (|report| report.done.kills = 0, "without any effect: kill"),
+            (|report| report.done.kills = 0, "had no effect: kill"),
             (
                 |report| report.counts.connections_reset = 0,
                 "the grpc backend is down",

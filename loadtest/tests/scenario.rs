@@ -96,12 +96,12 @@ async fn system_that_discards_data_fails() {
     let (report, progress) = play(swallow, &["500ms=http=503"]).await.unwrap();
     let failures = report.failures();
     let found = |text: &str| failures.iter().any(|failure| failure.contains(text));
-    assert!(found("the grpc backend misses"), "{progress}\n{report}");
+    assert!(found("the grpc backend is missing"), "{progress}\n{report}");
     assert!(found("a fresh request was not delivered"), "{report}");
     // The backend that was set to refuse received nothing.
     assert!(matches!(report.planned[..], [Act::Fault(..)]));
     assert!(
-        found("planned, but without any effect: the http backend"),
+        found("a planned action had no effect: the http backend"),
         "{report}"
     );
     assert!(

@@ -378,7 +378,7 @@ impl Wal {
     pub fn problems(&self) -> Vec<String> {
         let metrics = &self.inner.shared.metrics;
         let damage = metrics.damage().into_iter();
-        let damage = damage.map(|damage| format!("the WAL was damaged: {damage}"));
+        let damage = damage.map(|damage| format!("WAL corruption was detected: {damage}"));
         metrics.health().into_iter().chain(damage).collect()
     }
 

@@ -71,7 +71,7 @@ impl fmt::Display for OfflineError {
         match self {
             Self::NoLog { path } => write!(
                 f,
-                "there is no log in {}; name the storage path that the gateway runs with",
+                "no WAL found in {}; specify the storage path that the gateway uses",
                 path.display()
             ),
             Self::Open(error) => error.fmt(f),

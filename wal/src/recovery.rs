@@ -228,8 +228,8 @@ fn check_end(
 ) {
     if !mark.was_found() {
         if index.clock.sequence > 1 {
-            let what = "the high-water mark is gone or damaged; whether acknowledged records are \
-                        missing from the end of the WAL cannot be told";
+            let what = "the high watermark is missing or corrupt, so records lost from the end \
+                        of the WAL cannot be detected";
             recovery
                 .damage
                 .push(Corruption::new(Some("mark".into()), what));
@@ -269,14 +269,14 @@ fn report(recovery: &Recovery, may_be_repaired: bool) {
                 .quarantined
                 .as_ref()
                 .map(|kept| display(kept.display())),
-            "the WAL was damaged while it was closed"
+            "detected WAL corruption during recovery"
         );
         for damage in &recovery.damage {
-            tracing::error!(%damage, "a part of the WAL is damaged");
+            tracing::error!(%damage, "found a corrupt region in the WAL");
         }
         if may_be_repaired {
             tracing::error!(
-                "to put back what may be whole behind the damage, stop the process and run \
+                "to restore intact records after the corrupt region, stop the process and run \
                  `corten wal repair`"
             );
         }
@@ -288,7 +288,7 @@ fn report(recovery: &Recovery, may_be_repaired: bool) {
         items = recovery.owed.items,
         bytes = recovery.owed.bytes,
         took = ?recovery.took,
-        "the WAL is open"
+        "opened the WAL"
     );
 }
 
@@ -320,7 +320,7 @@ fn open_store(
         }
     }
     if headless {
-        let what = "the file that names the manifest is missing";
+        let what = "RocksDB's CURRENT file is missing";
         let file = Some("store/CURRENT".into());
         recovery.damage.push(Corruption::new(file, what));
     }

@@ -151,20 +151,17 @@ fn observation(seen: &Observation, hands_on: bool, decides: bool, is_settled: bo
         ),
         (None, taken, 0) if is_filter => (
             FindingKind::Lost,
-            format!("took {} and forwarded none", spans(taken)),
+            format!("received {} and forwarded none", spans(taken)),
         ),
         (None, taken, handed_on) if is_filter && handed_on < taken => (
             FindingKind::Passed,
-            format!("took {} and forwarded {handed_on}", spans(taken)),
+            format!("received {} and forwarded {handed_on}", spans(taken)),
         ),
         (None, taken, _) if !hands_on && is_settled => (
             FindingKind::Passed,
-            format!(
-                "took {} and has none queued: they were delivered",
-                spans(taken)
-            ),
+            format!("received {} and delivered them", spans(taken)),
         ),
-        (None, taken, _) => (FindingKind::Passed, format!("took {}", spans(taken))),
+        (None, taken, _) => (FindingKind::Passed, format!("received {}", spans(taken))),
     };
     Finding {
         component: component.to_string(),
@@ -269,28 +266,28 @@ mod tests {
                 true,
                 false,
                 FindingKind::Lost,
-                "took 1 span and forwarded none",
+                "received 1 span and forwarded none",
             ),
             (
                 seen(filter, 3, 2, None),
                 true,
                 false,
                 FindingKind::Passed,
-                "took 3 spans and forwarded 2",
+                "received 3 spans and forwarded 2",
             ),
             (
                 seen(filter, 3, 0, None),
                 true,
                 true,
                 FindingKind::Passed,
-                "took 3 spans",
+                "received 3 spans",
             ),
             (
                 seen("otelcol.connector.spanmetrics.a", 3, 0, None),
                 true,
                 false,
                 FindingKind::Passed,
-                "took 3 spans",
+                "received 3 spans",
             ),
             (
                 seen("b", 0, 0, Some("full")),
@@ -304,7 +301,7 @@ mod tests {
             assert_eq!((finding.what, &*finding.text), (what, text));
         }
         let finding = observation(&seen("b", 3, 0, None), false, false, true);
-        assert!(finding.text.ends_with("they were delivered"), "{finding:?}");
+        assert!(finding.text.ends_with("delivered them"), "{finding:?}");
     }
 
     #[test]
@@ -346,7 +343,7 @@ mod tests {
                 FindingKind::Remark,
                 "2 batches arrived too fast to be tracked.",
             ),
-            (FindingKind::Passed, "took 3 spans"),
+            (FindingKind::Passed, "received 3 spans"),
             (FindingKind::Waits, "waits"),
             (FindingKind::Waits, "has 3 spans queued: 503"),
             (

@@ -50,7 +50,7 @@ pub struct WalLocation {
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
-        value_name = "FOLDER"
+        value_name = "DIR"
     )]
     pub storage: PathBuf,
 
@@ -66,7 +66,7 @@ pub struct AdoptOptions {
     pub log: WalLocation,
 
     /// Storage path of the lost node. No gateway may be using it
-    #[arg(long = "from", value_name = "FOLDER")]
+    #[arg(long = "from", value_name = "DIR")]
     pub from: PathBuf,
 }
 
@@ -77,7 +77,7 @@ pub struct ExportOptions {
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
-        value_name = "FOLDER"
+        value_name = "DIR"
     )]
     pub storage: PathBuf,
 
@@ -115,7 +115,7 @@ pub struct DeadLetterFilter {
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
-        value_name = "FOLDER"
+        value_name = "DIR"
     )]
     pub storage: PathBuf,
 

@@ -49,7 +49,7 @@ pub struct TapOptions {
     pub node: NodeOptions,
 
     /// Fraction of batches to print, from 0 to 1
-    #[arg(long, default_value_t = 1.0, value_name = "SHARE")]
+    #[arg(long, default_value_t = 1.0, value_name = "FRACTION")]
     pub sample: f64,
 
     /// Exit after this many batches

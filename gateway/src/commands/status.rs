@@ -272,6 +272,6 @@ mod tests {
         let expected = "loki.write.a logs 12 3 KiB 7 2 KiB 5 min retrying in 4 s";
         assert_eq!(queue.join(" "), expected);
         assert!(text.contains("an outage of 25 hours"), "{text}");
-        assert!(describe(&json!({ "summary": "All is well." }), 80).starts_with("All is well.\n"));
+        assert!(describe(&json!({ "summary": "Healthy." }), 80).starts_with("Healthy.\n"));
     }
 }

@@ -176,7 +176,7 @@ fn custom_component_errors_are_reported() {
     for (text, expected) in [
         ("declare \"a\" { }\na \"x\" { }", ""),
         ("declare { }", "declare block must have a label"),
-        ("declare \"declare\" { }", "declare is no name"),
+        ("declare \"declare\" { }", "cannot be named declare"),
         (
             "declare \"a\" { }\ndeclare \"a\" { }",
             "already declared at test.alloy:1",

@@ -61,7 +61,7 @@ async fn rejects_invalid_arguments_with_a_reason() {
             "",
             "logs_url_path = \"v1/traces\"",
             "",
-            "path of another signal",
+            "already used for another signal",
         ),
         (
             "",
@@ -103,7 +103,7 @@ async fn address_in_use_is_reported_as_unhealthy() {
     let message = gateway.unhealthy().await;
     let address = gateway.http.to_string();
     assert!(
-        message.contains(&address) && message.contains("another process has it"),
+        message.contains(&address) && message.contains("another process is using the address"),
         "{message}"
     );
 }

@@ -135,7 +135,7 @@ fn overview(frame: &Frame) -> Overview {
             state: State::Waiting,
             component: Some("otelcol.exporter.otlphttp.loki".into()),
             message:
-                "cannot connect to loki:3100: connection refused; 1.2M items wait, next try in 12 s"
+                "cannot connect to loki:3100: connection refused; 1.2M items queued, next retry in 12 s"
                     .into(),
             since: Some(frame.now - Duration::from_secs(760)),
         }],
@@ -506,19 +506,19 @@ fn trace(frame: &Frame) -> Missing {
             "",
             "",
             State::Unknown,
-            "Spans are noted since 2026-01-31 12:00:05 UTC.",
+            "Spans have been tracked since 2026-01-31 12:00:05 UTC.",
         ),
         finding(
             "",
             "otelcol.receiver.otlp.apps",
             State::Good,
-            "has brought 12 spans",
+            "received 12 spans",
         ),
         finding(
             "gateway-2",
             "otelcol.processor.tail_sampling.errors",
             State::Bad,
-            "has not sampled it: no policy does",
+            "did not sample it: no policy matched",
         ),
     ];
     Missing {

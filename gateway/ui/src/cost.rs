@@ -65,7 +65,7 @@ impl Cost {
             } @else {
                 p.note {
                     "Data that this node accepted for its destinations in the last " (units::duration(self.lasted))
-                    ". Sizes are uncompressed, and all figures are estimated from samples. Counts of series and values include only the sampled batches, so they can be too low."
+                    ". Sizes are uncompressed, and all values are estimated from samples. Counts of series and values include only the sampled batches, so they can be too low."
                 }
             }
             @for part in &self.parts { (part.table()) }

@@ -136,7 +136,7 @@ impl Missing {
         let rule = |way: &Relabelled| way.steps.last().map_or(0, |step| step.number);
         let down = self.asked.iter().find(|asked| asked.state == State::Bad);
         match (down, self.asked.first(), dropped) {
-            (Some(down), _, _) => (State::Bad, format!("The scrape fails: {}", down.error)),
+            (Some(down), _, _) => (State::Bad, format!("The scrape is failing: {}", down.error)),
             (_, Some(asked), _) if asked.state == State::Good => {
                 let text = "The target is healthy. If its data is missing, check its destination's \
                      queue.";

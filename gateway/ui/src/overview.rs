@@ -162,18 +162,21 @@ impl Overview {
                 State::Paused,
             ),
             _ if self.dead_letters > 0 => {
-                let text = "Nothing is lost, but some data was rejected by its destination.";
+                let text = "A destination rejected some data, which is kept as dead letters.";
                 (text.to_owned(), State::Waiting)
             }
             _ if !self.targets_down.is_empty() => {
-                let text = "Nothing is lost, but some targets cannot be scraped.";
+                let text = "Accepted data is safe, but some targets cannot be scraped.";
                 (text.to_owned(), State::Waiting)
             }
             State::Unknown => (
                 "Some components are still starting.".to_owned(),
                 State::Unknown,
             ),
-            State::Good => ("All is well, and nothing is lost.".to_owned(), State::Good),
+            State::Good => (
+                "Healthy. No data was lost in the last hour.".to_owned(),
+                State::Good,
+            ),
         };
         (state, sentence)
     }

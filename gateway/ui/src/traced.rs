@@ -122,7 +122,7 @@ mod tests {
         assert!(traced.sentence().1.starts_with("No node has"));
         traced
             .findings
-            .push(finding("a", State::Good, "took 1 span"));
+            .push(finding("a", State::Good, "received 1 span"));
         assert!(traced.sentence().1.starts_with("No component dropped"));
         traced
             .findings

@@ -65,7 +65,7 @@ impl Trial {
         let content = html! {
             p.trail { (trail(frame, &self.module)) }
             h1 { "Try a change: " a href=(frame.component(&self.component)) { (self.component) } }
-            p.note { "Nothing is saved, and nothing is sent. Copy the text into your configuration when it does what you want." }
+            p.note { "Nothing is saved, and nothing is sent. When the output is correct, copy the text into your configuration." }
             form.trial #trial method="post" action={ (frame.trial(&self.component)) "#outcome" } {
                 label for="block" { "Configuration" }
                 div.edited {

@@ -91,7 +91,7 @@ impl Arguments {
         self.watch(&mut loads, &gauge).await?;
         stop.send_replace(true);
         while let Some(load) = loads.join_next().await {
-            load.map_err(|error| Error::new(format!("a load died: {error}")))??;
+            load.map_err(|error| Error::new(format!("a load task failed: {error}")))??;
         }
         summary(&gauge)
     }
@@ -131,7 +131,7 @@ impl Arguments {
                 }
                 load = loads.join_next() => match load {
                     Some(ended) => {
-                        ended.map_err(|error| Error::new(format!("a load died: {error}")))??;
+                        ended.map_err(|error| Error::new(format!("a load task failed: {error}")))??;
                     }
                     None => return Ok(()),
                 },

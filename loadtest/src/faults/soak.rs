@@ -115,13 +115,10 @@ async fn play(
     ));
     outcome.require(reloads > 0, || "vacuous: nothing was reloaded".into());
     outcome.require(after.files <= before.files + HOLDINGS_SLACK, || {
-        format!("{} files are open, {} were", after.files, before.files)
+        format!("open files grew to {} from {}", after.files, before.files)
     });
     outcome.require(after.threads <= before.threads + HOLDINGS_SLACK, || {
-        format!(
-            "there are {} threads, and were {}",
-            after.threads, before.threads
-        )
+        format!("threads grew to {} from {}", after.threads, before.threads)
     });
     evaluate_memory(options, &samples, outcome);
     Ok(())

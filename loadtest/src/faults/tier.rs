@@ -430,7 +430,7 @@ impl Cluster {
             });
         }
         Ok(format!(
-            "{shouted} datagrams in {time:?}, {echoed} of them true ones once more; {dropped} were dropped; \
+            "{shouted} datagrams in {time:?}, {echoed} of them replayed; {dropped} were dropped; \
              all nodes took {:.2} cores with the load, and {} MiB more memory",
             (after.cpu - before.cpu).as_secs_f64() / time.as_secs_f64(),
             after.resident.saturating_sub(before.resident) >> 20

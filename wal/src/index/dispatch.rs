@@ -69,7 +69,7 @@ impl Index {
                 before = sequence,
                 records = lost.records,
                 items = lost.items,
-                "records were written and cannot be read; they are counted as dropped"
+                "committed records are unreadable; they are counted as dropped"
             );
         }
         if known == Known::Done {

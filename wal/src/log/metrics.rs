@@ -89,7 +89,7 @@ impl Metrics {
     pub(crate) fn found(&self, damage: Corruption) {
         let words = damage.to_string();
         if self.note(damage) {
-            tracing::error!(damage = words, "the WAL is damaged");
+            tracing::error!(damage = words, "detected WAL corruption");
         }
     }
 
@@ -132,8 +132,10 @@ impl Metrics {
             return;
         }
         match &health {
-            Some(problem) => tracing::error!(problem = %problem, "the WAL cannot take new data"),
-            None => tracing::info!("the WAL takes new data again"),
+            Some(problem) => {
+                tracing::error!(problem = %problem, "WAL writes are failing; refusing new data")
+            }
+            None => tracing::info!("WAL writes have recovered; accepting new data"),
         }
         *slot = health;
     }

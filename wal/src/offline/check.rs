@@ -58,8 +58,8 @@ pub fn check(path: &Path) -> Result<Check, OfflineError> {
     check.contents = Some(opened.contents());
     check.missing = opened.missing;
     if opened.marked.is_none() && opened.index.clock.sequence > 1 {
-        let what = "the high-water mark is gone or damaged; whether acknowledged records are \
-                    missing from the end of the WAL cannot be told";
+        let what = "the high watermark is missing or corrupt, so records lost from the end of \
+                    the WAL cannot be detected";
         let file = recovery::mark_path(Path::new(""));
         check.damage.push(Corruption::new(Some(file), what));
     }

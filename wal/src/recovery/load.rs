@@ -151,7 +151,7 @@ pub(crate) fn parse(notes: Vec<MetadataEntry>) -> Result<Loaded, StoreError> {
         if read.is_none() {
             return Err(StoreError {
                 damage: true,
-                ..StoreError::other(&format!("the note {key:?} cannot be read"))
+                ..StoreError::other(&format!("failed to decode the WAL metadata entry {key:?}"))
             });
         }
     }

@@ -163,7 +163,7 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> Fragment<'_> {
         return if bytes.iter().all(|byte| *byte == 0) {
             Fragment::Empty
         } else {
-            Fragment::Bad("a fragment is cut off")
+            Fragment::Bad("a fragment is truncated")
         };
     }
     let kind = bytes[6];
@@ -194,7 +194,7 @@ fn fragment(bytes: &[u8], number: Option<u32>) -> Fragment<'_> {
         HEADER
     };
     if header + body > bytes.len() {
-        return Fragment::Bad("a fragment is cut off");
+        return Fragment::Bad("a fragment is truncated");
     }
     let sum = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
     if sum != masked(crc32c::crc32c(&bytes[6..header + body])) {

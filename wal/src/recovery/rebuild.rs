@@ -43,8 +43,8 @@ pub(crate) fn load(
     let lent = lend(&mut notes, metadata_backup::read(path).unwrap_or_default());
     if lent > 0 {
         let what = format!(
-            "{lent} notes about queues and streams were gone; they were taken from their copy, and \
-             what was acknowledged since then is handed out once more"
+            "restored {lent} missing queue and stream metadata entries from the backup; records \
+             acknowledged since the backup are redelivered"
         );
         damage.push(Corruption::new(None, what));
     }
@@ -158,7 +158,7 @@ fn adopt(loaded: &mut Loaded, first: &Stored, last: &Stored, damage: &mut Vec<Co
     loaded.streams.insert(first.place.stream, stream);
     let records = (last.total - first.before()).records;
     let what = format!(
-        "{records} records belong to queues that are not known any more; they are kept in the \
+        "{records} records belong to unknown queues; they are kept in the \
          queue {RECOVERED:?}"
     );
     damage.push(Corruption::new(None, what));

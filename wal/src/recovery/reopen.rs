@@ -156,8 +156,8 @@ impl Writer {
             return Ok(());
         }
         Err(StoreError::other(&format!(
-            "the WAL in {} has less than was acknowledged; is it the right disk? A restart goes \
-             on with what is there",
+            "the WAL in {} is missing acknowledged records; check that the correct disk is \
+             mounted, or restart to continue without them",
             recovery::store_path(&self.shared.options.path).display()
         )))
     }
@@ -168,7 +168,7 @@ impl Writer {
         // pending data.
         if !path.join(CURRENT).exists() {
             return Err(StoreError::other(&format!(
-                "the WAL is not in {} any more; is its disk mounted?",
+                "the WAL is no longer in {}; check that its disk is mounted",
                 path.display()
             )));
         }
@@ -195,7 +195,7 @@ impl Writer {
                 records: Some(marked.sequence + 1 - loaded.clock.sequence),
                 ..Corruption::new(
                     None,
-                    "the disk lost the last records although it had confirmed the sync",
+                    "the disk lost the latest records after a successful fsync",
                 )
             });
         }
@@ -203,7 +203,7 @@ impl Writer {
         let moved = self.mark.move_to(&recovery::mark_path(path));
         if let Err(error) = moved.and_then(|()| self.shared.handed.move_to(path)) {
             return Err(StoreError::other(&format!(
-                "cannot open the high-water mark of the WAL: {error}"
+                "cannot open the WAL's high watermark: {error}"
             )));
         }
         if !replayed.damage.is_empty() {

@@ -117,7 +117,7 @@ impl HighWatermark {
             closed: true,
         });
         if let Err(error) = self.file.sync_all() {
-            tracing::warn!(%error, "cannot sync the high-water mark of the WAL");
+            tracing::warn!(%error, "cannot sync the WAL's high watermark");
         }
     }
 
@@ -136,7 +136,7 @@ impl HighWatermark {
         slot[25..].copy_from_slice(&sum.to_le_bytes());
         // The watermark only helps to detect corruption; the data does not depend on it.
         if let Err(error) = self.file.write_all_at(&slot, (self.turn % 2) * SLOT) {
-            tracing::warn!(%error, "cannot write the high-water mark of the WAL");
+            tracing::warn!(%error, "cannot write the WAL's high watermark");
         }
     }
 }

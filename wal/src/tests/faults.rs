@@ -248,7 +248,10 @@ async fn wal_is_not_recreated_when_its_disk_is_unmounted() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let health = log.stats().health.unwrap();
-    assert!(health.contains("is its disk mounted"), "{health}");
+    assert!(
+        health.contains("check that its disk is mounted"),
+        "{health}"
+    );
     assert!(!path.join("store").join("CURRENT").exists());
     log.close();
 }
@@ -371,7 +374,10 @@ async fn disk_that_lost_more_than_one_group_is_rejected() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let health = log.stats().health.unwrap();
-    assert!(health.contains("is it the right disk"), "{health}");
+    assert!(
+        health.contains("check that the correct disk is mounted"),
+        "{health}"
+    );
     log.close();
     // No reopen attempt has checkpointed its record.
     let path = folder.path().join("log");

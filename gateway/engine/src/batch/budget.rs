@@ -147,7 +147,7 @@ impl std::fmt::Display for Exhausted {
         let Self { wanted, free } = self;
         write!(
             formatter,
-            "memory budget is used up: {wanted} bytes wanted, {free} free"
+            "memory budget is used up: {wanted} bytes requested, {free} free"
         )
     }
 }

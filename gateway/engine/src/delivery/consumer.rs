@@ -145,7 +145,7 @@ impl QueueConsumer {
         let (message, key) = (&failure.message, &self.context.key);
         tracing::warn!(
             component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
-            retry_in = ?backoff, ?failing_for, "not delivered: {message}"
+            retry_in = ?backoff, ?failing_for, "data not delivered, will retry: {message}"
         );
         let reported = ledger::RetryableFailure {
             message: message.clone(),
@@ -219,7 +219,7 @@ impl QueueConsumer {
     /// Resets the backoff and the component's health after the backend processed a request.
     fn report_success(&self, state: &mut RetryState) {
         if let Some(outage) = state.succeeded() {
-            tracing::info!(component = %self.ctx.id(), ?outage, "backend accepts data again");
+            tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
             self.ctx.services().ledger().goes_on(self.queue.name());
         }
         self.pauses.end(&self.ctx, self.queue.name());

@@ -26,7 +26,7 @@ impl Pauses {
         let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
         if lanes.remove(queue).is_some() {
             ctx.report(match lanes.values().next() {
-                None => Health::healthy("delivers"),
+                None => Health::healthy("delivering data"),
                 Some(reason) => Health::unhealthy(reason.clone()),
             });
         }

@@ -447,7 +447,7 @@ async fn remove_stale(path: &Path) -> io::Result<()> {
 fn explain(address: &Address, error: &io::Error) -> String {
     let advice = match error.kind() {
         io::ErrorKind::AddrInUse => {
-            "another process has it; stop that one (ss -ltnp shows it) or choose another endpoint"
+            "another process is using the address; stop it (find it with ss -ltnp) or choose another endpoint"
         }
         io::ErrorKind::PermissionDenied => {
             "permission denied; ports below 1024 need CAP_NET_BIND_SERVICE, and a Unix socket \
@@ -604,7 +604,7 @@ mod tests {
         let listeners = Listeners::default();
         let error = listeners.open(&address).await.unwrap_err();
         assert!(
-            error.contains(&endpoint) && error.contains("another process has it"),
+            error.contains(&endpoint) && error.contains("another process is using the address"),
             "{error}"
         );
         // A failed attempt does not keep the address reserved.
@@ -649,7 +649,10 @@ mod tests {
         let _client = UnixStream::connect(&path).await.unwrap();
         assert!(matches!(listener.accept().await, Ok(Stream::Unix(_))));
         let error = Listeners::default().open(&address).await.unwrap_err();
-        assert!(error.contains("another process has it"), "{error}");
+        assert!(
+            error.contains("another process is using the address"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -152,7 +152,9 @@ fn compile(source: &str, within: fn(String) -> String) -> Result<Regex, PatternE
 fn explain(error: &regex::Error) -> String {
     match error {
         regex::Error::CompiledTooBig(limit) => {
-            format!("it compiles to more than {limit} bytes: repeat less, or split it")
+            format!(
+                "it compiles to more than {limit} bytes: use smaller repetition counts, or split it"
+            )
         }
         // The regex crate's message has several lines, and the last one states the error.
         error => {

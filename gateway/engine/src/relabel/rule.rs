@@ -288,7 +288,7 @@ fn check(settings: &Settings) -> Result<(), RuleError> {
     if (writes_letters || action.is_equality()) && has_replacement {
         return wrong(
             "replacement",
-            format!("has no meaning for {word}, leave it out"),
+            format!("has no meaning for {word}; remove it"),
         );
     }
     let of_names = matches!(action, Action::LabelDrop | Action::LabelKeep);

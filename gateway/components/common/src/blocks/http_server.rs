@@ -143,7 +143,7 @@ impl HttpServer {
         let (address, server) = (self.address()?, self.server()?);
         let listener = ctx.services().listeners().open(&address).await?;
         if let Some(address) = listener.local_address() {
-            tracing::info!(component = %ctx.id(), %address, "listens");
+            tracing::info!(component = %ctx.id(), %address, "listening");
         }
         let shared = Arc::new((receiver, self.identification(None)?));
         let service = tower::service_fn(move |request: Request<Incoming>| {

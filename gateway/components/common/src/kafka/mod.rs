@@ -44,7 +44,7 @@ where
             tokio::select! {
                 ended = &mut reading => ended,
                 () = sleep(STEADY) => {
-                    ctx.report(Health::healthy("reads"));
+                    ctx.report(Health::healthy("consuming records"));
                     pause = PAUSES.0;
                     reading.await
                 }

@@ -136,7 +136,7 @@ impl ServerAuth for Users {
                 component = &*self.component,
                 user,
                 %tenant,
-                "a user writes as another tenant; set delegates to the users that may do so, or to [] for none"
+                "a user is writing as another tenant; set delegates to the users that may do so, or to [] for none"
             );
         }
         is_allowed

@@ -115,7 +115,7 @@ impl Database {
             }
             "/write" | "/api/v2/write" => {}
             _ => {
-                let text = "no such path, metrics go to /write and /api/v2/write\n";
+                let text = "no such path; send metrics to /write and /api/v2/write\n";
                 return Ok(plain(StatusCode::NOT_FOUND, text));
             }
         }

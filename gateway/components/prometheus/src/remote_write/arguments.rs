@@ -475,8 +475,8 @@ mod tests {
                 format!("{machine}\nbearer_token = \"a\""),
                 "azuread and other",
             ),
-            (azuread(""), "is needed"),
-            (azuread("sdk { }\nmanaged_identity { }"), "only one"),
+            (azuread(""), "must be set"),
+            (azuread("sdk { }\nmanaged_identity { }"), "exactly one"),
         ] {
             let error = endpoint(&bad).unwrap_err();
             assert!(error.contains(words), "{bad}: {error}");

@@ -121,7 +121,7 @@ impl AzureAd {
         match given.into_iter().filter(|is_given| *is_given).count() {
             1 => Ok(()),
             _ => Err(
-                "one of managed_identity, oauth, sdk and workload_identity is needed, and only one"
+                "exactly one of managed_identity, oauth, sdk and workload_identity must be set"
                     .to_owned(),
             ),
         }

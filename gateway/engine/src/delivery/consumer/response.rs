@@ -180,7 +180,7 @@ impl RequestSender {
                     format!("cannot send: {message}; data stays queued until this is fixed")
                 } else {
                     format!(
-                        "backend rejects our requests: {message}; delivery pauses until the \
+                        "backend rejects all requests: {message}; delivery pauses until the \
                          credentials or the endpoint are fixed"
                     )
                 });

@@ -160,7 +160,7 @@ async fn stay(services: &Services, id: &str, place: &Place, hurry: &Cancellation
         if !std::mem::replace(&mut is_told, true) {
             tracing::info!(
                 component = id,
-                "no longer in the configuration; it stays until its queue is delivered"
+                "component was removed from the configuration; it keeps running until its queue is drained"
             );
         }
         pause().await;

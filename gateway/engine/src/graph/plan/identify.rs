@@ -82,7 +82,7 @@ pub(super) fn kind(
     if let ScopeKind::Imported { remote } = space.kind {
         if !is_import && name != "declare" {
             return refuse(format!(
-                "a module has only declare and import blocks at its top, not {name}"
+                "only declare and import blocks are allowed at the top level of a module, not {name}"
             ));
         }
         if remote && name == "import.file" {
@@ -92,7 +92,7 @@ pub(super) fn kind(
     }
     match name.as_str() {
         "declare" if block.label.is_none() => return unlabelled(),
-        "declare" => return refuse("declare is no name for a custom component".to_owned()),
+        "declare" => return refuse("a custom component cannot be named declare".to_owned()),
         "argument" | "export" if space.kind != ScopeKind::Custom => {
             return refuse(format!(
                 "{name} blocks are only allowed inside a declare block"

@@ -163,13 +163,13 @@ impl Http {
         if same(paths[0].1, paths[1].1) || same(paths[0].1, paths[2].1) {
             return Err((
                 "logs_url_path",
-                "is the path of another signal too".to_owned(),
+                "is already used for another signal".to_owned(),
             ));
         }
         if same(paths[1].1, paths[2].1) {
             return Err((
                 "metrics_url_path",
-                "is the path of another signal too".to_owned(),
+                "is already used for another signal".to_owned(),
             ));
         }
         Ok(())
