@@ -9,17 +9,18 @@ use std::{
 
 use corten::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind, Staged},
-    components::otelcol::{
-        auth::{basic, bearer, headers},
-        exporter::debug,
-        processor::{batch, memory_limiter},
-        receiver::otlp,
-    },
     graph::{
-        Component, ComponentContext, ConsumerHandle, Definition, Engine, HealthState, Stability,
+        Component, ComponentContext, ComponentError, ConsumerHandle, Definition, Engine,
+        HealthState, Stability,
     },
     services::Services,
     telemetry::Logs,
+};
+use otelcol::{
+    auth::{basic, bearer, headers},
+    exporter::debug,
+    processor::{batch, memory_limiter},
+    receiver::otlp,
 };
 use protos::Signal;
 use syntax::SourceFile;
@@ -210,7 +211,7 @@ impl Component for Sink {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             ctx,
             answer: arguments.answer,

@@ -33,8 +33,7 @@ use std::{
 
 use common::{
     clock,
-    files::{FilePositions, Logs, Search, Source, StartPosition, TailContext},
-    local::glob::Glob,
+    files::{FilePositions, Glob, Logs, Search, Source, StartPosition, TailContext},
     outlet::Outlet,
     positions::Position,
 };
@@ -325,7 +324,7 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = Exports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, String> {
+    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, graph::ComponentError> {
         if let Some(storage) = &arguments.storage {
             let storage = storage.storage();
             storage.map_err(|why| format!("storage cannot be used: {why}"))?;
@@ -338,7 +337,7 @@ impl graph::Component for Component {
         Exports {}
     }
 
-    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), String> {
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), graph::ComponentError> {
         let (mut search, exclude) = Files::found(&self.arguments)?;
         let order = self.arguments.ordering_criteria.as_ref();
         let order = order.map(OrderingCriteria::order).transpose()?;

@@ -39,7 +39,11 @@ use std::{
 };
 
 use collectors::blackbox::{DEFAULT_MODULE, Modules, Request};
-use engine::{discovery::Target, graph::ComponentContext, telemetry::Query};
+use engine::{
+    discovery::Target,
+    graph::{ComponentContext, ComponentError},
+    telemetry::Query,
+};
 use protos::prometheus::exposition::Exposition;
 use syntax::OptionalSecret;
 
@@ -248,7 +252,7 @@ impl MetricsSource for Blackbox {
 
     const JOB: &'static str = "blackbox";
 
-    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, String> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let loaded = match &*arguments.config_file {
             "" => {
                 let modules = arguments.inline();
@@ -282,7 +286,7 @@ impl MetricsSource for Blackbox {
         self.arguments.targets(&own)
     }
 
-    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), String> {
+    async fn collect(&self, query: &Query, page: &mut Exposition) -> Result<(), ComponentError> {
         let text = |name| query.get(name).unwrap_or_default();
         let request = Request {
             module: text("module"),
@@ -498,7 +502,10 @@ mod tests {
         assert!(scrape("old").await.unwrap().contains("\nprobe_success 1\n"));
         write(module("new"), 2);
         assert!(scrape("new").await.unwrap().contains("\nprobe_success 1\n"));
-        assert_eq!(scrape("old").await.unwrap_err(), "Unknown module \"old\"");
+        assert_eq!(
+            scrape("old").await.unwrap_err().to_string(),
+            "Unknown module \"old\""
+        );
         write("modules: [".to_owned(), 3);
         assert!(scrape("new").await.is_ok(), "the old modules stay");
     }

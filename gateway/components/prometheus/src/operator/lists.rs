@@ -2,10 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use common::{
-    discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail},
-    kubernetes::watch::{Events, WatchStatus},
-};
+use common::kubernetes::watch::{Events, WatchStatus};
+use discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernetes, lightsail};
 use engine::discovery::Target;
 use prometheus_client::metrics::counter::Counter;
 use tokio::task::JoinSet;
@@ -172,7 +170,7 @@ async fn follow(list: List, said: DiscoverySink) {
 async fn ask<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> String {
     let source = match S::new(arguments) {
         Ok(source) => source,
-        Err(why) => return why,
+        Err(error) => return error.to_string(),
     };
     let mut timer = tokio::time::interval(source.refresh_interval());
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -180,7 +178,7 @@ async fn ask<S: TargetSource>(arguments: S::Arguments, said: &DiscoverySink) -> 
         timer.tick().await;
         match source.ask().await {
             Ok(targets) => said.take(targets, None),
-            Err(why) => said.set(None, Some(why)),
+            Err(error) => said.set(None, Some(error.to_string())),
         }
     }
 }
