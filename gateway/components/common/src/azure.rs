@@ -222,7 +222,7 @@ pub fn tokens(scopes: &[String]) -> Result<Tokens, String> {
     let bank = Arc::new(bank);
     Ok(Tokens::new(move |_| {
         let bank = bank.clone();
-        Box::pin(async move { bank.token().await.map(|token| token.text) })
+        Box::pin(async move { Ok(bank.token().await?.text) })
     }))
 }
 

@@ -188,7 +188,7 @@ impl SaslBlock {
             .map_err(|_| format!("{region:?} is not a valid AWS region"))?;
         Ok(Sasl::Token(Tokens::new(move |_| {
             let (signer, url) = (signer.clone(), url.clone());
-            Box::pin(async move { signer.token(&url).await })
+            Box::pin(async move { Ok(signer.token(&url).await?) })
         })))
     }
 }

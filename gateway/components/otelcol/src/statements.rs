@@ -2,7 +2,7 @@
 //! or conditions.
 
 use engine::{batch::Context, relabel::search};
-use ottl::{Client, EvalError, Level, StatementError};
+use ottl::{Client, EvalError, Level, RegexError, StatementError};
 use protos::Signal;
 use regex::Regex;
 use syntax::decode::Invalid;
@@ -82,8 +82,8 @@ pub(super) const METRICS: usize = Signal::Metrics as usize;
 pub(super) const TRACES: usize = Signal::Traces as usize;
 
 /// Compiles the regular expressions of functions such as `IsMatch`.
-pub fn pattern(source: &str) -> Result<Regex, String> {
-    search(source).map_err(|error| error.to_string())
+pub fn pattern(source: &str) -> Result<Regex, RegexError> {
+    search(source).map_err(RegexError::new)
 }
 
 /// Converts OTTL errors to diagnostics that point into the list elements they came from.

@@ -670,7 +670,7 @@ mod tests {
                 "2023-05-26T12:34:56-05:00",
             ),
         ] {
-            assert_eq!(read(text, format).as_deref(), Ok(expected), "{text}");
+            assert_eq!(read(text, format).expect(text), expected, "{text}");
         }
         for (text, format) in [
             ("2023-13-01", "%F"),

@@ -106,8 +106,7 @@ impl Access {
                     let uri: Uri = format!("{scheme}://{place}/")
                         .parse()
                         .map_err(|_| format!("{place:?} is not a valid host:port"))?;
-                    let stream = dialer.dial(&uri, None).await;
-                    Ok(Box::new(stream.map_err(|error| error.to_string())?) as Stream)
+                    Ok(Box::new(dialer.dial(&uri, None).await?) as Stream)
                 })
             }),
             sasl: self.sasl,

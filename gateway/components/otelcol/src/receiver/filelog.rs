@@ -47,7 +47,7 @@ use order::OrderingCriteria;
 use owner::FileAttributes;
 use protos::Signal;
 use records::Records;
-use stanza::{Labels as Attributes, Pipeline, Split};
+use stanza::{ConfigError, Labels as Attributes, Pipeline, Split};
 use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
 
@@ -57,6 +57,7 @@ use super::{
     },
     operators::{Multiline, RetryOnFailure, Text, Trimming, pipeline},
 };
+use crate::statements;
 
 /// The longest polling interval for idle files.
 const QUIET_PAUSE: Duration = Duration::from_secs(1);
@@ -199,8 +200,8 @@ pub struct Header {
 
 impl Arguments {
     fn check(&self) -> Result<(), (&'static str, String)> {
-        if let Err((place, why)) = pipeline(&self.operators) {
-            let why = format!("is invalid: operator {}: {why}", place + 1);
+        if let Err(ConfigError { index, source }) = pipeline(&self.operators) {
+            let why = format!("is invalid: operator {}: {source}", index + 1);
             return Err(("operators", why));
         }
         let is_below = |number: i64, least: i64| number < least;
@@ -280,9 +281,7 @@ impl Settings {
                 .map(|(name, value)| (name.as_str(), value.as_str()))
         }
         let (attributes, resource) = (texts(&arguments.attributes), texts(&arguments.resource));
-        let attributes = Attributes::new(attributes, resource, |source| {
-            search(source).map_err(|error| error.to_string())
-        });
+        let attributes = Attributes::new(attributes, resource, statements::pattern);
         let header = arguments.header.as_ref().map(|header| {
             let pattern = search(&header.pattern)
                 .map_err(|error| ("header", format!("has an invalid pattern: {error}")))?;
@@ -292,16 +291,22 @@ impl Settings {
                     "requires at least one metadata_operator".to_owned(),
                 ));
             }
-            let operators = pipeline(&header.metadata_operators).map_err(|(_, why)| {
-                ("header", format!("has an invalid metadata_operator: {why}"))
-            })?;
+            let operators = pipeline(&header.metadata_operators).map_err(
+                |ConfigError { source, .. }| {
+                    (
+                        "header",
+                        format!("has an invalid metadata_operator: {source}"),
+                    )
+                },
+            )?;
             Ok((pattern, operators))
         });
         Ok(Self {
             split: split.map_err(|why| ("multiline", why))?,
             text: Text::new(&arguments.encoding).map_err(|why| ("encoding", why))?,
-            pipeline: pipeline(&arguments.operators).map_err(|(_, why)| ("operators", why))?,
-            attributes: attributes.map_err(|why| ("attributes", why))?,
+            pipeline: pipeline(&arguments.operators)
+                .map_err(|error| ("operators", error.source.to_string()))?,
+            attributes: attributes.map_err(|error| ("attributes", error.to_string()))?,
             header: header.transpose()?,
             about: arguments.about,
             flush_after: Some(arguments.force_flush_period).filter(|period| !period.is_zero()),

@@ -10,11 +10,14 @@ use engine::{
     relabel::search,
 };
 use protos::Signal;
-use stanza::{Boundary, Entry, Map, Pipeline, Split, State, Value as Json};
+use stanza::{
+    Boundary, ConfigError, Entry, Map, Pipeline, SettingError, Split, State, Value as Json,
+};
 use syntax::{FromValue, Object, Value, value::Number};
 use tokio::time::Instant;
 
 use super::super::failures::RateLimitedLog;
+use crate::statements;
 
 /// How multi-line entries are delimited.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -144,16 +147,16 @@ impl Text {
 ///
 /// # Errors
 /// The index of the invalid operator, and the reason.
-pub(super) fn pipeline(operators: &[Object]) -> Result<Pipeline, (usize, String)> {
-    let operators = operators.iter().enumerate().map(|(place, operator)| {
+pub(super) fn pipeline(operators: &[Object]) -> Result<Pipeline, ConfigError> {
+    let operators = operators.iter().enumerate().map(|(index, operator)| {
         let json = json(&Value::Object(operator.clone()));
-        json.map_err(|why| (place, why))
+        json.map_err(|why| ConfigError {
+            index,
+            source: SettingError::Invalid(why.into()),
+        })
     });
     let operators = operators.collect::<Result<Vec<_>, _>>()?;
-    Pipeline::new(&operators, |source| {
-        search(source).map_err(|error| error.to_string())
-    })
-    .map_err(|error| (error.index, error.message))
+    Pipeline::new(&operators, statements::pattern)
 }
 
 /// Converts a configuration value to the JSON that operators are built from.
@@ -189,7 +192,7 @@ fn json(value: &Value) -> Result<Json, String> {
 /// Logs operator failures, rate-limited per operator.
 pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &mut State) {
     for failure in state.take_failures() {
-        let (operator, why) = (&failure.operator, &failure.why);
+        let (operator, why) = (&failure.operator, &failure.source);
         if let Some(times) = failures.count(operator, Instant::now()) {
             tracing::warn!(
                 component,
@@ -221,7 +224,7 @@ mod tests {
         operators: Vec<Object>,
     }
 
-    fn read(text: &str) -> Result<Pipeline, (usize, String)> {
+    fn read(text: &str) -> Result<Pipeline, ConfigError> {
         let text = format!("operators = {text}");
         pipeline(&decode::<Operators>(&text).unwrap().operators)
     }
@@ -242,12 +245,10 @@ mod tests {
         assert_eq!(entries[0].attributes["n"], Json::from(1));
         assert_eq!(entries[0].timestamp, Some(1_767_312_000_000_000_000));
         let wrong = r#"[{ type = "noop" }, { type = "time_parser", parse_from = "timestamp" }]"#;
-        let (place, why) = read(wrong).unwrap_err();
-        assert_eq!(
-            (place, why.contains("'parse_from' unrecognized prefix")),
-            (1, true),
-            "{why}"
-        );
+        let error = read(wrong).unwrap_err();
+        assert_eq!(error.index, 1);
+        let why = error.source.to_string();
+        assert!(why.contains("'parse_from' unrecognized prefix"), "{why}");
     }
 
     #[test]

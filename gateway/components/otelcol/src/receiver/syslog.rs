@@ -256,7 +256,7 @@ impl Arguments {
             };
             operator.insert("non_transparent_framing_trailer", text(trailer));
         }
-        pipeline(&[operator]).map_err(|(_, why)| why)
+        pipeline(&[operator]).map_err(|error| error.source.to_string())
     }
 
     fn settings(

@@ -117,7 +117,7 @@ impl Arguments {
             text: Text::new(&self.encoding)?,
             is_whole: self.one_log_per_packet,
             framing: None,
-            operators: pipeline(&[]).map_err(|(_, why)| why)?,
+            operators: pipeline(&[]).map_err(|error| error.source.to_string())?,
             adds_attributes: self.add_attributes,
         })
     }

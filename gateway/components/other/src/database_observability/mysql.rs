@@ -360,7 +360,7 @@ impl HealthCheck {
 }
 
 fn source(name: &Secret) -> Result<Source, Wrong> {
-    Source::parse(name.expose()).map_err(|why| ("data_source_name", why))
+    Source::parse(name.expose()).map_err(|error| ("data_source_name", error.to_string()))
 }
 
 impl Arguments {

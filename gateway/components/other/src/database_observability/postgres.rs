@@ -281,7 +281,7 @@ impl Arguments {
 
     fn source(&self) -> Result<Source, Wrong> {
         let source = Source::parse(self.data_source_name.expose());
-        source.map_err(|why| ("data_source_name", why))
+        source.map_err(|error| ("data_source_name", error.to_string()))
     }
 
     fn choice(&self) -> Choice<'_> {

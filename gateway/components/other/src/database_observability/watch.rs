@@ -179,7 +179,11 @@ impl<O: Observer> Watch<O> {
     async fn watch(&self, database: &Database<O>, outlet: &Outlet, publish: &(impl Fn() + Sync)) {
         loop {
             let identity = database.observer.identify().await;
-            self.note(database, "connection", identity.as_ref().err().cloned());
+            self.note(
+                database,
+                "connection",
+                identity.as_ref().err().map(ToString::to_string),
+            );
             if let Ok(identity) = identity {
                 let instance = database.instance.clone();
                 let before = lock(&self.identities.0).insert(instance, identity.clone());

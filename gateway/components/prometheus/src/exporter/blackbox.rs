@@ -38,7 +38,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use collectors::blackbox::{DEFAULT_MODULE, Modules, Request};
+use collectors::blackbox::{DEFAULT_MODULE, Modules, ProbeError, Request};
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
@@ -324,7 +324,7 @@ impl Blackbox {
     }
 
     /// Logs when a probe starts to fail and when it recovers.
-    fn log_transition(&self, request: &Request, failure: Option<String>) {
+    fn log_transition(&self, request: &Request, failure: Option<ProbeError>) {
         let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (request.module.to_owned(), request.target.to_owned());
         let has_changed = match &failure {

@@ -301,7 +301,9 @@ impl Cadvisor {
         }
     }
 
-    async fn list_containerd(&self) -> Result<HashMap<String, Container>, String> {
+    async fn list_containerd(
+        &self,
+    ) -> Result<HashMap<String, Container>, containerd::ContainerdError> {
         let arguments = &self.arguments;
         let socket = arguments.containerd_host.trim_start_matches("unix://");
         let namespace = &arguments.containerd_namespace;

@@ -31,8 +31,7 @@ pub(super) fn dialer(tls: Option<&TlsConfig>) -> Result<Dialer, String> {
             let uri: Uri = format!("{scheme}://{place}/")
                 .parse()
                 .map_err(|_| format!("invalid address {place:?}: expected host:port"))?;
-            let stream = dialer.dial(&uri, None).await;
-            Ok(Box::new(stream.map_err(|error| error.to_string())?) as Stream)
+            Ok(Box::new(dialer.dial(&uri, None).await?) as Stream)
         })
     }))
 }

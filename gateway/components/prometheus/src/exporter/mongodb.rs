@@ -115,7 +115,9 @@ type ArgumentError = (&'static str, String);
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         let address = Address::parse(self.mongodb_uri.expose());
-        address.map(drop).map_err(|why| ("mongodb_uri", why))
+        address
+            .map(drop)
+            .map_err(|error| ("mongodb_uri", error.to_string()))
     }
 
     fn warnings(&self) -> Vec<ArgumentError> {

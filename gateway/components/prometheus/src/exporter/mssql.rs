@@ -105,13 +105,15 @@ impl Arguments {
         }
         self.queries()?;
         let source = Source::parse(self.connection_string.expose());
-        source.map(drop).map_err(|why| ("connection_string", why))
+        source
+            .map(drop)
+            .map_err(|error| ("connection_string", error.to_string()))
     }
 
     fn queries(&self) -> Result<Queries, ArgumentError> {
         match self.query_config.expose().trim() {
             "" => Ok(Queries::default()),
-            text => Queries::parse(text).map_err(|why| ("query_config", why)),
+            text => Queries::parse(text).map_err(|error| ("query_config", error.to_string())),
         }
     }
 }
@@ -131,7 +133,7 @@ impl MetricsSource for Server {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let said = |(name, why): ArgumentError| format!("{name} {why}");
         let text = arguments.connection_string.expose();
-        let source = Source::parse(text).map_err(|why| said(("connection_string", why)))?;
+        let source = Source::parse(text).map_err(|error| format!("connection_string {error}"))?;
         let tls = TlsConfig {
             ca_file: source.certificate_file.clone(),
             insecure_skip_verify: source.trusts_all,

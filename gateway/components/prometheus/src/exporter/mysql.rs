@@ -200,7 +200,8 @@ impl Arguments {
     }
 
     fn source(&self) -> Result<Source, ArgumentError> {
-        Source::parse(self.data_source_name.expose()).map_err(|why| ("data_source_name", why))
+        Source::parse(self.data_source_name.expose())
+            .map_err(|error| ("data_source_name", error.to_string()))
     }
 
     /// As in Alloy, `enable_collectors` takes precedence over `disable_collectors`.

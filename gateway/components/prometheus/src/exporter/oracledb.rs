@@ -60,7 +60,7 @@ use std::{
     time::Duration,
 };
 
-use collectors::oracledb::{Database, Login, Options, Oracle, Source};
+use collectors::oracledb::{Database, Login, Options, Oracle, Source, SourceError};
 use engine::{
     graph::{ComponentContext, ComponentError},
     telemetry::Query,
@@ -199,7 +199,9 @@ impl Arguments {
                     labels: BTreeMap::new(),
                 };
                 let database = block.database();
-                Ok(vec![database.map_err(|why| ("connection_string", why))?])
+                Ok(vec![database.map_err(|error| {
+                    ("connection_string", error.to_string())
+                })?])
             }
             _ => wrong("and database blocks are mutually exclusive"),
         }
@@ -207,7 +209,7 @@ impl Arguments {
 }
 
 impl DatabaseBlock {
-    fn database(&self) -> Result<Database, String> {
+    fn database(&self) -> Result<Database, SourceError> {
         let login = Login {
             user: &self.username,
             password: self.password.expose(),

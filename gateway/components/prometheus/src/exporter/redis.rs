@@ -24,7 +24,7 @@
 
 use std::{fs, time::Duration};
 
-use collectors::redis::{Address, Key, Options, Password, Redis, account};
+use collectors::redis::{Address, Key, KeyListError, Options, Password, Redis, account};
 use common::blocks::http_client::TlsConfig;
 use engine::{
     graph::{ComponentContext, ComponentError},
@@ -149,9 +149,9 @@ type ArgumentError = (&'static str, String);
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        Address::parse(&self.redis_addr).map_err(|why| ("redis_addr", why))?;
+        Address::parse(&self.redis_addr).map_err(|error| ("redis_addr", error.to_string()))?;
         for (name, list) in self.keys() {
-            keys(list).map_err(|why| (name, why))?;
+            keys(list).map_err(|error| (name, error.to_string()))?;
         }
         let both = |other: &str| format!("and {other} are mutually exclusive");
         if !self.script_path.is_empty() && !self.script_paths.is_empty() {
@@ -221,7 +221,7 @@ impl Arguments {
         scripts.collect()
     }
 
-    fn options(&self) -> Result<Options, String> {
+    fn options(&self) -> Result<Options, ComponentError> {
         let address =
             Address::parse(&self.redis_addr).map_err(|why| format!("redis_addr {why}"))?;
         let (cert_file, key_file) = pair(&self.tls_client_cert_file, &self.tls_client_key_file);
@@ -268,7 +268,7 @@ impl Arguments {
     }
 }
 
-fn keys(list: &[String]) -> Result<Vec<Key>, String> {
+fn keys(list: &[String]) -> Result<Vec<Key>, KeyListError> {
     let keys: Result<Vec<_>, _> = list.iter().map(|text| Key::parse(text)).collect();
     Ok(keys?.into_iter().flatten().collect())
 }

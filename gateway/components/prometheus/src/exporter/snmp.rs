@@ -45,7 +45,10 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
-use collectors::snmp::{Config, Request, Settings, Snmp};
+use collectors::{
+    BoxError,
+    snmp::{Config, Request, Settings, Snmp},
+};
 use engine::{
     discovery::Target,
     graph::{ComponentContext, ComponentError},
@@ -212,7 +215,9 @@ impl Arguments {
                 ..Request::default()
             };
             let settings = self.settings(&device.walk_params).map(drop);
-            let why = settings.and_then(|()| snmp.check(&request)).err()?;
+            let why = settings
+                .and_then(|()| snmp.check(&request).map_err(|error| error.to_string()))
+                .err()?;
             Some((list, format!("{:?} cannot be queried: {why}", device.name)))
         });
         checked.collect()
@@ -284,7 +289,7 @@ impl Arguments {
         match self.config_merge_strategy {
             Strategy::Replace if !given.is_empty() => Ok(given),
             _ => {
-                let mut all = Config::built_in(&compile)?;
+                let mut all = Config::built_in(&compile).map_err(|error| error.to_string())?;
                 all.merge(given);
                 Ok(all)
             }
@@ -292,8 +297,8 @@ impl Arguments {
     }
 }
 
-fn compile(source: &str) -> Result<Regex, String> {
-    relabel::search(source).map_err(|error| error.to_string())
+fn compile(source: &str) -> Result<Regex, BoxError> {
+    Ok(relabel::search(source)?)
 }
 
 /// Queries an SNMP device for each scrape.

@@ -516,8 +516,9 @@ impl Supervisord {
             .ok()
             .filter(|url| !url.is_empty());
         let url = self.url.as_deref().or(variable.as_deref());
-        let connect = |has_tls: bool| dialer(has_tls.then(TlsConfig::default).as_ref());
-        Supervisor::new(url.unwrap_or(SUPERVISORD_URL), connect).map_err(|why| ("supervisord", why))
+        let connect = |has_tls: bool| Ok(dialer(has_tls.then(TlsConfig::default).as_ref())?);
+        Supervisor::new(url.unwrap_or(SUPERVISORD_URL), connect)
+            .map_err(|error| ("supervisord", error.to_string()))
     }
 }
 

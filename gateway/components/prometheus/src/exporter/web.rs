@@ -27,7 +27,7 @@ pub(super) fn web(
         Box::pin(async move {
             let uri = url.parse().map_err(|_| format!("invalid URL {url:?}"))?;
             *request.uri_mut() = uri;
-            client.send_whole(request, limit, bytes_max).await
+            Ok(client.send_whole(request, limit, bytes_max).await?)
         })
     }))
 }

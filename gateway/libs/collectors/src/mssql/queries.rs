@@ -117,9 +117,7 @@ impl Queries {
         }
         let interval = match collector.min_interval.as_deref() {
             None | Some("") => Duration::ZERO,
-            Some(text) => {
-                parse_duration(text).map_err(|why| QueriesError::MinInterval(why.to_string()))?
-            }
+            Some(text) => parse_duration(text).map_err(QueriesError::MinInterval)?,
         };
         let mut found: Vec<Named> = Vec::new();
         for metric in collector.metrics {

@@ -130,7 +130,11 @@ impl OrderingCriteria {
                 SortType::Timestamp => {
                     let zone = TimeZone::get(&sort.location)
                         .map_err(|_| format!("failed to load location {}", sort.location))?;
-                    Sort::Timestamp(key, TimeFormat::new(&sort.layout)?, zone)
+                    Sort::Timestamp(
+                        key,
+                        TimeFormat::new(&sort.layout).map_err(|error| error.to_string())?,
+                        zone,
+                    )
                 }
             };
             Ok((made, sort.ascending))

@@ -61,7 +61,7 @@ impl Endpoints {
         });
         Ok(Aws::new(move |question| {
             let shared = shared.clone();
-            Box::pin(async move { shared.send_signed(question).await })
+            Box::pin(async move { Ok(shared.send_signed(question).await?) })
         }))
     }
 
