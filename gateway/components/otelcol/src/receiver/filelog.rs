@@ -291,14 +291,10 @@ impl Settings {
                     "requires at least one metadata_operator".to_owned(),
                 ));
             }
-            let operators = pipeline(&header.metadata_operators).map_err(
-                |ConfigError { source, .. }| {
-                    (
-                        "header",
-                        format!("has an invalid metadata_operator: {source}"),
-                    )
-                },
-            )?;
+            let operators = pipeline(&header.metadata_operators).map_err(|error| {
+                let why = error.source;
+                ("header", format!("has an invalid metadata_operator: {why}"))
+            })?;
             Ok((pattern, operators))
         });
         Ok(Self {

@@ -7,7 +7,7 @@ mod app;
 #[cfg(test)]
 mod tests;
 
-pub use app::App;
+pub use app::{App, AppKeyError};
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,6 @@ use crate::{
     page::Page,
     web::{HttpTransport, RequestError, run_concurrently},
 };
-pub use app::AppKeyError;
 
 /// The maximum page size that GitHub allows.
 const PER_PAGE: usize = 100;

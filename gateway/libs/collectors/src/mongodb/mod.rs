@@ -20,7 +20,7 @@ mod shards;
 mod tests;
 mod wire;
 
-pub use address::{Address, Tls};
+pub use address::{Address, AddressError, Tls};
 
 use std::time::Duration;
 
@@ -32,7 +32,6 @@ use tokio::{
 
 use self::error::MongoError;
 use crate::{dial::Dialer, log_once::LogOnce, page::Page};
-pub use address::AddressError;
 use bson::Document;
 use client::{Role, Server};
 use samples::{Labels, Samples};

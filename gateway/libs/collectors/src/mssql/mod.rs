@@ -13,8 +13,8 @@ mod tests;
 mod tokens;
 mod values;
 
-pub use queries::Queries;
-pub use source::{Encryption, Source};
+pub use queries::{Queries, QueriesError};
+pub use source::{Encryption, Source, SourceError};
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,7 +22,6 @@ use protos::prometheus::exposition::Exposition;
 use rustls::ClientConfig;
 use tokio::time::Instant;
 
-pub use self::{queries::QueriesError, source::SourceError};
 use crate::{
     dial::Dialer,
     page::Page,

@@ -21,7 +21,7 @@ use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
 pub(crate) use self::connection::{Connection, Login, MARIADB};
-pub use self::source::Source;
+pub use self::source::{Source, SourceError};
 use self::{
     performance::PERFORMANCE,
     tables::{PRIVILEGES, TABLES, USERS},
@@ -30,7 +30,6 @@ use crate::{
     page::Page,
     sql::{LogOnce, PlannedQuery, Query, QueryResult, Rows, Server, Table, Version, quoted},
 };
-pub use source::SourceError;
 
 /// Timeout for a whole collection, just below the default scrape timeout of ten seconds.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(9);

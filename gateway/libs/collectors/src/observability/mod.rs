@@ -31,6 +31,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 
+pub use error::ObserveError;
 pub use provider::Provider;
 use text::Text;
 
@@ -38,7 +39,6 @@ use crate::{
     page::Page,
     sql::{self, Pool},
 };
-pub use error::ObserveError;
 
 /// Minimum interval between repeats of large, rarely changing data such as schemas and plans.
 const REPEAT: Duration = Duration::from_secs(30 * 60);

@@ -9,7 +9,8 @@ mod source;
 mod tests;
 mod tnsnames;
 
-pub use source::{Login, Source};
+pub use source::{Login, Source, SourceError};
+pub use tnsnames::AliasError;
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +23,6 @@ use futures::future::join_all;
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
-pub use self::{source::SourceError, tnsnames::AliasError};
 use crate::{
     page::Page,
     sql::{ConnectError, LogOnce, PlannedQuery, Query, QueryResult, Server},

@@ -29,7 +29,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 pub(crate) use self::connection::Connection;
-pub use self::source::Source;
+pub use self::source::{Source, SourceError};
 use self::{
     collectors::{DEFAULT, STATEMENT_TEXTS},
     plan::Part,
@@ -39,7 +39,6 @@ use crate::{
     page::Page,
     sql::{self, LogOnce, Version},
 };
-pub use source::SourceError;
 
 type Server = sql::Server<Connection>;
 type QueryResult = sql::QueryResult<Part>;

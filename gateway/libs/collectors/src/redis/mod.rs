@@ -17,8 +17,8 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
-pub use address::{Address, Password, account};
-pub use keys::Key;
+pub use address::{Address, AddressError, Password, PasswordError, account};
+pub use keys::{Key, KeyListError};
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -28,10 +28,6 @@ use std::{
 use protos::prometheus::exposition::Exposition;
 use tokio::time::{Instant, timeout};
 
-pub use self::{
-    address::{AddressError, PasswordError},
-    keys::KeyListError,
-};
 use crate::{
     dial::{Dialer, limited},
     log_once::LogOnce,

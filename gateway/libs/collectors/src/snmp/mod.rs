@@ -15,17 +15,14 @@ use futures::{StreamExt, stream};
 use protos::prometheus::exposition::Exposition;
 use tokio::time::Instant;
 
-pub use self::config::{Compile, Config};
+pub use self::client::{AddressError, DeviceError};
+pub use self::config::{Compile, Config, ConfigError};
 use self::{
     auth::Auth,
     client::DeviceAddress,
     config::{Module, Requests},
     samples::SeenSeries,
     scrape::Scraped,
-};
-pub use self::{
-    client::{AddressError, DeviceError},
-    config::ConfigError,
 };
 use crate::{files::count, page::Page};
 

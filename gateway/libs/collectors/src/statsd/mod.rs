@@ -11,7 +11,7 @@ mod store;
 
 pub use counts::Counts;
 pub use line::Tags;
-pub use mapping::Mappings;
+pub use mapping::{MappingError, Mappings, RuleError};
 pub use relay::Relay;
 
 use std::{
@@ -25,7 +25,6 @@ use tokio::time::Instant;
 use crate::page::Page;
 use line::{Event, Kind};
 use mapping::Outcome;
-pub use mapping::{MappingError, RuleError};
 use store::{Store, StoreError};
 
 /// The aggregated state of all events received so far.

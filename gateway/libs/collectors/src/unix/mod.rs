@@ -65,10 +65,11 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-pub use self::{ntp::NtpOptions, perf::PerfOptions, supervisord::Supervisor};
-pub use crate::files::Paths;
+pub use self::crate::files::Paths;
+pub use self::ntp::NtpOptions;
+pub use self::perf::PerfOptions;
+pub use self::supervisord::{Supervisor, SupervisorError};
 use crate::{dial::LIMIT, mounts::Mounts, page::Page};
-pub use supervisord::SupervisorError;
 
 /// Options of the host collectors. A filter without patterns matches everything.
 #[derive(Clone, Debug, Default)]
