@@ -72,9 +72,9 @@ impl HttpTransport {
     /// Returns the body of a 200 response.
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, RequestError> {
         let request = Request::get(path).body(Bytes::new());
-        let request = request.map_err(|error| RequestError::Invalid {
+        let request = request.map_err(|source| RequestError::Invalid {
             path: path.to_owned(),
-            source: error,
+            source,
         })?;
         let answer = self.send(request).await?;
         match answer.status() {
@@ -89,9 +89,9 @@ impl HttpTransport {
     /// Decodes the JSON body of a 200 response.
     pub(crate) async fn json<T: DeserializeOwned>(&self, path: &str) -> Result<T, RequestError> {
         let body = self.get(path).await?;
-        serde_json::from_slice(&body).map_err(|error| RequestError::Decode {
+        serde_json::from_slice(&body).map_err(|source| RequestError::Decode {
             path: path.to_owned(),
-            source: error,
+            source,
         })
     }
 }

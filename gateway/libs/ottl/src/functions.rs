@@ -27,13 +27,10 @@ use std::sync::Arc;
 
 use regex::Regex;
 
+use crate::context::{Context, Level};
 use crate::eval::{Expr, Lambda, Scope};
 use crate::path::{Key, Path, pick};
-use crate::{EvalError, Value};
-use crate::{
-    context::{Context, Level},
-    error::RegexError,
-};
+use crate::{EvalError, RegexError, Value};
 
 pub(crate) use inputs::Inputs;
 pub use parse::{csv_fields, split_pairs};

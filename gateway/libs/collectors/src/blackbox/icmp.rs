@@ -4,7 +4,6 @@
 //! raw socket, which needs `CAP_NET_RAW`.
 
 use std::{
-    io,
     io::{self, IoSlice, IoSliceMut},
     net::SocketAddr,
     os::fd::{AsRawFd, RawFd},
@@ -114,9 +113,9 @@ impl IcmpSettings {
         let (took, hops) = socket
             .exchange(&request)
             .await
-            .map_err(|error| IcmpError::Ping {
+            .map_err(|source| IcmpError::Ping {
                 address: address.ip(),
-                source: error,
+                source,
             })?;
         report.add(&DURATION, "rtt", took.as_secs_f64());
         if let Some(hops) = hops {

@@ -116,9 +116,9 @@ impl UnixSettings {
     pub(super) async fn probe(&self, target: &str, report: &mut Report) -> Result<(), TcpError> {
         report.set(&FAILED_BY_REGEX, 0.0);
         let stream = UnixStream::connect(target).await;
-        let stream = stream.map_err(|error| TcpError::UnixConnect {
+        let stream = stream.map_err(|source| TcpError::UnixConnect {
             path: target.to_owned(),
-            source: error,
+            source,
         })?;
         let (steps, tls) = (&self.query_response, &self.tls_config);
         Ok(run_steps(stream, self.tls, steps, tls, "", report).await?)
@@ -140,10 +140,7 @@ pub(super) async fn connect(address: SocketAddr, source: &str) -> Result<TcpStre
         })?;
     }
     let stream = socket.connect(address).await;
-    stream.map_err(|error| SocketError::Connect {
-        address,
-        source: error,
-    })
+    stream.map_err(|source| SocketError::Connect { address, source })
 }
 
 pub(super) fn source_address(text: &str) -> Result<Option<IpAddr>, SocketError> {

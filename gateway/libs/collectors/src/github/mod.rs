@@ -422,8 +422,8 @@ fn number(headers: &HeaderMap, name: &str) -> Option<f64> {
 
 fn read<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, ApiError> {
     let read = serde_json::from_slice(body);
-    read.map_err(|error| ApiError::Decode {
+    read.map_err(|source| ApiError::Decode {
         path: path.to_owned(),
-        source: error,
+        source,
     })
 }

@@ -33,7 +33,7 @@ pub(super) enum MongoError {
     #[error("invalid BSON in the response")]
     Bson,
     /// The server returned an error. `code_name` is empty if it named none.
-    #[error("{message}{}", if code_name.is_empty() { String::new() } else { format!(" ({code_name})") })]
+    #[error("{}", with_code_name(message, code_name))]
     Command { code_name: String, message: String },
     #[error(
         "unsupported authMechanism {0}: use SCRAM-SHA-256, SCRAM-SHA-1, \
@@ -63,5 +63,12 @@ fn with_address(address: &str, error: &MongoError) -> String {
         message
     } else {
         format!("{address}: {message}")
+    }
+}
+
+fn with_code_name(message: &str, code_name: &str) -> String {
+    match code_name {
+        "" => message.to_owned(),
+        name => format!("{message} ({name})"),
     }
 }

@@ -90,7 +90,7 @@ fn invalid_definitions_are_reported() {
         assert!(error.contains(words), "{toml}: {error}");
     }
     let toml = "metricsdesc.n = 'h'\nignorezeroresult = true";
-    assert_eq!(written(toml, &none), Ok(Vec::new()));
+    assert_eq!(written(toml, &none).unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]

@@ -118,7 +118,7 @@ mod tests {
             ("quoted", "(DN=\"a)\")"),
             ("short", "db/s"),
         ] {
-            assert_eq!(find(name).as_deref(), Ok(value));
+            assert_eq!(find(name).unwrap(), value);
         }
         assert!(
             find("none")

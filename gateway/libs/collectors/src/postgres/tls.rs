@@ -135,10 +135,10 @@ fn pem(
         }
     };
     let read = std::fs::read(&path);
-    read.map(Some).map_err(|error| TlsError::Read {
+    read.map(Some).map_err(|source| TlsError::Read {
         setting: name.to_owned(),
         path: path.display().to_string(),
-        source: error,
+        source,
     })
 }
 

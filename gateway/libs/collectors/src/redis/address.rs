@@ -20,7 +20,7 @@ pub enum PasswordError {
 }
 
 /// A Redis address is invalid. The message follows the name of the argument.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error("must name a server, such as localhost:6379")]
     Empty,
@@ -179,9 +179,9 @@ pub fn account(
     password: &Password,
 ) -> Result<Option<(String, String)>, PasswordError> {
     let read = |path: &PathBuf| {
-        std::fs::read_to_string(path).map_err(|error| PasswordError::Read {
+        std::fs::read_to_string(path).map_err(|source| PasswordError::Read {
             path: path.display().to_string(),
-            source: error,
+            source,
         })
     };
     let given = match password {

@@ -27,7 +27,7 @@ const BATCH: usize = 500;
 const SIZE: &str = "Length or number of elements of the key's value.";
 
 /// A list of keys is invalid. The message follows the name of the argument.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyListError {
     #[error("contains {0:?} with more than one =: write = in a key as %3D")]
     SeveralEquals(String),

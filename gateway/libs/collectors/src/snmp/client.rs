@@ -61,7 +61,7 @@ impl DeviceError {
 }
 
 /// The address of a device is invalid.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error("unsupported transport {0}://: use udp:// or tcp://")]
     Transport(String),

@@ -138,9 +138,9 @@ impl Mappings {
         let mut rules = Vec::new();
         for entry in &file.mappings {
             let rule = entry.rule(&file.defaults);
-            let rule = rule.map_err(|why| MappingError::Rule {
+            let rule = rule.map_err(|source| MappingError::Rule {
                 pattern: entry.r#match.clone(),
-                source: why,
+                source,
             })?;
             let is_regex = entry.is_regex(&file.defaults);
             // Globs are tried before regular expressions. With glob ordering disabled, the glob

@@ -65,10 +65,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-pub use self::crate::files::Paths;
 pub use self::ntp::NtpOptions;
 pub use self::perf::PerfOptions;
 pub use self::supervisord::{Supervisor, SupervisorError};
+pub use crate::files::Paths;
 use crate::{dial::LIMIT, mounts::Mounts, page::Page};
 
 /// Options of the host collectors. A filter without patterns matches everything.

@@ -19,11 +19,11 @@ use tokio::{
 use super::{
     address,
     report::{Gauge, Report, Step},
-    settings::{Check, Pattern, PatternError, Protocol, null_as_default},
+    settings::{Check, Pattern, PatternError, Protocol, SettingsError, null_as_default},
     tcp::{SocketError, connect, source_address, split},
     tls::{TlsError, TlsSettings, encrypt},
 };
-use crate::{BoxError, blackbox::settings::SettingsError};
+use crate::BoxError;
 
 const DURATION: Gauge = Gauge::new(
     "probe_dns_duration_seconds",
@@ -303,10 +303,9 @@ impl DnsSettings {
             ),
         ];
         for (section, records, rules) in sections {
-            rules.validate(records).map_err(|why| DnsError::Records {
-                section,
-                source: why,
-            })?;
+            rules
+                .validate(records)
+                .map_err(|source| DnsError::Records { section, source })?;
         }
         Ok(())
     }

@@ -33,11 +33,11 @@ use super::{
         address,
         report::Report,
         tcp,
-        tls::{Handshake, TlsSettings, encrypt},
+        tls::{Handshake, TlsError, TlsSettings, encrypt},
     },
     proxy::{ProxyError, ProxySettings},
 };
-use crate::{BoxError, blackbox::tls::TlsError};
+use crate::BoxError;
 
 /// Connecting to a server or sending a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -295,12 +295,11 @@ async fn http_handshake(
     stream: Stream,
     is_http2: bool,
 ) -> Result<(Sender, JoinSet<()>), ConnectionError> {
-    let failed = |error: hyper::Error| ConnectionError::Handshake(error);
     let mut driver = JoinSet::new();
     let stream = TokioIo::new(stream);
     let sender = if is_http2 {
         let speaking = http2::handshake(TokioExecutor::new(), stream).await;
-        let (sender, connection) = speaking.map_err(failed)?;
+        let (sender, connection) = speaking.map_err(ConnectionError::Handshake)?;
         driver.spawn(async { drop(connection.await) });
         Sender::Http2(sender)
     } else {
@@ -312,7 +311,7 @@ async fn http_handshake(
             .allow_spaces_after_header_name_in_responses(true)
             .max_headers(MAX_RESPONSE_HEADERS);
         let speaking = builder.handshake(stream).await;
-        let (sender, connection) = speaking.map_err(failed)?;
+        let (sender, connection) = speaking.map_err(ConnectionError::Handshake)?;
         driver.spawn(async { drop(connection.await) });
         Sender::Http1(sender)
     };

@@ -9,12 +9,15 @@ use syntax::Secret;
 use url::{Url, form_urlencoded};
 
 use super::{
-    super::{address, report::Report, settings::secret_or_file},
+    super::{
+        address,
+        report::Report,
+        settings::{FileError, secret_or_file},
+    },
     body,
     connection::{ConnectionError, Dialer},
     settings::{HttpSettings, OAuth2},
 };
-use crate::blackbox::settings::FileError;
 
 /// Maximum size of a token response.
 const TOKEN_BYTES: u64 = 1 << 20;

@@ -211,9 +211,9 @@ impl HttpSettings {
         let body = match &*self.body_file {
             "" => Bytes::from(self.body.clone()),
             file => fs::read(file)
-                .map_err(|error| HttpError::BodyFile {
+                .map_err(|source| HttpError::BodyFile {
                     file: file.to_owned(),
-                    source: error,
+                    source,
                 })?
                 .into(),
         };
@@ -469,9 +469,9 @@ impl NextRequest {
         first_host: &str,
     ) -> Result<bool, HttpError> {
         let url = self.url.join(location);
-        let url = url.map_err(|error| HttpError::Redirect {
+        let url = url.map_err(|source| HttpError::Redirect {
             location: location.to_owned(),
-            source: error,
+            source,
         })?;
         if !matches!(url.scheme(), "http" | "https") {
             return Err(HttpError::RedirectScheme(location.to_owned()));

@@ -16,11 +16,7 @@ use super::{
     },
     Server, is_mariadb, name, text,
 };
-use crate::{
-    mysql::Connection,
-    observability::ObserveError,
-    sql::{Lease, Rows},
-};
+use crate::{mysql::Connection, observability::ObserveError, sql::Lease};
 
 /// Number of tables to describe per query.
 const TABLES: usize = 200;
@@ -243,6 +239,7 @@ fn index(indexes: &mut Vec<Index>, mut fields: Fields<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sql::Rows;
 
     #[test]
     fn parses_columns_and_indexes() {

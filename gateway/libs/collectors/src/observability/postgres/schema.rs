@@ -19,7 +19,7 @@ use super::{
 use crate::{
     observability::ObserveError,
     postgres::Connection,
-    sql::{Lease, Rows, quoted},
+    sql::{Lease, quoted},
 };
 
 /// Number of tables to describe per query.
@@ -276,6 +276,7 @@ fn index(mut fields: Fields<'_>) -> Index {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sql::Rows;
 
     fn fields(rows: &Rows) -> Fields<'_> {
         Fields::of(&rows.rows[0])
